@@ -1,8 +1,8 @@
-//! Whose certificates are accepted.
+//! Decides which server certificates are trusted.
 //!
-//! Authorities vouch for servers, as everywhere. Beside that a server may show one of the trusted
-//! certificates itself: `openssl req -x509` makes such a one, and TLS libraries refuse it because it
-//! is an authority's.
+//! A certificate is normally accepted if a trusted authority has signed it. A server may also
+//! present one of the trusted certificates itself. `openssl req -x509` creates such certificates,
+//! which TLS libraries would refuse because they are marked as authorities.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,30 +24,30 @@ pub struct Trust {
     names: Names,
 }
 
-/// Whether a server that shows a trusted certificate itself must be named in it.
+/// Whether the host name is checked when a server presents a trusted certificate itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Names {
-    /// It must: the certificate may be trusted for something else.
+    /// The name must match, because the certificate may be trusted for another server.
     Checked,
-    /// It need not: whoever named the certificate meant this server.
+    /// Any name is accepted, because the user configured the certificate for this server.
     Ignored,
 }
 
 impl Trust {
-    /// What this machine trusts: the system's store, or what `SSL_CERT_FILE` names instead of it.
+    /// Trusts the system's certificate store, or the file in `SSL_CERT_FILE` instead.
     ///
     /// # Errors
-    /// If that is nothing.
+    /// If it has no certificates.
     pub fn of_machine() -> Result<Self, TlsError> {
         let found = rustls_native_certs::load_native_certs();
         Self::new(found.certs, Names::Checked)
     }
 
-    /// The certificates of a PEM file, and no others. A server that shows one of them itself is
-    /// accepted under any name, and after its last day too.
+    /// Trusts only the certificates of a PEM file. A server that presents one of them itself is
+    /// accepted under any name, even after the certificate has expired.
     ///
     /// # Errors
-    /// If there is none in it.
+    /// If the file has no certificate.
     pub fn of_file(file: &Path) -> Result<Self, TlsError> {
         let no_certificate = |reason: String| TlsError::NoCertificate {
             file: file.to_owned(),
@@ -70,10 +70,10 @@ impl Trust {
         self
     }
 
-    /// The authorities in a PEM text, and no others.
+    /// Trusts only the authorities in a PEM text.
     ///
     /// # Errors
-    /// If there is none in it.
+    /// If the text has no certificate.
     pub fn of_pem(text: &str) -> Result<Self, TlsError> {
         let found = CertificateDer::pem_slice_iter(text.as_bytes());
         Self::new(found.flatten().collect(), Names::Checked)

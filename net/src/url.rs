@@ -1,23 +1,23 @@
-//! An address that is posted to: `http` or `https`, a host, perhaps a port, a path and a query.
+//! A validated `http` or `https` URL: a host, an optional port, a path and a query.
 //!
-//! No user and password (they would end up in logs), no fragment (it would never be sent). A host
-//! that is an IP address is known as such from the beginning, so that it can be judged before
-//! anything is connected to.
+//! It may not have a user or password (they would end up in logs) or a fragment (it would never be
+//! sent). A host that is an IP address is recognised as such, so that it can be checked before any
+//! connection is made.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use http::Uri;
 
-/// The longest address.
+/// Maximum length of a URL in bytes.
 pub const MAX_URL_LEN: usize = 2048;
 
-/// Why a text is no such address.
+/// Why a URL is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UrlError(&'static str);
 
-/// See the module.
+/// An `http` or `https` URL without credentials or a fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpUrl {
     text: String,
@@ -30,10 +30,10 @@ pub struct HttpUrl {
 }
 
 impl HttpUrl {
-    /// Reads an address.
+    /// Parses a URL.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If it is malformed, too long, or has another scheme, credentials or a fragment.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         if text.len() > MAX_URL_LEN {
             return Err(UrlError("it is longer than 2048 bytes"));
@@ -58,7 +58,7 @@ impl HttpUrl {
         if host.is_empty() {
             return Err(not_one);
         }
-        // A port that is none (`:x`, `:99999`) must not become the default one.
+        // An invalid port (`:x`, `:99999`) must not fall back to the default port.
         let after_host = &authority.as_str()[authority.host().len()..];
         let port = match (after_host, authority.port_u16()) {
             ("", _) => default_port,
@@ -84,7 +84,7 @@ impl HttpUrl {
         })
     }
 
-    /// The target of a `Location` in the response from this address.
+    /// Resolves a `Location` header relative to this URL.
     pub(crate) fn join(&self, location: &str) -> Result<Self, UrlError> {
         let target = url::Url::parse(&self.text).and_then(|base| base.join(location));
         let mut target = target.map_err(|_| UrlError("it is not a URL"))?;
@@ -92,7 +92,7 @@ impl HttpUrl {
         Self::parse(target.as_str())
     }
 
-    /// As it was given.
+    /// Returns the original text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
@@ -122,13 +122,13 @@ impl HttpUrl {
         self.port
     }
 
-    /// As it stands in `Host`.
+    /// Returns the value for the `Host` header.
     #[must_use]
     pub fn authority(&self) -> &str {
         &self.authority
     }
 
-    /// Where on that host.
+    /// Returns the path and the query.
     #[must_use]
     pub fn path_and_query(&self) -> &str {
         &self.path_and_query

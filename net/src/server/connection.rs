@@ -46,7 +46,7 @@ use super::streams::Streams;
 use super::transport::{Peer, Transport, TransportError};
 use super::wire::Wire;
 
-/// What the connections of a listener share.
+/// The state that the connections of a listener share.
 pub(super) struct Shared<S> {
     pub(super) service: Arc<S>,
     pub(super) limits: Limits,
@@ -54,20 +54,20 @@ pub(super) struct Shared<S> {
     pub(super) connections: Arc<Connections>,
     pub(super) requests: Arc<Requests>,
     pub(super) writes: Arc<Requests>,
-    /// Of connections without a place.
+    /// Limits the connections that got no slot and are being refused.
     pub(super) unplaced: Arc<Semaphore>,
     pub(super) kept_buffers: Arc<Semaphore>,
     pub(super) dates: Dates,
-    /// Finish what is in flight, then close.
+    /// Tells connections to finish their requests and then close.
     pub(super) stop: CancellationToken,
     /// Whether `stop` is cancelled, for requests to read without its lock.
     pub(super) is_stopping: AtomicBool,
-    /// Close now.
+    /// Tells connections to close at once.
     pub(super) abort: CancellationToken,
 }
 
 impl<S: HttpService> Shared<S> {
-    /// Whether each request is the last of its connection.
+    /// Returns whether connections must close after their current request.
     fn is_draining(&self) -> bool {
         self.limits.is_draining.load(Ordering::Relaxed) || self.is_stopping.load(Ordering::Relaxed)
     }
@@ -100,8 +100,8 @@ impl<S: HttpService> Shared<S> {
         Ok((request, write))
     }
 
-    /// Reports the close of a connection. Requests in flight report it themselves; without any, it has cut off a
-    /// request that has not begun, or the end of a response.
+    /// Reports that the server closes a connection. Requests in flight report this themselves. If
+    /// there are none, the close has cut off an incomplete request or the end of a response.
     fn closes(&self, activity: &Activity, peer: SocketAddr, reason: AbortReason) {
         activity.closes_for(reason);
         if activity.has_requests() {
@@ -136,7 +136,7 @@ pub(super) async fn run<S: HttpService>(
     }
 }
 
-/// Finds a place for the connection, and serves it there; or says that there is none.
+/// Acquires a connection slot and serves the connection, or refuses it if there is no slot.
 async fn serve<S: HttpService>(
     mut socket: Socket,
     peer: SocketAddr,
@@ -145,7 +145,7 @@ async fn serve<S: HttpService>(
 ) {
     let transport = &shared.transport;
     let deadline = Instant::now() + shared.limits.handshake_timeout;
-    // A proxy's connection is the proxy's until it has said whose it is.
+    // The connection counts as the proxy's until its PROXY header has named the client.
     let announced = transport.announced(&mut socket, peer);
     let Some(announced) = in_time(announced, deadline, peer, shared).await else {
         return;
@@ -163,7 +163,7 @@ async fn serve<S: HttpService>(
     };
     let given_up = async {
         place.taken().await;
-        // Requests in flight are finished; there are none on most.
+        // Let requests in flight finish. Most evicted connections have none.
         if activity.idle_for().is_none() {
             std::future::pending::<()>().await;
         }
@@ -174,7 +174,7 @@ async fn serve<S: HttpService>(
     }
 }
 
-/// Tells a client for whose connection there is no place to slow down, if that can be done soon.
+/// Sends a "slow down" response on a connection that got no slot, within a short timeout.
 async fn turn_away<S: HttpService>(
     socket: Socket,
     client: Peer,
@@ -197,7 +197,8 @@ async fn turn_away<S: HttpService>(
     let _too_slow = timeout(UNPLACED_TIMEOUT, telling).await;
 }
 
-/// What comes before HTTP, with its deadline. `None` if it did not come.
+/// Runs a step that precedes HTTP (PROXY header or TLS handshake). Returns `None` if it fails,
+/// times out, or the server stops.
 async fn in_time<T, S: HttpService>(
     work: impl Future<Output = Result<T, TransportError>>,
     deadline: Instant,
@@ -267,7 +268,7 @@ async fn drive<S: HttpService>(
         if S::FAVORS_LOOPBACK && client.address.ip().to_canonical().is_loopback() {
             client.address = peer.address;
         }
-        // Begins before the first await: from here on input belongs to this request.
+        // Begin before the first await, so that all further input is attributed to this request.
         let exchange = Exchange::begin(
             Arc::clone(&activity),
             &head,
@@ -352,12 +353,13 @@ async fn drive<S: HttpService>(
     }
 }
 
-/// Whether a connection ended over a head that never became a request: hyper could not parse it, or it had no end.
+/// Returns whether a connection failed because of a head that hyper could not parse, or that was
+/// too large.
 fn is_bad_head(error: &(dyn std::error::Error + 'static), activity: &Activity) -> bool {
     let is_malformed = error
         .downcast_ref::<hyper::Error>()
         .is_some_and(hyper::Error::is_parse);
-    // The unread body of a refused request is no head.
+    // The unread body of a refused request must not count as an oversized head.
     is_malformed || (activity.head_too_large() && !activity.has_unread_input())
 }
 
@@ -373,8 +375,8 @@ async fn answer<S: HttpService>(
     let (mut head, incoming) = request.into_parts();
     let version = head.version;
     let expects_continue = head.headers.contains_key(EXPECT);
-    // There is nothing to go on with, so hyper never says so. botocore, answered without the 100
-    // that it asked for, misreads the next answer on the same connection and waits for ever.
+    // hyper sends no `100 Continue` for an empty body. If botocore gets a response without the 100
+    // that it expects, it misreads the next response on the same connection and hangs.
     let never_continued = expects_continue && incoming.is_end_stream();
     let body_len = incoming.size_hint().upper();
     let (body, state) = RequestBody::new(incoming, &shared.limits);
@@ -433,7 +435,7 @@ async fn answer<S: HttpService>(
     response.map(|body| ResponseBody::new(body, exchange))
 }
 
-/// Calls the service. A panic in it is this request's misfortune and nobody else's.
+/// Calls the service. A panic fails only this request.
 async fn call<S: HttpService>(
     service: &S,
     request: Request<RequestBody>,
@@ -452,9 +454,11 @@ async fn call<S: HttpService>(
     }
 }
 
-/// Reads to its end a body that the service left, if that is quickly done. Whether it has ended.
+/// Drains the part of a request body that the service left unread, if that is quick. Returns
+/// whether the body has ended.
 ///
-/// Not where the client waits for a 100: reading would ask it to send what nobody wants.
+/// Does not read if the client is waiting for `100 Continue`, because that would make it send an
+/// unwanted body.
 async fn finish_body(state: &BodyState, expects_continue: bool) -> bool {
     if state.ended() {
         return true;
@@ -503,7 +507,7 @@ fn builder(limits: &Limits) -> auto::Builder<Streams> {
     builder
 }
 
-/// Often enough to keep each timeout within a quarter of it.
+/// Returns a timer that ticks often enough to enforce each timeout within a quarter of its length.
 fn ticks(limits: &Limits) -> Interval {
     let shortest = limits
         .head_timeout

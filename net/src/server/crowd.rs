@@ -1,9 +1,9 @@
-//! How many connections and requests there may be, of one client and in all.
+//! Limits on the number of connections and requests, per client and in total.
 //!
-//! The rule that keeps one client from shutting out the others: when there is no room, an idle
-//! connection gives way, of the client that has most of them, the longest idle first. Only where
-//! none is idle is a newcomer refused; and a client alone gets half of what there is. Behind a
-//! trusted proxy many clients may be one address: it has no share of its own.
+//! One client must not shut out the others, so each client gets at most half of a limit. At the
+//! limit, an idle connection is evicted: the longest idle one of the client with the most
+//! connections. A new connection is refused only if none is idle. A trusted proxy may carry many
+//! clients, so it has no per-client limit.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -14,13 +14,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
 
-/// A client as far as it is told apart from others: an IPv4 address, or an IPv6 network of 64 bits,
-/// which is what one customer has at least.
+/// Identifies a client for per-client limits: an IPv4 address, or an IPv6 /64 network, which is the
+/// least that one customer gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClientKey(IpAddr);
 
 impl ClientKey {
-    /// The client at an address.
+    /// Returns the key of the client at `address`.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {
         Self(match address.to_canonical() {
@@ -32,7 +32,7 @@ impl ClientKey {
         })
     }
 
-    /// The same as a number.
+    /// Returns the key as a number.
     #[must_use]
     pub fn number(self) -> u128 {
         match self.0 {
@@ -42,7 +42,7 @@ impl ClientKey {
     }
 }
 
-/// Counts by client and in all.
+/// Counts per client and in total.
 #[derive(Debug)]
 struct Tally {
     by_client: HashMap<ClientKey, usize>,
@@ -89,7 +89,7 @@ pub(super) struct Requests {
     tally: Mutex<Tally>,
 }
 
-/// A request's place. Given back when dropped.
+/// A request's slot, which is released when dropped.
 #[derive(Debug)]
 pub(super) struct RequestPlace {
     requests: Arc<Requests>,
@@ -104,7 +104,7 @@ impl Requests {
         })
     }
 
-    /// A place, if there is one. `client`: `None` for one that has no share of its own.
+    /// Acquires a slot, if one is free. `client` is `None` if no per-client limit applies.
     pub(super) fn enter(self: &Arc<Self>, client: Option<ClientKey>) -> Option<RequestPlace> {
         let mut tally = self.tally.lock();
         let too_many_of_it =
@@ -147,7 +147,7 @@ struct Open {
     give_way: CancellationToken,
 }
 
-/// A connection's place. Given back when dropped.
+/// A connection's slot, which is released when dropped.
 #[derive(Debug)]
 pub(super) struct ConnectionPlace {
     connections: Arc<Connections>,
@@ -168,7 +168,7 @@ impl Connections {
         })
     }
 
-    /// A place, taken from an idle connection if there is no free one.
+    /// Acquires a slot. If none is free, evicts an idle connection.
     pub(super) fn enter(
         self: &Arc<Self>,
         client: Option<ClientKey>,
@@ -218,7 +218,7 @@ impl Table {
         }
     }
 
-    /// Of the client with most connections, the one that has been idle for longest.
+    /// Returns the longest idle connection of the client with the most connections.
     fn most_idle(&self, wanted: impl Fn(&Open) -> bool) -> Option<u64> {
         self.open
             .iter()
@@ -241,7 +241,7 @@ impl Table {
 }
 
 impl ConnectionPlace {
-    /// Ready when another connection needs the place: it is not ours any more.
+    /// Completes when this connection has been evicted and has lost its slot.
     pub(super) async fn taken(&self) {
         self.give_way.cancelled().await;
     }
@@ -253,7 +253,7 @@ impl Drop for ConnectionPlace {
     }
 }
 
-/// What one client gets of what there is.
+/// Returns one client's share of a limit.
 const fn share_of_one(max: usize) -> usize {
     max.div_ceil(2)
 }

@@ -1,21 +1,22 @@
-//! The `Date` of answers.
+//! The `Date` header of responses.
 //!
-//! S3 clients correct their clocks by it. hyper adds one to answers that have none, and that stands still
-//! after the clock was set back, until its time has come again. So each answer of a service gets one here;
-//! hyper's is left to the answers that hyper gives by itself, to what is no HTTP/1.1.
+//! S3 clients correct their clocks by it. hyper adds the header if it is missing, but after the
+//! clock is set back, hyper's value freezes until the clock has caught up. So every response of a
+//! service gets its `Date` here. hyper's value is used only in its own responses to invalid
+//! HTTP/1.1.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::HeaderValue;
 use parking_lot::Mutex;
 
-/// Formats the time of day, once for all answers of a second.
+/// Caches the formatted date, which changes once a second.
 #[derive(Debug)]
 pub(super) struct Dates(Mutex<Formatted>);
 
 #[derive(Debug)]
 struct Formatted {
-    /// Since 1970.
+    /// Seconds since 1970.
     second: u64,
     date: HeaderValue,
 }
@@ -25,7 +26,7 @@ impl Dates {
         Self(Mutex::new(Formatted::of(0)))
     }
 
-    /// The date of an answer that is given `now`.
+    /// Returns the `Date` for a response that is sent at `now`.
     pub(super) fn at(&self, now: SystemTime) -> HeaderValue {
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut latest = self.0.lock();

@@ -1,4 +1,4 @@
-//! One request and its answer: when it began, what went by, and what is told when it is over.
+//! Tracks one request and its response, and logs and reports the outcome at the end.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,35 +17,36 @@ use super::crowd::RequestPlace;
 use super::request_body::BodyState;
 use super::service::{Outcome, RequestId, Routine};
 
-/// Told how a request went, if it was answered, and why it was refused or cut off, if it was.
+/// A callback that gets the outcome, if there was a response, and the reason, if the request was
+/// refused or cut off.
 type Observer = Box<dyn FnOnce(Option<&Outcome>, Option<AbortReason>) + Send + Sync>;
 
-/// A request that is being answered. Over when it is dropped.
+/// A request in flight. Dropping it ends the request.
 pub(super) struct Exchange {
     id: RequestId,
     method: Method,
     began: Instant,
     activity: Arc<Activity>,
-    /// Of the request; `None` until its head was found good.
+    /// The state of the request body. `None` until the body is set up.
     body: Option<Arc<BodyState>>,
     span: Span,
     level: Level,
-    /// Among the requests in flight; `None` for one that is refused.
+    /// The request's slots. `None` for a refused request.
     place: Option<Place>,
     abort_reason: Option<AbortReason>,
     answer: Answer,
     observer: Option<Observer>,
 }
 
-/// A request's place among all requests, and among the writes if it is one.
+/// A request's slot among all requests, and its slot among the writes if it is one.
 pub(super) type Place = (RequestPlace, Option<RequestPlace>);
 
-/// What is known of the answer.
+/// The progress of the response.
 #[derive(Debug, Default)]
 struct Answer {
     /// `None` until the service has answered.
     status: Option<StatusCode>,
-    /// `None` where the body does not know its length.
+    /// `None` if the body's length is unknown.
     expected_bytes: Option<u64>,
     sent_bytes: u64,
     /// Whether the body has given its last frame.
@@ -66,7 +67,7 @@ impl Exchange {
         // A span's level has to be a constant.
         macro_rules! span_at {
             ($level:expr) => {
-                // Never the query: a presigned one is as good as a key.
+                // Never log the query: a presigned query is a credential.
                 span!(
                     $level,
                     "request",
@@ -168,7 +169,7 @@ impl Exchange {
         let of_body = self.body.as_ref().and_then(|body| body.abort_reason());
         let unfinished = (!is_complete).then_some(AbortReason::ClientClosed);
         match self.abort_reason.or(of_body).or(unfinished)? {
-            // A connection that the server closes looks the same to its requests.
+            // To a request, a close by the server looks like a close by the client.
             closed @ AbortReason::ClientClosed => self.activity.close_reason().or(Some(closed)),
             reason => Some(reason),
         }
@@ -190,7 +191,7 @@ impl Exchange {
             ..
         } = self.answer;
         let all_sent = expected_bytes.map_or(ended, |expected| sent_bytes >= expected);
-        // hyper does not poll the body of these.
+        // hyper does not poll the body of these responses.
         let has_no_body = self.method == Method::HEAD
             || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
         Outcome {

@@ -1,6 +1,8 @@
-//! Dates the requests that lay unread while the process did not run, as in a paused container or on a machine that swaps.
+//! Finds the arrival time of requests that waited while the process was frozen, as in a paused
+//! container or on a machine that swaps.
 //!
-//! The kernel stamps each packet. Asking it takes a system call, so sockets do that only just after a freeze.
+//! The kernel timestamps each packet. Reading the timestamp takes a system call, so sockets do that
+//! only just after a freeze.
 
 use std::io::{self, IoSliceMut};
 use std::os::fd::AsRawFd as _;
@@ -53,7 +55,8 @@ const fn between(from_ms: u64, to_ms: u64) -> Duration {
     Duration::from_millis(to_ms.saturating_sub(from_ms))
 }
 
-/// Starts to notice freezes. The listener's connections inherit its option.
+/// Starts detecting freezes, and enables packet timestamps on the listener. Its connections inherit
+/// the option.
 pub(super) fn watch(listener: &TcpListener) -> io::Result<()> {
     LazyLock::force(&STARTED);
     Ok(setsockopt(listener, ReceiveTimestampns, &true)?)
@@ -63,7 +66,7 @@ pub(super) fn watch(listener: &TcpListener) -> io::Result<()> {
 #[must_use]
 pub fn freeze_within(recent: Duration) -> Option<Duration> {
     let (now, last) = (now_ms(), LAST_TICK.load(Ordering::SeqCst));
-    // A request may run before the thread does.
+    // After a freeze, a request may run before the ticking thread does.
     if between(last, now) > MIN_FREEZE {
         return Some(between(last, now));
     }
@@ -80,7 +83,8 @@ pub(super) fn arrival_of_input(stream: &TcpStream) -> Option<Instant> {
     Instant::now().checked_sub(unread)
 }
 
-/// `None` if the kernel does not say.
+/// Returns how long the socket's next bytes have been waiting, or `None` if the kernel has no
+/// timestamp.
 fn unread_for(stream: &TcpStream) -> Option<Duration> {
     let (mut byte, mut control) = ([0], nix::cmsg_space!(TimeSpec));
     let mut buffers = [IoSliceMut::new(&mut byte)];

@@ -1,9 +1,9 @@
-//! Whether a request's head has one meaning and a bounded size.
+//! Checks that a request's head is unambiguous and of bounded size.
 //!
-//! hyper refuses what is no HTTP: differing lengths, a last encoding other than chunked, folded
-//! lines, bad names; where both lengths and an encoding are given it takes the encoding and closes
-//! the connection behind it, as RFC 9112 (6.1) demands. What is left to us is what HTTP allows and
-//! an object store has no use for, or could read in two ways: who is asked, and in which form.
+//! hyper refuses invalid HTTP: conflicting lengths, a final encoding other than chunked, folded
+//! lines and bad names. If a request has both a length and an encoding, hyper uses the encoding and
+//! then closes the connection, as RFC 9112 (6.1) requires. This module refuses valid HTTP that an
+//! object store has no use for, or in which the host or the target's form is ambiguous.
 
 use http::header::{HOST, TRANSFER_ENCODING};
 use http::request::Parts;
@@ -13,7 +13,7 @@ use http::{HeaderValue, Method, Version};
 use super::limits::{MAX_HEAD_BYTES, MAX_HEAD_LINE_BYTES, MAX_HEADERS};
 use super::service::Refusal;
 
-/// Checks a head, and makes sure that it has its `Host`.
+/// Validates a head, and ensures that it has a `Host` header.
 pub(super) fn check(head: &mut Parts) -> Result<(), Refusal> {
     check_size(head)?;
     if head.method == Method::CONNECT {
@@ -49,7 +49,7 @@ fn check_size(head: &Parts) -> Result<(), Refusal> {
     }
 }
 
-/// One `chunked` and nothing else: `gzip, chunked` is legal, and a body that we would not decode.
+/// Allows only a single `chunked`. `gzip, chunked` is legal, but we would not decode such a body.
 fn check_encoding(head: &Parts) -> Result<(), Refusal> {
     let mut encodings = head.headers.get_all(TRANSFER_ENCODING).iter();
     match (encodings.next(), encodings.next()) {
@@ -61,8 +61,8 @@ fn check_encoding(head: &Parts) -> Result<(), Refusal> {
     }
 }
 
-/// One host, whether it stands in `Host`, in `:authority` or in an absolute target; where it stands
-/// twice, the same.
+/// Requires exactly one host, in `Host`, `:authority` or an absolute target. If it appears in two
+/// of them, they must match.
 fn check_host(head: &mut Parts) -> Result<(), Refusal> {
     let authority = head.uri.authority().map(Authority::as_str);
     let mut hosts = head.headers.get_all(HOST).iter();
@@ -84,7 +84,7 @@ fn check_host(head: &mut Parts) -> Result<(), Refusal> {
             head.headers.insert(HOST, host);
             Ok(())
         }
-        // Load balancers ask for our health so.
+        // Load balancers send health checks as HTTP/1.0 without a host.
         (None, _, None) if head.version < Version::HTTP_11 => {
             head.headers.insert(HOST, HeaderValue::from_static(""));
             Ok(())

@@ -1,7 +1,8 @@
-//! How fast something moves while we wait for it.
+//! Measures the transfer rate of a client, to detect clients that are too slow.
 //!
-//! Only waiting counts: what moves slowly because we are slow is not the other side's fault. Too
-//! slow is who moves nothing for a while, or less than a minimum rate over a window of waiting.
+//! Only time spent waiting for the client counts, so a slow server is not held against it. A client
+//! is too slow if it transfers nothing for a while, or stays below a minimum rate over a window of
+//! waiting time.
 
 use std::time::Duration;
 
@@ -9,19 +10,19 @@ use tokio::time::Instant;
 
 use super::limits::{PRESSED_BYTES_PER_SEC, PRESSED_WINDOW};
 
-/// What is too slow.
+/// The thresholds below which a client is too slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slowest {
-    /// How long nothing may move.
+    /// Maximum time without progress.
     pub(super) idle_timeout: Duration,
-    /// Over how long the rate is measured.
+    /// The waiting time over which the rate is averaged.
     pub(super) window: Duration,
-    /// The least that must move, on average, in a window.
+    /// Minimum average rate in a window.
     pub(super) bytes_per_sec: u64,
 }
 
 impl Slowest {
-    /// For an upload, while others wait for memory.
+    /// Returns the thresholds for an upload while other uploads wait for memory.
     pub(super) const fn under_pressure() -> Self {
         Self {
             idle_timeout: PRESSED_WINDOW,
@@ -36,35 +37,35 @@ impl Slowest {
     }
 }
 
-/// Watches one direction of one exchange.
+/// Measures one direction of one exchange.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// Since when nothing has moved; `None` while we do not wait.
+    /// When the current wait began. `None` while we are not waiting.
     idle_since: Option<Instant>,
-    /// From when on waiting is not yet in `waited`; `None` while we do not wait.
+    /// The start of the waiting time that is not yet in `waited`. `None` while we are not waiting.
     counted_from: Option<Instant>,
-    /// In this window: how long we waited, and what moved.
+    /// The waiting time and the bytes transferred in the current window.
     waited: Duration,
     window_bytes: u64,
 }
 
-/// What there is to say of someone we wait for.
+/// The result of a rate check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Judgement {
-    /// Too slow.
+    /// The client is too slow.
     TooSlow,
-    /// Good until then.
+    /// The client is fast enough. Check again at this time.
     GoodUntil(Instant),
 }
 
 impl Pace {
-    /// We wait, from now on if we did not before.
+    /// Starts a wait for the client, unless one is in progress.
     pub(super) fn waiting(&mut self, now: Instant) {
         self.idle_since.get_or_insert(now);
         self.counted_from.get_or_insert(now);
     }
 
-    /// Something moved: we do not wait any more. Returns how long we waited for it.
+    /// Records progress and ends the wait. Returns the length of the wait.
     pub(super) fn moved(&mut self, now: Instant, bytes: u64) -> Duration {
         if let Some(from) = self.counted_from.take() {
             self.waited += now.duration_since(from);
@@ -74,7 +75,7 @@ impl Pace {
         since.map_or(Duration::ZERO, |since| now.duration_since(since))
     }
 
-    /// Judges, if we wait.
+    /// Checks the rate. Returns `None` if we are not waiting.
     pub(super) fn judge(&mut self, now: Instant, slowest: Slowest) -> Option<Judgement> {
         let (idle_since, counted_from) = (self.idle_since?, self.counted_from?);
         let idle_at = idle_since + slowest.idle_timeout;
@@ -106,7 +107,7 @@ mod tests {
         bytes_per_sec: 1024,
     };
 
-    /// A pace whose time is told.
+    /// A `Pace` with a manual clock.
     struct Told {
         pace: Pace,
         now: Instant,

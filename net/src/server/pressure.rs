@@ -1,14 +1,14 @@
-//! Whether uploads wait for memory that others hold: then slow uploads give way. Downloads never do.
+//! Memory pressure: while uploads wait for memory, slow uploads are aborted. Downloads never are.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Asks whether there is pressure. By default there never is.
+/// A callback that reports memory pressure. The default never reports any.
 #[derive(Clone)]
 pub struct Pressure(Arc<dyn Fn() -> bool + Send + Sync>);
 
 impl Pressure {
-    /// `is_there` must be cheap: it is asked for each wait for a client.
+    /// `is_there` must be cheap, because it is called on each wait for a client.
     #[must_use]
     pub fn new(is_there: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self(Arc::new(is_there))

@@ -22,11 +22,11 @@ use super::transport::{Peer, Scheme};
 /// How proxies name the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NamedBy {
-    /// Not at all: the client is who connects.
+    /// No header is used. The client is the connection's peer.
     #[default]
     Nothing,
-    /// By the PROXY protocol, version 1 or 2, before all else. A connection of a trusted proxy that
-    /// does not begin with it is closed.
+    /// By the PROXY protocol, version 1 or 2. A connection from a trusted proxy is closed unless it
+    /// begins with that header.
     ProxyProtocol,
     /// By `Forwarded` (RFC 7239).
     Forwarded,
@@ -37,9 +37,9 @@ pub enum NamedBy {
 /// Which proxies are in front, and how they name the client.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Proxies {
-    /// How.
+    /// How the proxies pass on the client's address.
     pub named_by: NamedBy,
-    /// Whom we believe. Nobody, by default.
+    /// The addresses of trusted proxies. Empty by default.
     pub trusted: Networks,
 }
 
@@ -49,12 +49,12 @@ impl Proxies {
         self.named_by == NamedBy::ProxyProtocol && self.trusted.contains(address.ip())
     }
 
-    /// Whether many clients may be behind this address.
+    /// Returns whether this address is a trusted proxy, which may carry many clients.
     pub(super) fn trust(&self, address: SocketAddr) -> bool {
         self.named_by != NamedBy::Nothing && self.trusted.contains(address.ip())
     }
 
-    /// The same for a listener that does not read the PROXY protocol.
+    /// Returns these settings for a listener that does not read the PROXY protocol.
     #[must_use]
     pub fn without_proxy_protocol(&self) -> Self {
         match self.named_by {
@@ -63,8 +63,8 @@ impl Proxies {
         }
     }
 
-    /// The sender of a request, given the peer of its connection. If the sender has only forwarded the request, the
-    /// second value says so.
+    /// Returns the sender of a request, given the peer of its connection. The second value is set
+    /// if the sender is itself a proxy, so that the real client is unknown.
     pub(super) fn client_of(
         &self,
         headers: &HeaderMap,
@@ -90,8 +90,8 @@ impl Proxies {
         )
     }
 
-    /// The nearest sender that is not trusted, and whether it is a proxy. Each proxy appends its own peer, so that
-    /// sender wrote the hops before it.
+    /// Returns the nearest untrusted sender, and whether it is a proxy. Each proxy appends its own
+    /// peer, so all earlier hops come from that untrusted sender.
     fn nearest_untrusted(&self, mut hops: Vec<forwarded::Hop>, peer: Peer) -> (Peer, bool) {
         let mut found = peer;
         while self.trusted.contains(found.address.ip())

@@ -1,7 +1,7 @@
-//! A request's body, with an end to every wait for it.
+//! A request body with timeouts.
 //!
-//! Only the time that is spent waiting for the client counts: a body that we read slowly, because
-//! our drives are slow, is not the client's fault.
+//! Only the time spent waiting for the client counts. If we read a body slowly because our drives
+//! are slow, that is not held against the client.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,10 +26,10 @@ pub enum BodyError {
     /// The client took too long.
     #[error("the request body arrived too slowly: {received_bytes} bytes so far")]
     TooSlow {
-        /// What had come.
+        /// Number of bytes received so far.
         received_bytes: u64,
     },
-    /// The connection broke, or what came was not HTTP.
+    /// The connection broke, or the data was not valid HTTP.
     #[error("the request body was interrupted: {0}")]
     Broken(#[source] hyper::Error),
 }
@@ -37,21 +37,21 @@ pub enum BodyError {
 /// The body of a request.
 #[derive(Debug)]
 pub struct RequestBody {
-    /// There until it is dropped.
+    /// `None` only during `drop`.
     incoming: Option<Incoming>,
     pace: TimedPace,
     state: Arc<BodyState>,
 }
 
-/// What the server knows of a body that the service has.
+/// The state of a request body, shared between the service and the server.
 #[derive(Debug, Default)]
 pub(super) struct BodyState {
     touched: AtomicBool,
     ended: AtomicBool,
     received_bytes: AtomicU64,
-    /// Why it ended early.
+    /// Why the body ended early.
     abort_reason: OnceLock<AbortReason>,
-    /// What the service left of it.
+    /// The rest of the body, if the service dropped it before its end.
     leftover: Mutex<Option<Incoming>>,
 }
 
@@ -167,18 +167,18 @@ impl Drop for RequestBody {
     }
 }
 
-/// A pace, and the timer that wakes us when it has become too slow.
+/// A rate check with a timer that wakes the task when the next check is due.
 #[derive(Debug)]
 struct TimedPace {
     pressure: Pressure,
-    /// The slowest that is borne without pressure.
+    /// The thresholds that apply without memory pressure.
     usually: Slowest,
     pace: Pace,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl TimedPace {
-    /// Ready when the client has been too slow. To be called while nothing has come.
+    /// Ready when the client has been too slow. Call it while no data is available.
     fn poll_too_slow(&mut self, cx: &mut Context<'_>) -> Poll<AbortReason> {
         loop {
             let now = Instant::now();

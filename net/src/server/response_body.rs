@@ -1,4 +1,4 @@
-//! An answer's body, which knows when the request is over.
+//! A response body that tracks the end of its request.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,23 +12,24 @@ use super::exchange::Exchange;
 use super::limits::H2_PIECE_BYTES;
 use super::streams::Taking;
 
-/// Passes the service's body on, counts it, and ends its exchange when dropped.
+/// Forwards the service's body, counts its bytes, and ends the exchange when dropped.
 #[derive(Debug)]
 pub(super) struct ResponseBody<B> {
     inner: Pin<Box<B>>,
     exchange: Exchange,
-    /// Where it is an answer on HTTP/2.
+    /// Set for a response on HTTP/2.
     stream: Option<Stream>,
-    /// Whether the service is making a piece. It is polled until it has, so that it holds nothing for a slow client.
+    /// Whether the service is producing a piece. It is polled until it finishes, so that it holds
+    /// no resources while a slow client reads.
     is_producing: bool,
 }
 
-/// What goes out on a stream of HTTP/2 goes in small pieces: that another one is asked for is all
-/// that shows that the client takes something.
+/// Splits an HTTP/2 response into small pieces. A poll for the next piece is the only sign that the
+/// client is reading.
 #[derive(Debug)]
 struct Stream {
     taking: Arc<Taking>,
-    /// What is left of the piece that the service gave.
+    /// The unsent rest of the service's last piece.
     held: Bytes,
 }
 
@@ -62,13 +63,13 @@ impl<B> Drop for ResponseBody<B> {
 }
 
 impl Stream {
-    /// Takes a piece that the service gave, and gives the first of it.
+    /// Stores a piece from the service, and returns its first part.
     fn cut(&mut self, piece: Bytes) -> Bytes {
         self.held = piece;
         self.next().unwrap_or_default()
     }
 
-    /// The next of what is held.
+    /// Returns the next part of the stored piece.
     fn next(&mut self) -> Option<Bytes> {
         if self.held.is_empty() {
             return None;

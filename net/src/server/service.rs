@@ -1,4 +1,4 @@
-//! What is served: one trait, and what it is told.
+//! The trait for HTTP services, and the types that the server passes to them.
 
 use std::error::Error;
 use std::fmt;
@@ -15,12 +15,12 @@ use tracing::Level;
 use super::abort::AbortReason;
 use super::request_body::RequestBody;
 
-/// Names a request in answers and logs: 16 upper-case hexadecimal digits.
+/// Identifies a request in responses and logs, as 16 upper-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RequestId(u64);
 
 impl RequestId {
-    /// A new one.
+    /// Generates a random id.
     #[must_use]
     pub fn generate() -> Self {
         Self(rand::random())
@@ -39,16 +39,16 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// Why a request never reached the service, or came back from it without an answer.
+/// Why a request never reached the service, or got no response from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Its head is larger than we take.
+    /// The request's head exceeds the size limits.
     #[error("Your request header section exceeds the maximum allowed size.")]
     HeadTooLarge,
-    /// It can be understood in several ways, or not at all.
+    /// The request is ambiguous or invalid.
     #[error("{0}")]
     Malformed(&'static str),
-    /// There are too many at once, of this client or in all.
+    /// There are too many concurrent requests, from this client or in total.
     #[error("Please reduce your request rate.")]
     TooMany,
     /// The service panicked.
@@ -57,7 +57,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The answer's status.
+    /// Returns the status code of the response.
     #[must_use]
     pub const fn status(self) -> StatusCode {
         match self {
@@ -68,7 +68,8 @@ impl Refusal {
     }
 }
 
-/// An extension of a connection's first request. These times keep the order of connections, which their tasks don't.
+/// The time at which a connection was accepted, as an extension of its first request. These times
+/// preserve the order of connections, whose tasks start in any order.
 #[derive(Debug, Clone, Copy)]
 pub struct AcceptedAt(pub Instant);
 
@@ -76,28 +77,30 @@ pub struct AcceptedAt(pub Instant);
 #[derive(Debug, Clone, Copy)]
 pub struct Routine;
 
-/// How a request went, for metrics: told when its answer has been sent or given up.
+/// The outcome of a request, for metrics. Reported when its response has been sent or aborted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// The request's method.
     pub method: Method,
-    /// The answer's status.
+    /// The response's status.
     pub status: StatusCode,
     /// Bytes of the request's body that were read.
     pub received_bytes: u64,
-    /// Bytes of the answer's body that were sent.
+    /// Bytes of the response's body that were sent.
     pub sent_bytes: u64,
-    /// Whether the whole answer was sent.
+    /// Whether the whole response was sent.
     pub complete: bool,
-    /// From the request's head to the answer's end.
+    /// The time from the request's head to the end of the response.
     pub elapsed: Duration,
 }
 
-/// Answers requests. A request carries its [`RequestId`], its client's `SocketAddr` and the
-/// [`Scheme`](super::Scheme) by which it came as extensions, and always exactly one `Host` header (on HTTP/2 it is made from `:authority`; it is empty where an
-/// HTTP/1.0 client sent none).
+/// Handles HTTP requests.
+///
+/// A request carries its [`RequestId`], its client's `SocketAddr` and its [`Scheme`](super::Scheme)
+/// as extensions. It always has exactly one `Host` header, which is copied from `:authority` on
+/// HTTP/2 and is empty if an HTTP/1.0 client sent none.
 pub trait HttpService: Send + Sync + 'static {
-    /// The body of its answers.
+    /// The body type of responses.
     type Body: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static;
 
     /// At which level requests are logged.
@@ -123,16 +126,16 @@ pub trait HttpService: Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// Answers one request. The future is dropped when the client has gone.
+    /// Handles one request. The future is dropped if the client disconnects.
     fn call(
         &self,
         request: Request<RequestBody>,
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 
-    /// The answer to a request that it did not get or did not answer.
+    /// Builds the response to a request that the server refused, or whose handler panicked.
     fn refuse(&self, refusal: Refusal, id: RequestId) -> Response<Self::Body>;
 
-    /// Told how each request went.
+    /// Called with the outcome of each request.
     fn observe(&self, _outcome: &Outcome) {}
 
     /// Called once for each request that was refused or cut off.

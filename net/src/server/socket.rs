@@ -1,4 +1,4 @@
-//! A connection's socket: reports what it does, and can be closed without a reset.
+//! A connection's socket, which reports its activity and can be closed without a reset.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -24,7 +24,7 @@ use super::limits::{LINGER_BYTES, LINGER_TIMEOUT, TCP_KEEPALIVE, UNSENT_BYTES};
 pub(super) struct Socket {
     stream: Arc<TcpStream>,
     activity: Arc<Activity>,
-    /// What was read and is to be read again.
+    /// Bytes that were read and put back.
     unread: Bytes,
 }
 
@@ -42,7 +42,7 @@ impl Socket {
         })
     }
 
-    /// Puts back what was read beyond what was wanted.
+    /// Puts back surplus bytes, so that the next read returns them.
     pub(super) fn unread(&mut self, bytes: Bytes) {
         self.unread = bytes;
     }
@@ -62,8 +62,8 @@ impl Socket {
         peeked.is_ok_and(|bytes| bytes > 0)
     }
 
-    /// Ends our side and throws away what the client still sends, within limits, so that it can
-    /// read the answer before it notices that nobody listens.
+    /// Shuts down the writing side and discards further input, within limits, so that the client
+    /// can read the response before it gets a reset.
     pub(super) async fn linger(&self) {
         if self.shutdown_write().is_err() {
             return;
@@ -208,7 +208,7 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_sent(cx))?;
         match self.shutdown_write() {
-            // The client was faster.
+            // The client closed the connection first.
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Poll::Ready(Ok(())),
             result => Poll::Ready(result),
         }

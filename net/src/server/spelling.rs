@@ -30,7 +30,8 @@ const USUAL_LINES: &str = "\
     Vary: x\r\n\
     Vary: x\r\n";
 
-/// Each line costs every response that uses its template, so these are in a second one. Names in neither stay in lower case.
+/// Rare names get a second template, because each line costs time in every response that uses the
+/// template. Names in neither template stay in lower case.
 const RARE_LINES: &str = "\
     Access-Control-Allow-Credentials: x\r\n\
     Access-Control-Allow-Headers: x\r\n\

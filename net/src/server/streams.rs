@@ -1,8 +1,8 @@
-//! The streams of HTTP/2: each answered in a task of its own, given up when its client starves it.
+//! Runs each HTTP/2 stream in its own task, and resets a stream whose client reads too slowly.
 //!
-//! The socket does not show who takes nothing of one stream: HTTP/2 has a window for each, and a
-//! client that opens none looks as if it had taken all there is, while its answer holds memory. So
-//! each answer notes when its next piece is asked for, and only that stream is reset.
+//! The socket does not reveal a stalled stream. Each stream has its own flow-control window, and a
+//! client that never opens it looks idle while its response holds memory. So each response records
+//! when its next piece is polled, and only the stalled stream is reset.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,33 +15,34 @@ use super::limits::{JUDGED_EVERY, Limits};
 use super::pace::{Judgement, Pace};
 
 tokio::task_local! {
-    /// Of the stream that the task answers.
+    /// The read rate of the stream that this task serves.
     static TAKING: Arc<Taking>;
 }
 
-/// How fast a client takes one answer.
+/// The rate at which a client reads one response.
 #[derive(Debug, Default)]
 pub(super) struct Taking {
     pace: Mutex<(Pace, Handed)>,
     is_starved: AtomicBool,
 }
 
-/// Bytes that were handed over, and not yet known to be taken.
+/// Bytes that were handed to hyper, and that the client is not yet known to have accepted.
 type Handed = u64;
 
 impl Taking {
-    /// Of the stream that this task answers; `None` where the connection's socket tells all.
+    /// Returns the state of this task's stream. Returns `None` on HTTP/1, where the socket shows
+    /// the client's progress.
     pub(super) fn of_this_stream() -> Option<Arc<Self>> {
         TAKING.try_with(Arc::clone).ok()
     }
 
-    /// More is asked for: what was handed over is on its way.
+    /// Records a poll for more data, which shows that the earlier pieces are being sent.
     pub(super) fn asked(&self) {
         let (pace, handed) = &mut *self.pace.lock();
         pace.moved(Instant::now(), std::mem::take(handed));
     }
 
-    /// A piece is handed over: from now on we wait for the client.
+    /// Records that a piece was handed to hyper, and starts waiting for the client.
     pub(super) fn handed(&self, bytes: u64) {
         let (pace, handed) = &mut *self.pace.lock();
         *handed += bytes;

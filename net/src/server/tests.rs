@@ -1,4 +1,4 @@
-//! A real listener and clients that write bytes, so that they can send what no library would.
+//! Test fixture: a real listener, and raw clients that can send bytes that no library would.
 
 mod aborts;
 mod bodies;
@@ -32,9 +32,9 @@ use super::{
     Scheme, Splicer, Stopped, Transport, serve,
 };
 
-/// Answers by path: `/echo` gives the body back, `/early` does not read it, `/wait` answers when
-/// told to, `/big` gives 64 MiB, `/panic` panics, `/1994` has a `Date` of then; anything else says what
-/// it was.
+/// Responds by path: `/echo` returns the body, `/early` does not read it, `/wait` responds when
+/// notified, `/big` returns 64 MiB, `/panic` panics, and `/1994` has a `Date` from that year. Any
+/// other path returns a description of the request.
 #[derive(Default)]
 struct TestService {
     seen: Mutex<Vec<String>>,
@@ -188,7 +188,7 @@ impl Server {
         client.read_to_close().await
     }
 
-    /// The server is well if it answers.
+    /// Asserts that the server still responds.
     async fn assert_well(&self) {
         let mut client = self.connect().await;
         client.send("GET /well HTTP/1.1\r\nHost: h\r\n\r\n").await;
@@ -214,7 +214,7 @@ impl Server {
 struct Client(TcpStream);
 
 impl Client {
-    /// Sends; a server that does not want it may close meanwhile.
+    /// Sends bytes and ignores errors, because the server may close the connection in the meantime.
     async fn send(&mut self, bytes: impl AsRef<[u8]>) {
         let _closed = self.0.write_all(bytes.as_ref()).await;
     }
@@ -227,7 +227,7 @@ impl Client {
         String::from_utf8(all).unwrap()
     }
 
-    /// Reads one answer: its status and its body.
+    /// Reads one response, and returns its status and body.
     async fn response(&mut self) -> (u16, String) {
         let (status, _head, body) = self.response_with_head().await;
         (status, body)
@@ -253,7 +253,7 @@ impl Client {
         (status, head, String::from_utf8(body).unwrap())
     }
 
-    /// Whether the server closes the connection, cleanly or not, without a word.
+    /// Returns whether the server closes the connection, cleanly or not, without sending anything.
     async fn is_closed_within(&mut self, wait: Duration) -> bool {
         match timeout(wait, self.0.read_u8()).await {
             Ok(Ok(byte)) => panic!("the server said {byte}"),
@@ -263,7 +263,7 @@ impl Client {
     }
 }
 
-/// Statuses of all answers in what a connection gave.
+/// Returns the statuses of all responses in the output of a connection.
 fn statuses(text: &str) -> Vec<u16> {
     text.split("HTTP/1.1 ")
         .skip(1)
@@ -271,5 +271,5 @@ fn statuses(text: &str) -> Vec<u16> {
         .collect()
 }
 
-/// Longer than anything takes that is not broken.
+/// A timeout that only a failure reaches.
 const WAIT: Duration = Duration::from_secs(20);

@@ -1,11 +1,13 @@
-//! HTTPS: one certificate and its key, from two PEM files, replaced while connections go on.
+//! HTTPS with one certificate and key (a *pair*) from two PEM files, reloaded without closing
+//! connections.
 //!
-//! Promises that every handshake uses a certificate and a key that belong together: a new pair is
-//! taken only when both files have been read and fit, so a half-written or wrong one leaves the old
-//! pair in use, with a warning. Connections keep the pair that they began with. The files are
-//! compared by content: tools that renew certificates swap links, keep times or write twice.
+//! Every handshake uses a matching certificate and key. A new pair is used only after both files
+//! have been read and found to match, so a half-written or wrong file leaves the old pair in use,
+//! with a warning. Open connections keep their pair. The files are compared by content, because
+//! renewal tools swap symlinks, preserve modification times or write twice.
 //!
-//! A pair whose file also has its issuer's key is renewed in memory, at the start and whenever half of its lifetime is over.
+//! A pair whose file also has its issuer's key is renewed in memory, at startup and whenever half
+//! of its lifetime is over.
 
 mod pair;
 
@@ -36,7 +38,7 @@ use crate::wire::Stream;
 /// Where a certificate and its key are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate, and behind it those that sign it, as PEM.
+    /// The certificate followed by its intermediates, as PEM.
     pub cert: PathBuf,
     /// The certificate's private key, as PEM: PKCS #8, PKCS #1 or SEC1, not encrypted.
     pub key: PathBuf,
@@ -50,7 +52,7 @@ pub enum TlsError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
     /// A file holds no certificate or no key.
@@ -58,12 +60,12 @@ pub enum TlsError {
     Unusable {
         /// The file.
         path: PathBuf,
-        /// What was looked for.
+        /// The kind of item that was expected.
         what: &'static str,
-        /// Why it is not there.
+        /// The cause.
         reason: String,
     },
-    /// The key is another certificate's.
+    /// The key does not match the certificate.
     #[error("the key in {} does not belong to the certificate in {}", key.display(), cert.display())]
     Mismatch {
         /// The certificate's file.
@@ -74,37 +76,37 @@ pub enum TlsError {
     /// The issuer in the key's file can't sign.
     #[error("can't renew the HTTPS certificate: {0}")]
     Renewal(#[from] AuthorityError),
-    /// The TLS library does not take the settings.
+    /// The TLS library rejects the settings.
     #[error("can't set up TLS: {0}")]
     Setup(#[from] rustls::Error),
 }
 
-/// What a listener needs to speak HTTPS. Cheap to clone; clones share the pair.
+/// A listener's HTTPS configuration. Cheap to clone; clones share the pair.
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ServerConfig>,
     /// For clients that request [`PEER_SERVER_NAME`].
     for_peers: Option<Arc<ServerConfig>>,
-    /// `None` where somebody else looks after the certificates.
+    /// `None` if `config` has its own certificate resolver.
     kept: Option<Arc<Kept>>,
     /// Whether the listener also serves clients that send no handshake.
     pub(super) is_optional: bool,
 }
 
-/// What a look at the files came to.
+/// The result of checking the files for a new pair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reloaded {
-    /// The files are those that were last looked at.
+    /// The files have not changed since the last check.
     Unchanged,
     /// New connections get the new pair.
     Replaced,
 }
 
 impl Tls {
-    /// Reads a pair.
+    /// Loads a pair from its files.
     ///
     /// # Errors
-    /// If it can't be read or does not fit together.
+    /// If the files can't be read, or the key does not match the certificate.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let provider = Arc::new(provider());
         let contents = Contents::read(&files)?;
@@ -131,7 +133,7 @@ impl Tls {
         })
     }
 
-    /// TLS as these settings say, which find their certificates themselves.
+    /// Wraps a configuration that resolves its own certificates.
     pub(crate) fn of_config(config: ServerConfig) -> Self {
         Self {
             config: Arc::new(config),
@@ -151,10 +153,11 @@ impl Tls {
         })
     }
 
-    /// Looks at the files, and takes the pair in them if it is another and good.
+    /// Reads the files, and switches to their pair if it is new and valid.
     ///
     /// # Errors
-    /// If it is another and can't be used: the old one stays. Said once for the same files.
+    /// If the new pair can't be used. The old pair stays in use, and the same contents are reported
+    /// only once.
     pub fn reload(&self) -> Result<Reloaded, TlsError> {
         let kept = self.kept.as_ref();
         let reloaded = kept.map_or(Ok(Reloaded::Unchanged), |kept| kept.reload());
@@ -162,7 +165,7 @@ impl Tls {
         reloaded
     }
 
-    /// Looks at the files again and again, and logs what it finds. Does not end.
+    /// Reloads the files periodically and logs the results. Never returns.
     #[boxed]
     pub async fn watch(self) {
         let mut ticks = interval(LOOK_AGAIN);
@@ -245,12 +248,12 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// The pair in use.
+/// The pair in use, with the state for reloading it.
 struct Kept {
     files: TlsFiles,
     pair: RwLock<Arc<TlsPair>>,
     replacement: RwLock<Option<Replacement>>,
-    /// Of both files' content, when last looked at.
+    /// The digest of both files at the last check.
     looked_at: Mutex<ContentDigest>,
 }
 
@@ -269,7 +272,8 @@ impl Kept {
         }
     }
 
-    /// After a failure the old pair stays, and the status reports its expiry.
+    /// Renews the pair if that is due. After a failure the old pair stays, and the status reports
+    /// its expiry.
     fn renew(&self) {
         let pair = Arc::clone(&self.pair.read());
         match pair.renewed(now_ms()) {
@@ -409,10 +413,10 @@ fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
         .to_vec())
 }
 
-/// HTTP/1.1 first, as S3 itself speaks it: most clients offer both, and then each transfer has a
-/// connection, and a TCP window, of its own. Over HTTP/2 the window of a stream is the limit: at 100 ms
-/// of distance an upload goes six times slower.
+/// HTTP/1.1 is preferred, as in S3 itself. Most clients offer both, and with HTTP/1.1 each transfer
+/// has its own connection and TCP window. Over HTTP/2 the stream window is the limit: at a latency
+/// of 100 ms, an upload is six times slower.
 const ALPN: [&[u8]; 2] = [b"http/1.1", b"h2"];
 
-/// How soon a renewed certificate is in use: two small files are read as often.
+/// Interval between checks for a new certificate. Each check reads two small files.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);

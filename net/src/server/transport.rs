@@ -1,6 +1,7 @@
-//! From an accepted socket to one that HTTP can be spoken over, with an end to every wait.
+//! Prepares an accepted socket for HTTP.
 //!
-//! First the PROXY protocol, where a trusted proxy speaks it; then TLS, where it is on.
+//! First the PROXY header is read, if a trusted proxy sends one. Then the TLS handshake runs, if
+//! TLS is enabled.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,17 +28,17 @@ pub struct Transport {
     pub proxies: Proxies,
 }
 
-/// By what a request came. A request carries it as an extension.
+/// The scheme that a request's client used. Each request carries it as an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scheme {
-    /// Plain.
+    /// Plain HTTP.
     Http,
-    /// Over TLS.
+    /// HTTP over TLS.
     Https,
 }
 
 impl Scheme {
-    /// As it stands in an address.
+    /// Returns the scheme as it appears in a URL.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -47,7 +48,7 @@ impl Scheme {
     }
 }
 
-/// Whom a connection or a request is with, and by what it came.
+/// The client's address and scheme, for a connection or a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Peer {
     /// The client, or a proxy that does not name it.
@@ -59,7 +60,7 @@ pub(super) struct Peer {
 #[derive(Debug, Clone, Copy)]
 pub struct TlsVersion(pub &'static str);
 
-/// Why no HTTP can be spoken.
+/// Why a connection failed before HTTP began.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TransportError {
     #[error(transparent)]
@@ -69,7 +70,7 @@ pub(super) enum TransportError {
 }
 
 impl Transport {
-    /// Finds out whom a connection is with, and by what the client reached the proxy that says so.
+    /// Returns the client's address and scheme, from the PROXY header if one is expected.
     pub(super) async fn announced(
         &self,
         socket: &mut Socket,
@@ -101,7 +102,7 @@ impl Transport {
         }
     }
 
-    /// Does what comes before HTTP.
+    /// Runs the TLS handshake, if the connection uses TLS.
     pub(super) async fn secured(
         &self,
         socket: Socket,
@@ -133,13 +134,14 @@ impl Transport {
         Ok((Wire::tls(stream, activity), peer))
     }
 
-    /// Whose share of connections and requests this is; `None` for a proxy that has many clients.
+    /// Returns the key for per-client limits, or `None` for a trusted proxy, which has many
+    /// clients.
     pub(super) fn sharer(&self, address: SocketAddr) -> Option<ClientKey> {
         (!self.proxies.trust(address)).then(|| ClientKey::of(address.ip()))
     }
 }
 
-/// Read at once of what a proxy says first: most say all in 60 bytes.
+/// Size of each read of the PROXY header. Most headers fit in 60 bytes.
 const PROXY_READ_BYTES: usize = 2048;
 
 /// The first byte of a TLS connection. No HTTP request begins with it.

@@ -1,4 +1,4 @@
-//! What HTTP is spoken over: the socket itself, or TLS on it.
+//! The stream below HTTP: the socket itself, or TLS over it.
 
 use std::io;
 use std::pin::Pin;
@@ -13,12 +13,12 @@ use super::socket::Socket;
 use crate::buffered::Buffered;
 use crate::peers::ShownCertificates;
 
-/// The bytes of HTTP, as the client meant them. Reports what comes in.
+/// The plaintext HTTP stream of a connection. Reports received bytes to the connection's activity.
 #[derive(Debug)]
 pub(super) struct Wire {
     stream: Stream,
     activity: Arc<Activity>,
-    /// It followed the bytes of the last read.
+    /// An error that followed the bytes of the last read. The next read returns it.
     read_error: Option<io::Error>,
 }
 
@@ -54,7 +54,7 @@ impl Wire {
         }
     }
 
-    /// What the client proved itself with when the connection began.
+    /// Returns the certificates that the client presented in the handshake.
     pub(super) fn shown_certificates(&self) -> Option<Arc<ShownCertificates>> {
         let Stream::Tls(tls) = &self.stream else {
             return None;

@@ -11,10 +11,10 @@ use super::scheme;
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// What one proxy says of the connection on which it got a request.
+/// One proxy's report of the connection on which it received a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Hop {
-    /// `None` where it does not say, or in words that mean nothing to us (`unknown`, `_hidden`).
+    /// `None` if the address is missing or unusable (`unknown`, `_hidden`).
     pub(super) address: Option<SocketAddr>,
     pub(super) scheme: Option<Scheme>,
 }
@@ -74,7 +74,7 @@ fn addresses(headers: &HeaderMap, name: HeaderName) -> Vec<Hop> {
     hops
 }
 
-/// The last of all `X-Forwarded-Proto`: that of the nearest proxy.
+/// Returns the last `X-Forwarded-Proto` value, which is that of the nearest proxy.
 pub(super) fn x_forwarded_proto(headers: &HeaderMap) -> Option<Scheme> {
     let last = headers.get_all("x-forwarded-proto").iter().next_back()?;
     scheme(last.to_str().ok()?.rsplit(',').next()?.trim())

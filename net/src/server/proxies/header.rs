@@ -1,4 +1,4 @@
-//! The PROXY protocol's first bytes, versions 1 and 2.
+//! Parses the header of the PROXY protocol, versions 1 and 2.
 //!
 //! Source: "The PROXY protocol, versions 1 & 2" (HAProxy, 2020).
 
@@ -8,21 +8,21 @@ use ppp::v2::{self, Addresses, Protocol, TypeLengthValues};
 
 use super::Scheme;
 
-/// What the first bytes of a connection are.
+/// The result of parsing the first bytes of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Parsed {
-    /// More must come.
+    /// More bytes are needed.
     Incomplete,
-    /// A header of `len` bytes. Without a client where the proxy speaks for itself.
+    /// A header of `len` bytes. `client` is `None` if the proxy connects on its own behalf.
     Complete {
         len: usize,
         client: Option<SocketAddr>,
-        /// By what the client reached the proxy, as far as that says so: version 2 can.
+        /// The scheme between the client and the proxy. Only version 2 can report it.
         scheme: Scheme,
     },
 }
 
-/// What began is no PROXY header that we read.
+/// The connection does not begin with a supported PROXY header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the connection does not begin with a PROXY header")]
 pub(in super::super) struct HeaderError;
@@ -84,8 +84,8 @@ fn port(text: &str) -> Result<u16, HeaderError> {
     text.parse().map_err(|_| HeaderError)
 }
 
-/// 12 bytes of mark, version and command, family and protocol, length; addresses; and further fields,
-/// each with its type and length.
+/// Parses a version 2 header: a 12-byte signature, version and command, family and protocol,
+/// length, addresses, and further type-length-value fields.
 fn parse_v2(bytes: &[u8]) -> Result<Parsed, HeaderError> {
     let Some(fixed) = bytes.first_chunk::<V2_FIXED_LEN>() else {
         return Ok(Parsed::Incomplete);
@@ -128,11 +128,11 @@ fn v2_client(bytes: &[u8]) -> Option<(Option<SocketAddr>, Scheme)> {
 }
 
 const V1_MARK: &[u8] = b"PROXY ";
-/// With its line end, says the specification.
+/// The specification's maximum, including the line ending.
 const V1_MAX_LEN: usize = 107;
 const V2_LOCAL: u8 = 0x20;
 const V2_PROXY: u8 = 0x21;
 const V2_FIXED_LEN: usize = 16;
-/// The longest there can be. Some proxies pass the client's whole certificate on.
+/// The maximum length of a header. Some proxies include the client's whole certificate.
 pub(in super::super) const MAX_LEN: usize = V2_FIXED_LEN + u16::MAX as usize;
 const PP2_CLIENT_SSL: u8 = 0x01;

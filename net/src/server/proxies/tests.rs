@@ -1,4 +1,4 @@
-//! Who is believed, and what.
+//! Tests of which proxies and forwarding headers are trusted.
 
 use super::*;
 
@@ -236,7 +236,8 @@ fn proxy_headers_of_both_versions_are_read() {
     let mut six = [0; 36];
     (six[0], six[1], six[15], six[32], six[33]) = (0x20, 0x01, 9, 0, 80);
     let more = [&four[..], &[4, 0, 3, 1, 2, 3]].concat();
-    // As HAProxy sends it: the bits, the result of verification, and the version as a field of its own.
+    // As HAProxy sends it: the client flags, the verification result, and the TLS version as a
+    // separate field.
     let tls = [&more[..], b"\x20\0\x0f\x01\0\0\0\0\x21\0\x07TLSv1.3"].concat();
     let no_tls = [&four[..], b"\x20\0\x05\0\0\0\0\0"].concat();
     for (bytes, expected) in [

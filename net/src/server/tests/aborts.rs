@@ -27,7 +27,7 @@ async fn send(server: &Server, request: &str) -> Client {
     client
 }
 
-/// A request that the service has and does not answer.
+/// Sends a request, and waits until the service is blocked on it.
 async fn waiting(server: &Server, method: &str) -> Client {
     let before = server.service.waiting.load(Ordering::SeqCst);
     let request = format!("{method} /wait HTTP/1.1\r\nHost: h\r\n\r\n");
@@ -119,7 +119,7 @@ async fn writes_have_a_limit_of_their_own_and_a_stop_cuts_off_the_rest() {
 async fn memory_pressure_ends_a_stalled_upload_and_no_download() {
     let server = Server::with(Limits {
         pressure: Pressure::new(|| true),
-        // Connections are checked four times within this.
+        // Connections are checked four times within this timeout.
         idle_timeout: Duration::from_secs(4),
         ..Limits::default()
     })

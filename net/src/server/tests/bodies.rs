@@ -1,4 +1,4 @@
-//! Bodies that nobody reads, and the client's `Expect`.
+//! Tests of request bodies that the service does not read, and of the `Expect` header.
 
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;

@@ -1,4 +1,4 @@
-//! Many clients, and one of them greedy: the others are still served.
+//! Tests that one greedy client does not keep others from being served.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::{Client, Limits, Server};
 
 const HELLO: &str = "GET /hello HTTP/1.1\r\nHost: h\r\n\r\n";
 const WAITING: &str = "GET /wait HTTP/1.1\r\nHost: h\r\n\r\n";
-/// Long before an idle connection would be closed for being idle.
+/// Much shorter than the idle timeout.
 const SOON: Duration = Duration::from_secs(30);
 
 /// A client at another address of this machine.
@@ -155,7 +155,7 @@ async fn thousands_of_idle_connections_shut_nobody_out() {
 
 #[tokio::test]
 async fn a_slow_body_gives_way_when_others_wait_for_memory() {
-    // Who is brisk must be so: a machine that stands still for a second makes it slow as well.
+    // Retry if the machine stalled for a second, because that makes the fast client slow too.
     for _ in 0..10 {
         if one_slow_and_one_brisk().await < Duration::from_secs(1) {
             return;
@@ -186,7 +186,7 @@ async fn only_some_connections_stay_open_after_a_long_body() {
     }
 }
 
-/// Gives the longest time that the brisk one sent nothing; if it was long, nothing was asserted.
+/// Returns the longest pause of the fast client. If the pause was long, the assertions are skipped.
 async fn one_slow_and_one_brisk() -> Duration {
     let pressed = Arc::new(AtomicBool::new(false));
     let asked = Arc::clone(&pressed);
@@ -205,7 +205,7 @@ async fn one_slow_and_one_brisk() -> Duration {
     sleep(Duration::from_millis(200)).await;
     pressed.store(true, Ordering::Relaxed);
     let began = Instant::now();
-    // 200 kB/s and 10 kB/s; 64 KiB/s is asked for.
+    // 200 kB/s and 10 kB/s. The minimum is 64 KiB/s.
     let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
     for _ in 0..50 {
         brisk.send(vec![b'x'; 20_000]).await;
@@ -218,7 +218,7 @@ async fn one_slow_and_one_brisk() -> Duration {
         return longest;
     }
     assert_eq!(slow.response().await, (400, "too slow".to_owned()));
-    // By the rule for all bodies it would have had a minute.
+    // Without memory pressure, the slow upload would have had a minute.
     assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
     assert_eq!(brisk.response().await.0, 200);
     longest

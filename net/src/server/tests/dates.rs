@@ -1,4 +1,4 @@
-//! Every answer says what time it is, once.
+//! Tests that every response has exactly one `Date` header.
 
 use std::time::{Duration, SystemTime};
 

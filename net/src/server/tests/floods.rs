@@ -1,5 +1,5 @@
-//! HTTP/2 frames that no library would send: each flood ends, costs a bounded number of requests,
-//! and leaves the server well.
+//! Tests with floods of HTTP/2 frames. Each flood must end, cause a bounded number of requests, and
+//! leave the server healthy.
 
 use std::time::Duration;
 
@@ -42,7 +42,8 @@ fn get(path: &str) -> Vec<u8> {
     block
 }
 
-/// A header that is not compressed, and that no table remembers. Shorter than 127 bytes each.
+/// Encodes a literal header without indexing. The name and the value must each be shorter than 127
+/// bytes.
 fn header(name: &str, value: &str) -> Vec<u8> {
     let mut block = vec![0, name.len() as u8];
     block.extend(name.bytes());
@@ -51,7 +52,7 @@ fn header(name: &str, value: &str) -> Vec<u8> {
     block
 }
 
-/// Says that it speaks HTTP/2. `settings`: pairs of identifier and value.
+/// Connects and sends the HTTP/2 preface. `settings` are pairs of identifier and value.
 async fn connect(server: &Server, settings: &[(u16, u32)]) -> Client {
     let mut client = server.connect().await;
     client.send("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
@@ -79,7 +80,7 @@ async fn next(client: &mut Client) -> Option<Frame> {
     })
 }
 
-/// Frames up to the first that `wanted` takes, or the end.
+/// Reads frames until one matches `wanted`, or the connection ends.
 async fn until(client: &mut Client, wanted: impl Fn(&Frame) -> bool) -> Option<Frame> {
     loop {
         match next(client).await {
@@ -90,10 +91,11 @@ async fn until(client: &mut Client, wanted: impl Fn(&Frame) -> bool) -> Option<F
     }
 }
 
-/// Sends `flood` until the server does not take it any more: how many bytes it took.
+/// Sends `flood` until the server stops reading or `most` is reached. Returns the number of bytes
+/// sent.
 async fn pour(client: &mut Client, mut flood: impl FnMut() -> Vec<u8>, most: usize) -> usize {
     let (mut reader, mut writer) = client.0.split();
-    // What the server says must be read, or it would only wait for us.
+    // Read the server's output, or it would just block on us.
     let listen = async {
         let mut heard = vec![0; 64 << 10];
         while matches!(reader.read(&mut heard).await, Ok(len) if len > 0) {}
@@ -176,7 +178,7 @@ async fn requests_that_are_reset_as_soon_as_sent_end_the_connection() {
 async fn more_requests_at_once_than_allowed_are_refused() {
     let server = Server::start().await;
     let mut client = connect(&server, &[]).await;
-    // Before we have acknowledged the server's limit we may not know it.
+    // Until it has acknowledged the server's settings, a client may exceed the stream limit.
     for stream in (1..=301).step_by(2) {
         let flags = END_STREAM | END_HEADERS;
         client
@@ -195,7 +197,7 @@ async fn more_requests_at_once_than_allowed_are_refused() {
 async fn a_head_that_is_too_large_is_refused_and_one_that_is_not_is_taken() {
     let server = Server::start().await;
     let mut client = connect(&server, &[]).await;
-    // As HTTP/2 counts: name and value and 32 bytes each.
+    // HTTP/2 counts the name, the value and 32 bytes for each header.
     let block = |headers: usize| {
         let more = header("x-m", &"v".repeat(93)).repeat(headers);
         [get("/head"), more].concat()
@@ -208,7 +210,7 @@ async fn a_head_that_is_too_large_is_refused_and_one_that_is_not_is_taken() {
     assert_eq!((answer.stream, answer.payload[0]), (1, 0x88), ":status 200");
     client.send(frame(HEADERS, flags, 3, &block(140))).await;
     let answer = until(&mut client, |frame| frame.stream == 3).await;
-    // 431, or the stream is reset: never a request.
+    // Expect 431 or a stream reset. The service must never see the request.
     assert!(answer.is_some_and(|frame| frame.payload.first() != Some(&0x88)));
     assert_eq!(server.service.seen().len(), 1);
     server.assert_well().await;
@@ -223,7 +225,7 @@ async fn pings_settings_and_empty_data_cost_nothing_that_grows() {
     ] {
         let mut client = connect(&server, &[]).await;
         let piece = piece.repeat(1000);
-        // Nothing is read: the answers have nowhere to go, so the server must stop to take more.
+        // Nothing is read, so the server can't send its replies and must stop reading.
         let mut sent = 0;
         while sent < 256 << 20 {
             match timeout(Duration::from_secs(2), client.0.write_all(&piece)).await {
@@ -260,7 +262,7 @@ async fn a_window_that_overflows_is_an_error() {
     server.assert_well().await;
 }
 
-/// It opens no window: to the socket it looks as if it had taken all that there is.
+/// The client opens no flow-control window, so the socket itself never blocks.
 #[tokio::test]
 async fn a_client_that_takes_nothing_of_a_stream_is_given_up() {
     let server = Server::with(Limits {

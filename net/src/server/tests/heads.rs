@@ -1,8 +1,8 @@
-//! Heads with several meanings, or none, or too large.
+//! Tests of request heads that are ambiguous, invalid or too large.
 
 use super::{Server, statuses};
 
-/// What a second request that was smuggled in would do.
+/// The request that the tests try to smuggle in.
 const SMUGGLED: &str = "GET /smuggled HTTP/1.1\r\nHost: h\r\n\r\n";
 
 #[tokio::test]
@@ -21,13 +21,13 @@ async fn requests_follow_each_other_on_a_connection() {
     assert_eq!(client.response().await, (200, "abc".to_owned()));
 }
 
-/// Each either is refused, or is read in the one way that RFC 9112 gives, and then the connection
-/// is closed. In none is what the attacker put behind it taken for a request.
+/// Each request is either refused, or read as RFC 9112 prescribes, and then the connection is
+/// closed. The smuggled bytes are never treated as a request.
 #[tokio::test]
 async fn nothing_is_smuggled() {
     let chunked = "5\r\nhello\r\n0\r\n\r\n";
     for (name, request, expected) in [
-        // The encoding counts, and the connection is closed behind it.
+        // The encoding takes precedence, and the connection is closed afterwards.
         (
             "both lengths, encoding last",
             format!(
@@ -191,8 +191,7 @@ async fn nothing_is_smuggled() {
     }
 }
 
-/// A line feed alone ends a line, as RFC 9112 (2.2) allows: one meaning, that of a line feed with a
-/// carriage return.
+/// A bare line feed ends a line just like CRLF, as RFC 9112 (2.2) allows.
 #[tokio::test]
 async fn a_line_feed_alone_ends_a_line() {
     let server = Server::start().await;
@@ -267,7 +266,7 @@ async fn a_head_is_bounded_in_all_its_dimensions() {
             format!("GET / HTTP/1.1\r\n{close}{}\r\n", "X: y\r\n".repeat(99)),
             400,
         ),
-        // hyper's own answer, before we see the request.
+        // hyper responds itself, before we see the request.
         (
             "257 headers",
             format!("GET / HTTP/1.1\r\n{close}{}\r\n", "X: y\r\n".repeat(255)),

@@ -1,4 +1,4 @@
-//! Every wait for a client ends.
+//! Tests that every wait for a client has a timeout.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::{Limits, Server};
 
 const SHORT: Duration = Duration::from_millis(300);
-/// Between the timeouts that are short here and those that are not (10 s at least).
+/// Longer than the shortened timeouts, and shorter than the defaults (at least 10 s).
 const MIDDLE: Duration = Duration::from_secs(9);
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn a_body_that_trickles_is_too_slow() {
 
 #[tokio::test]
 async fn a_body_that_is_slow_but_not_too_slow_is_taken() {
-    // Wide enough for a machine that is busy elsewhere.
+    // Long enough for a busy machine.
     let limits = Limits {
         body_rate_window: SHORT * 8,
         ..Limits::default()
@@ -142,7 +142,7 @@ async fn a_client_that_takes_its_answer_by_drops_is_given_up_and_one_that_is_slo
         ..Limits::default()
     })
     .await;
-    // Takes 200 B/s: nothing that the kernel would report within the window.
+    // Reads 200 B/s, too little for the kernel to report progress within the window.
     let mut dripping = server.connect().await;
     dripping.send("GET /big HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let drip = async {
@@ -152,7 +152,7 @@ async fn a_client_that_takes_its_answer_by_drops_is_given_up_and_one_that_is_slo
             sleep(Duration::from_millis(100)).await;
         }
     };
-    // Takes 2 MB/s, and would do so for half a minute.
+    // Reads 2 MB/s, at which the response would take half a minute.
     let mut slow = server.connect().await;
     slow.send("GET /big HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let take = async {

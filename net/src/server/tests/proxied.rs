@@ -1,4 +1,4 @@
-//! Proxies in front: the client that a trusted one names, and nobody else.
+//! Tests that only a trusted proxy can set the client's address.
 
 use super::super::{NamedBy, Network, Proxies, Transport};
 use super::{Limits, Server};
@@ -14,7 +14,7 @@ async fn behind(named_by: NamedBy, trusted: &str) -> Server {
 
 const ASK: &str = "GET /client HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
 
-/// Whom the server takes the client for.
+/// Returns the client address that the server sees for a request.
 async fn client(server: &Server, bytes: &[u8]) -> String {
     let answer = server.exchange(bytes).await;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));

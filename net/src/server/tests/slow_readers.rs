@@ -1,5 +1,5 @@
-//! A request ends when hyper has taken the last bytes of its answer. A client that is slow to read them
-//! still gets them.
+//! A request ends when hyper has taken the last bytes of its response. These tests check that a
+//! slow client still receives them.
 
 use std::time::Duration;
 
@@ -9,19 +9,20 @@ use tokio::time::{sleep, timeout};
 
 use super::{Client, Limits, Server, WAIT, tls};
 
-/// A handshake and a request fit into it on a busy machine.
+/// Long enough for a handshake and a request on a busy machine.
 const SHORT: Duration = Duration::from_secs(2);
 const BIG_BYTES: usize = 64 << 20;
 const HELLO: &str = "GET /hello HTTP/1.1\r\nHost: h\r\n\r\n";
 
-/// A connection whose kernel takes little that the client has not asked for.
+/// Connects with a small receive buffer.
 async fn connect(server: &Server) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
     socket.connect(server.address).await.unwrap()
 }
 
-/// Asks for a big answer and reads its head. The body is one piece, so the request has ended by then.
+/// Requests a big response and reads its head. The body is one piece, so the request has ended by
+/// then.
 async fn read_head(server: &Server, stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
     let request = b"GET /big HTTP/1.1\r\nHost: h\r\n\r\n";
     stream.write_all(request).await.unwrap();

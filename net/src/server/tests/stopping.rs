@@ -1,4 +1,4 @@
-//! A stop finishes what is in flight, and does not wait for ever.
+//! Tests that a shutdown finishes the requests in flight, but only until its deadline.
 
 use std::io::Write as _;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! HTTPS: both versions of HTTP, certificates that change, and clients that do not get to the point.
+//! Tests of HTTPS: both HTTP versions, certificate changes, and stalled handshakes.
 
 use std::assert_matches;
 use std::path::Path;
@@ -199,7 +199,7 @@ async fn a_handshake_that_does_not_go_on_is_given_up() {
     let mut silent = server.connect().await;
     assert!(silent.is_closed_within(Duration::from_secs(5)).await);
     let mut half = server.connect().await;
-    // The beginning of a ClientHello that is said to be longer.
+    // The beginning of a ClientHello whose declared length is longer.
     half.send(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")
         .await;
     assert!(half.is_closed_within(Duration::from_secs(5)).await);
@@ -230,7 +230,7 @@ async fn a_new_pair_is_used_for_new_connections_and_a_bad_one_never() {
     assert!(ask(&mut after, "/after").await.ends_with("GET h /after"));
     assert!(connect(&server, &first, &[]).await.is_err());
 
-    // Each is refused, said once, and the second pair stays in use.
+    // Each invalid pair is refused and reported once, and the second pair stays in use.
     let files = pair.files();
     let good_key = std::fs::read_to_string(&files.key).unwrap();
     let good_cert = std::fs::read_to_string(&files.cert).unwrap();
@@ -272,7 +272,7 @@ async fn no_request_fails_while_certificates_change() {
     let (pair, first) = Pair::new();
     let (server, tls) = server(pair.files(), Limits::default()).await;
     let server = Arc::new(server);
-    // Clients trust every certificate that there will be, as they would trust one authority.
+    // Clients trust both certificates in advance, as they would trust their authority.
     let second = pair.renew();
     let stop = Arc::new(AtomicBool::new(false));
     let asked = Arc::new(AtomicUsize::new(0));

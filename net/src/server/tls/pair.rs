@@ -22,12 +22,12 @@ pub struct TlsPair {
     pub begins_ms: u64,
     /// When it expires.
     pub ends_ms: u64,
-    /// Whether another certificate signed it, and none follows it.
+    /// Whether the certificate is not self-signed and the chain has no other certificate.
     pub lacks_issuer: bool,
     addresses: Vec<IpAddr>,
     pub(super) certified: Arc<CertifiedKey>,
     pem: Zeroizing<String>,
-    /// If its certificate and key follow those of the pair.
+    /// The issuer, if its certificate and key follow those of the pair in the file.
     issuer: Option<Arc<Authority>>,
     /// When the operator chose the pair, if its text says so in a first line `set-ms NUMBER`. PEM readers skip that line.
     pub set_ms: Option<u64>,
@@ -42,7 +42,7 @@ impl TlsPair {
         Self::new(&Contents::read(files)?, files)
     }
 
-    /// Parses the result of [`Self::pem`]. Errors call the text `source`.
+    /// Parses the result of [`Self::pem`]. `source` names the text in error messages.
     ///
     /// # Errors
     /// If the certificate or its key is missing.
@@ -91,7 +91,8 @@ impl TlsPair {
         })
     }
 
-    /// Whether the pair came with its issuer's key, as those from the own authority of `cluster init` do.
+    /// Returns whether the pair came with its issuer's key, as those that `cluster init` issues
+    /// itself do.
     #[must_use]
     pub const fn renews_itself(&self) -> bool {
         self.issuer.is_some()
@@ -148,8 +149,11 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Old files never come back, but a renewal of the files still takes effect. A pair that renews itself returns only if
-    /// the operator chooses it again: clients may no longer trust its authority.
+    /// Returns whether the replacement takes precedence over the pair from the files.
+    ///
+    /// Older files never take effect again, but renewed files do. A pair that renews itself takes
+    /// effect again only if the operator chooses it, because clients may no longer trust its
+    /// authority.
     pub(super) fn overrides(&self, files: &TlsPair, now_ms: u64) -> bool {
         let is_valid = (files.begins_ms..files.ends_ms).contains(&now_ms);
         let is_newer = match files.renews_itself() {
