@@ -20,10 +20,11 @@ use tokio_rustls::TlsConnector;
 use crate::buffered::Buffered;
 use crate::trust::Trust;
 
-/// What TLS may encrypt for one write to a socket. With rustls's 64 KiB a block and its checksum take three.
+/// Maximum bytes that TLS buffers for one socket write. With rustls's default of 64 KiB, a block
+/// and its checksum take three writes.
 pub(crate) const TLS_WRITE_BYTES: usize = 256 << 10;
 
-/// A connection, of either kind.
+/// A connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -33,41 +34,41 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub enum Wire {
     /// Without TLS.
     Plain,
-    /// With TLS, to a server that shows a certificate for this name.
+    /// With TLS, to a server that presents a certificate for this name.
     Tls(TlsConnector, ServerName<'static>),
 }
 
-/// Why TLS can't be spoken.
+/// Why a TLS client could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Nobody is trusted.
+    /// There are no trusted certificates.
     #[error(
         "this machine has no trusted CA certificates: install the package ca-certificates, or set \
          SSL_CERT_FILE to a file that contains them"
     )]
     NoRoots,
-    /// The file that names whom to trust names nobody.
+    /// The file of trusted certificates has no usable certificate.
     #[error("{} contains no usable CA certificate: {reason}", file.display())]
     NoCertificate {
         /// The file.
         file: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Whom to trust can't be told from the certificates.
+    /// No verifier could be built from the trusted certificates.
     #[error("the trusted CA certificates can't be used: {0}")]
     Authorities(#[from] VerifierBuilderError),
-    /// The host could be in no certificate.
+    /// The host is not a valid TLS server name.
     #[error("`{0}` is not a valid TLS server name")]
     Name(String),
-    /// Our own settings are refused.
+    /// The TLS library rejects our settings.
     #[error("can't set up TLS: {0}")]
     Setup(#[from] rustls::Error),
 }
 
 impl Wire {
-    /// TLS to a server that must show a certificate for `host`, from an authority that this machine
-    /// trusts. Reads the trusted certificates from disk.
+    /// Creates a TLS transport to a server that must present a certificate for `host`, from an
+    /// authority that this machine trusts. Reads the trusted certificates from disk.
     ///
     /// # Errors
     /// See [`TlsError`].
@@ -112,7 +113,7 @@ impl Wire {
     /// Connects to `host:port`.
     ///
     /// # Errors
-    /// What the network or the TLS handshake says.
+    /// If connecting or the TLS handshake fails.
     #[boxed]
     pub async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         let stream = TcpStream::connect(address).await?;
@@ -120,10 +121,10 @@ impl Wire {
         self.over(Box::new(stream)).await
     }
 
-    /// Speaks over a stream that is there already.
+    /// Runs the TLS handshake, if any, over an existing stream.
     ///
     /// # Errors
-    /// What the TLS handshake says.
+    /// If the handshake fails.
     #[boxed]
     pub async fn over(&self, stream: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
@@ -138,7 +139,7 @@ impl Wire {
     }
 }
 
-/// The host of an address as TLS names it.
+/// Converts a host to a TLS server name.
 pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
         .map_err(|_| TlsError::Name(host.to_owned()))
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
     use crate::trust::Names;
 
-    /// A server that says hello over TLS to whoever trusts it.
+    /// Starts a TLS server that sends a greeting to each client.
     async fn hello() -> (String, CertificateDer<'static>) {
         let params = CertificateParams::new(vec!["store.example".to_owned()]).unwrap();
         let (address, certificate) = hello_as(params).await;
@@ -235,8 +236,8 @@ mod tests {
         );
     }
 
-    /// What `openssl req -x509` makes: an authority that is its own server, with a name that nobody
-    /// connects to.
+    /// Uses a certificate like those from `openssl req -x509`: a self-signed authority whose name
+    /// matches no host.
     #[tokio::test]
     async fn a_server_is_known_by_the_certificate_in_the_file() {
         let mut params = CertificateParams::new(vec![]).unwrap();

@@ -48,7 +48,7 @@ impl Engine {
         remotes.engine(&gateway.with_import_source(Arc::new(remotes.clone())))
     }
 
-    /// The gateway that it was made with, which now also serves buckets that are being imported.
+    /// Returns the gateway, which has been extended to serve buckets that are being imported.
     #[must_use]
     pub const fn gateway(&self) -> &Gateway {
         &self.gateway

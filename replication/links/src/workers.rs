@@ -23,7 +23,7 @@ use crate::TransferError;
 pub const IMPORT: &str = "import";
 /// The name of [`LinkWorker`].
 pub const LINKS: &str = "links";
-/// Each holds a few pages of its source's listing in memory.
+/// Maximum number of concurrent imports. Each holds a few pages of its source's listing in memory.
 const IMPORTS_AT_ONCE: usize = 8;
 const RETRY: Backoff = Backoff::from_millis(500, 15_000);
 const COMPARE_EVERY_MS: u64 = 7 * 24 * 3_600_000;
@@ -215,7 +215,8 @@ impl Worker for LinkWorker {
         LINKS
     }
 
-    /// Mirrors and rules within this store write in the worker's region, so it should be one that is up.
+    /// Declines the lease if this region is down and another has a worker. Mirrors and rules within
+    /// this store write in the worker's region.
     async fn declines_lease(&mut self) -> Result<bool, MetadataError> {
         if self.metadata.is_embedded() {
             return Ok(false);
@@ -253,7 +254,7 @@ impl Worker for LinkWorker {
         self.jobs.retain(|id, it| wanted.get(id) == Some(it));
         let now_ms = self.metadata.now_ms();
         for route in routes.into_iter().filter(|it| !it.plan.is_disabled()) {
-            // Not a mirror: its source may be in use again.
+            // Mirrors are not compared periodically, because their source may be in use again.
             if !route.is_comparing
                 && !route.plan.is_mirror()
                 && (route.compared_ms.abs_diff(now_ms) > COMPARE_EVERY_MS

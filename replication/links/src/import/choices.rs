@@ -1,6 +1,7 @@
-//! Records a key's differences, and carries out the operator's choice.
+//! Records how a key differs from the source, and carries out the operator's choice.
 //!
-//! A key with a record is compared byte by byte in every pass, so only a repair or a choice ends its report.
+//! A key with a recorded difference is compared byte by byte in every pass, so only a repair or a
+//! choice clears the record.
 
 use futures::FutureExt;
 use holdfast_metadata::foreign::ImportPlace;
@@ -19,11 +20,12 @@ use super::sync_key::{Depth, KeySync, Mode, UNREADABLE, listed_fields};
 use crate::remote::{Result, TransferError};
 
 pub(super) enum Cause {
-    /// A new copy repairs it, unless a client has changed the version.
+    /// The copy is missing or outdated. Copying again repairs it, unless a client has changed the
+    /// version.
     Outdated(&'static str),
     /// A change here hides a later object that this store never saw.
     BothWrote,
-    /// A client wrote it to the source after the switch.
+    /// A client wrote the version to the source after the switch.
     AfterSwitch,
     /// The source has an older object than the one that was copied.
     Older(ImportPlace),
@@ -31,17 +33,19 @@ pub(super) enum Cause {
         theirs: Seen,
         is_conflict: bool,
     },
-    /// Its lock at the source has these headers, which can't be kept here.
+    /// The version's lock at the source has these headers, which this store can't keep.
     UnknownLock(String),
-    /// The source has deleted it before the switch, so clients no longer see its copy.
+    /// The source deleted the version before the switch, so clients no longer see its copy.
     Deleted,
-    /// The source has lost it, or deleted it after the switch.
+    /// The source lost the version, or deleted it after the switch.
     Absent,
-    /// It is lost here, and can't be imported again.
+    /// The version is lost here, and can't be imported again.
     Lost,
-    /// An old version of a mirrored key that only the source has. It has no place among the versions here.
+    /// An old version of a mirrored key that only the source has. It can't be ordered among the
+    /// versions here.
     Unknown,
-    /// An old version that the mirror sent has got these tags or this lock at the source.
+    /// An old version that the mirror sent has since been given these tags or this lock at the
+    /// source.
     RelabelledCopy(Seen),
 }
 
@@ -85,7 +89,8 @@ impl Finding {
         self.is_absent() || matches!(self.cause, Cause::Older(_))
     }
 
-    /// A choice about an absent version holds whatever a later pass makes of the absence.
+    /// Returns the kind to use in the fingerprint. A choice about an absent version stays valid
+    /// however a later pass classifies the absence.
     const fn kind_for_choice(&self) -> DifferenceKind {
         match self.is_absent() {
             true => DifferenceKind::Conflict,
@@ -152,7 +157,9 @@ pub(super) fn digest(state: &Value) -> String {
     hex::encode(Md5::digest(state.to_string()))
 }
 
-/// A choice that keeps the state here stays valid while only that state changes, or a hot key could never be decided.
+/// Returns a digest of both sides' states, to which a choice is bound. A choice that keeps the
+/// local state stays valid while only that state changes. Otherwise a frequently written key could
+/// never be resolved.
 fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> String {
     let there = digest(
         &findings
@@ -339,7 +346,7 @@ impl KeySync<'_> {
 
     async fn keep_here(&self, finding: &Finding) -> Result<()> {
         let sighting = match finding.cause {
-            // The difference stays on record, as an accepted one.
+            // The difference stays recorded, as accepted.
             Cause::Lost
             | Cause::Unknown
             | Cause::UnknownLock(_)
@@ -376,7 +383,7 @@ impl KeySync<'_> {
                     .await?
             }
             (Cause::BothWrote, _) => self.write_on_top(finding).await?,
-            // A sync leaves only a copy that a client has changed.
+            // After a sync, a copy is still outdated only if a client has changed it.
             (Cause::Outdated(_), Some(own))
                 if self.mode.repairs && own.is_current && own.version_id.is_null() =>
             {

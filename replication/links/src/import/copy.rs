@@ -24,15 +24,16 @@ use crate::Engine;
 use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 
 pub(super) enum Placement {
-    /// With the id, the ETag and the date that it has at the source.
+    /// As an imported version, with the id, ETag and date that it has at the source.
     Import(ImportPlace),
-    /// As a client's write.
+    /// As an ordinary client write on top of the existing versions.
     OnTop(WriteCondition),
 }
 
 struct VersionCopy<'a> {
     condition: WriteCondition,
-    /// An imported version gets its lock with its place instead.
+    /// The lock for an ordinary write. An imported version has its lock in its `ImportPlace`
+    /// instead.
     lock: ObjectLock,
     /// Whether the ETag is known to be computed from the MD5s of the parts, unless they are encrypted.
     has_md5_of_parts: bool,
@@ -43,7 +44,8 @@ struct VersionCopy<'a> {
 }
 
 impl Engine {
-    /// Frees the parts of copies that were killed. A copy that a gateway is making starts again.
+    /// Aborts the multipart uploads of interrupted copies. A copy that a gateway is still making
+    /// then starts again.
     pub(super) async fn abort_import_uploads(&self, bucket: BucketId) -> Result<()> {
         let mut last: Option<Upload> = None;
         loop {
@@ -165,7 +167,7 @@ impl VersionCopy<'_> {
 
     async fn whole(self, description: Description, bytes: ByteStream) -> Result<()> {
         let mut claims = no_claims();
-        // The checksum of a multipart object may be one of checksums.
+        // The checksum of a multipart object may be a checksum of its parts' checksums.
         if let Some(checksum) = description
             .checksum
             .clone()
@@ -173,7 +175,9 @@ impl VersionCopy<'_> {
         {
             claims.checksum = ChecksumClaim::Value(checksum);
         }
-        // Most stores follow AWS, and a proxy may hide its name. MinIO, and a Holdfast that has imported the object, may not.
+        // With SSE-S3, assume that the ETag is an MD5: most stores follow AWS, and a proxy may hide
+        // that a store is AWS. It may not be one at MinIO, or at a Holdfast that has imported the
+        // object.
         let is_only_check = description.has_server_key
             && description.checksum.is_none()
             && !self.source.was_minio();
@@ -279,7 +283,8 @@ impl VersionCopy<'_> {
             len,
             no_claims(),
         );
-        // The ETag of a part that is encrypted here is no MD5, so the digest is read on its way to the gateway.
+        // If the part is encrypted here, its ETag is not an MD5. So capture the digest as the body
+        // passes to the gateway.
         let digests = std::mem::take(&mut body.digests)
             .take()
             .map(|it| it.expect("the body has ended"))

@@ -1,8 +1,9 @@
-//! Copies whose version the source no longer has.
+//! Handles imported copies whose version the source no longer has.
 //!
-//! Until the switch, clients do not see such a copy, and a sync with `--delete` removes it. A delete looks like the
-//! loss of a drive or a rollback, so the bytes always move to another bucket. The copy stays visible, as a conflict, if the
-//! source shows signs of a rollback, if it looks emptied, or if clients may have relied on the copy since the switch.
+//! Until the switch, clients do not see such a copy, and a sync with `--delete` removes it. A
+//! delete can't be distinguished from a lost drive or a rollback, so the bytes always move to
+//! another bucket. The copy stays visible, as a conflict, if the source shows signs of a rollback,
+//! if it looks wiped, or if clients may have relied on the copy since the switch.
 
 use std::collections::BTreeMap;
 
@@ -30,11 +31,11 @@ const LOOKUPS_AT_ONCE: usize = 16;
 /// The treatment of a copy that the source lacks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Disposal {
-    /// A client is about to replace it.
+    /// Remove it, because a client is about to replace it.
     Remove,
-    /// The source has deleted it, or has lost it.
+    /// Move it to the set-aside bucket, because the source has deleted or lost it.
     SetAside,
-    /// An operator decides.
+    /// Record a conflict for an operator to resolve.
     Dispute,
 }
 
@@ -64,7 +65,7 @@ fn absent<'s>(state: &'s KeyState, at_source: &[Version]) -> Vec<&'s Version> {
 }
 
 impl Engine {
-    /// Those of these copies that clients must not see, given that the source lacks them.
+    /// Given copies that the source lacks, returns those that clients must not see.
     pub(super) async fn hidden_among<'v>(
         &self,
         source: &Source,
@@ -102,7 +103,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Both sides of keys that a listing of the source lacks, or shows only in part.
+    /// Returns the source's versions and the local state of keys that a listing of the source
+    /// lacks, or shows only in part.
     pub(super) async fn look_up_keys(
         &self,
         source: &Source,
@@ -116,7 +118,7 @@ impl Engine {
         lookups.boxed().try_collect().await
     }
 
-    /// Removes a key's hidden copies, so that the command of a client's write does not find them.
+    /// Removes a key's hidden copies, so that they do not affect a client's write.
     pub(super) async fn follow_deletes(
         &self,
         bucket: BucketId,
@@ -132,7 +134,7 @@ impl Engine {
                 return Ok(());
             }
             let theirs = source.all_versions_of(key, &state).await?;
-            // Those beneath the source's current version can wait for a pass.
+            // Copies older than the source's current version can wait for a pass.
             let (mut copies, current) = (absent(&state, &theirs), theirs.first());
             copies
                 .retain(|own| current.is_none_or(|it| own.last_modified_ms >= it.last_modified_ms));
@@ -171,8 +173,12 @@ impl Engine {
         Ok(self.metadata.retract_imported(copy).await?)
     }
 
-    /// It has versioning, and only root keys can use it: a user's Deny for the imported bucket would not apply there.
-    /// Also returns a handle for it, because that of a client's request can change only the request's bucket.
+    /// Returns the name of the set-aside bucket, and creates it if needed. It has versioning, and
+    /// only root keys can use it, because a user's Deny for the imported bucket would not apply
+    /// there.
+    ///
+    /// Also returns a metadata handle for it, because the handle of a client's request can change
+    /// only the request's bucket.
     async fn open_set_aside_bucket(&self, source: &Source) -> Result<(String, Metadata)> {
         let imported = &self.gateway.existing_bucket(&source.name).await?.bucket;
         let name = set_aside_bucket(&imported.name, imported.id);
@@ -204,7 +210,8 @@ impl Engine {
         Ok((name, metadata))
     }
 
-    /// No client can delete such a version, so the source has lost it.
+    /// Returns whether the copy has an active compliance retention. No client can delete such a
+    /// version, so if it is absent, the source has lost it.
     async fn is_under_compliance(&self, copy: &Version) -> Result<bool> {
         let retention = self.labels_of(copy).await?.lock.retention;
         Ok(retention.is_some_and(|it| {

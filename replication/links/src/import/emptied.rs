@@ -16,9 +16,11 @@ pub(super) struct EmptiedCheck<'a> {
     source: &'a Source,
     metadata: &'a Metadata,
     awaited_keys: Vec<String>,
-    /// Where the source last had a known version. Looking there first saves a scan for each page.
+    /// The page on which the source last had a known version. Checking it first saves a scan for
+    /// each page.
     found_at: PassCursor,
-    /// The bucket has a new creation date, so only an imported version shows that it is the same.
+    /// The bucket has a new creation date, so only an imported version can prove that it is the
+    /// same bucket.
     may_be_another: bool,
 }
 
@@ -41,7 +43,7 @@ impl<'a> EmptiedCheck<'a> {
         ))
     }
 
-    /// Refuses a source that was emptied or exchanged during the pass.
+    /// Refuses a source that was wiped or replaced during the pass.
     pub(super) async fn before_page(&mut self, page: &Page) -> Result<()> {
         let source = self.source;
         self.may_be_another =
@@ -141,14 +143,16 @@ impl<'a> EmptiedCheck<'a> {
     }
 }
 
-/// An overwrite without versioning is no loss: the id stays `null`.
+/// Returns whether an imported version is missing from `listed`. An overwrite without versioning
+/// does not count, because the id stays `null`.
 fn has_lost_version(listed: &[Version], state: &KeyState) -> bool {
     state
         .unchanged_imports()
         .any(|own| listed.iter().all(|it| it.version_id != own.version_id))
 }
 
-/// False for a mirrored key, whose object at the source may have been sent after a wipe.
+/// Returns whether a client has replaced or deleted the listed version here. Returns false for a
+/// mirrored key, whose object may have been sent to the source after a wipe.
 fn is_replaced_here(listed: &Version, state: &KeyState) -> bool {
     !state.is_detached()
         && match state

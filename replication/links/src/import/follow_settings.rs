@@ -13,7 +13,8 @@ use super::source::Source;
 use crate::Engine;
 use crate::remote::{Result, TransferError, retrying};
 
-/// So many of the source's earlier documents are recognised when they return.
+/// Number of earlier documents of a setting that are remembered, to detect that the source has
+/// reverted to one.
 const MAX_EARLIER: usize = 8;
 const EARLIER_DOCUMENT: &str =
     "the source has an earlier document again, so it may have gone back in time";
@@ -34,7 +35,8 @@ struct SettingSync<'a> {
     engine: &'a Engine,
     source: &'a Source,
     setting: Setting,
-    /// `None` if a release that kept no record has started the import.
+    /// The setting as last merged. `None` if the import was started by a release that did not
+    /// record it.
     base: Option<&'a SeenSetting>,
     /// MinIO has run again since this setting was last compared, so a change here is a conflict.
     is_after_return: bool,
@@ -52,7 +54,8 @@ impl Engine {
         Box::pin(async move { self.follow_settings(import).await.map(drop) })
     }
 
-    /// Returns the settings that still differ, each with the reason.
+    /// Merges the source's settings into the bucket. Returns the settings that still differ, each
+    /// with the reason.
     pub(super) async fn follow_settings(
         &self,
         import: &Import,
@@ -63,7 +66,7 @@ impl Engine {
             Vec::new(),
         );
         for setting in source.imported_settings() {
-            // This record has the stamp of MinIO's run after which the setting was settled.
+            // This record holds the stamp of the MinIO run after which the setting was last merged.
             let mark = format!("after-return:{}", setting.name);
             let settled = SeenSetting {
                 there: Some(source.stamp().to_owned()),
@@ -206,8 +209,9 @@ impl SettingSync<'_> {
         Ok(Merged::Differs(reason))
     }
 
-    /// Removes a policy that came from MinIO's volume and is outdated there, and returns the new base. It only gives rights
-    /// to anonymous callers, and would give them MinIO's new objects too.
+    /// Removes a bucket policy that came from MinIO's volume and is outdated there, and returns the
+    /// new base. The policy only grants rights to anonymous callers, and would expose MinIO's new
+    /// objects to them too.
     async fn remove_unchanged(&self) -> Result<Option<SeenSetting>> {
         let here = self.engine.own_setting(self.source, self.setting).await?;
         let is_unchanged = |base: &&SeenSetting| {

@@ -1,4 +1,4 @@
-//! Evidence that the source is still the same bucket, and has not gone back in time.
+//! Checks that the source is still the same bucket, and has not been rolled back.
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{KeyState, PassCursor};
@@ -15,15 +15,16 @@ use crate::remote::{Result, TransferError};
 /// The signs of a rollback in one listing of the whole source.
 #[derive(Default)]
 pub(super) struct History {
-    /// The newest version that was written before any undecided loss.
+    /// The newest version that was written before any unresolved loss.
     witness: Option<Version>,
     /// The source has an older object or setting than the one that was copied.
     has_older_state: bool,
 }
 
 impl Source {
-    /// How far the source's clock is ahead, and whether its listings have whole seconds. The header has whole seconds
-    /// too, so the offset is the least that fits it.
+    /// Returns how far the source's clock is ahead, and whether its listings have only whole
+    /// seconds. The `Date` header also has whole seconds, so the result is the smallest offset
+    /// consistent with it.
     pub(super) async fn read_clock(&self, metadata: &Metadata) -> Result<(i64, bool)> {
         let sent_ms = metadata.now_ms().cast_signed();
         let head = self.request(Method::HEAD, "").send().await?;
@@ -67,13 +68,15 @@ impl Source {
         Ok(self.read_created().await?.is_some_and(|it| it != *known))
     }
 
-    /// A newer version proves nothing: it may have been written after a wipe, and imported for a client's request.
+    /// Returns whether a version is old enough to identify the source. A newer one proves nothing:
+    /// it may have been written after a wipe, and imported for a client's request.
     pub(super) fn is_earlier(&self, listed: &Version) -> bool {
         self.newest_listed_ms
             .is_none_or(|ms| listed.last_modified_ms <= ms)
     }
 
-    /// Must precede the use of a source's object in place of a copy here.
+    /// Fails if the source may be another bucket. Call it before using a source's object in place
+    /// of a local copy.
     pub(super) async fn check_identity(&self) -> Result<()> {
         match self.may_be_another().await? {
             false => Ok(()),
@@ -107,7 +110,8 @@ impl Source {
         Ok(self.history(metadata).await?.has_older_state)
     }
 
-    /// Whether the absence of `own` is no effect of a rollback, which would also have removed all later versions.
+    /// Returns whether the source still has a later version than `own`. If so, a rollback can't
+    /// explain the absence of `own`, because it would have removed all later versions too.
     pub(super) async fn has_later_version_than(
         &self,
         metadata: &Metadata,
@@ -123,7 +127,7 @@ impl Source {
         else {
             return Ok(false);
         };
-        // The source may have gone back during this pass.
+        // Check again, because the source may have been rolled back during this pass.
         let found = self
             .find(
                 &String::from_utf8_lossy(&witness.key),
@@ -133,7 +137,7 @@ impl Source {
         Ok(found.is_some_and(|it| it.etag == witness.etag))
     }
 
-    /// Read once in a pass.
+    /// Returns the source's history, which is read once per pass.
     async fn history(&self, metadata: &Metadata) -> Result<&History> {
         self.history
             .get_or_try_init(|| self.read_history(metadata))
@@ -165,7 +169,8 @@ impl Source {
     }
 }
 
-/// Only the id `null` can name another object later.
+/// Returns whether the source's `null` version is older than its copy here. No other id can be
+/// reused for another object.
 fn has_older_object(listed: &[Version], state: &KeyState) -> bool {
     let is_null = |it: &&Version| it.version_id.is_null();
     let pair = listed

@@ -18,7 +18,8 @@ impl Engine {
         Ok(labels)
     }
 
-    /// Merges the labels of `own`. Tags that only vanish, or that it had before, may be a rollback's and are a conflict.
+    /// Merges the labels of `own`. If the source only removed tags, or returned to earlier tags, it
+    /// may have been rolled back, so that is a conflict.
     pub(super) async fn merged_labels(
         &self,
         own: &Version,
@@ -70,7 +71,8 @@ fn changed_side<'a, T: PartialEq>(
     (label(base?) == label(ours)).then_some(theirs)
 }
 
-/// A hold that a client has lifted is `OFF`, not absent. Retention usually only grows.
+/// Returns whether `lock` may predate `known`. A hold that a client has lifted is `OFF`, not
+/// absent, and retention usually only grows.
 fn may_be_older(lock: LockState, known: LockState, now_ms: u64) -> bool {
     let is_weakened = known
         .retention

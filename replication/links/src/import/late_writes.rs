@@ -1,7 +1,8 @@
 //! Finds objects that clients wrote to the source after its import had finished.
 //!
-//! Dates don't show them: AWS dates an object in parts by the start of its upload, and lists whole seconds. So the last
-//! pass records the versions that it compares, and every other one is late.
+//! Dates are not enough: AWS dates a multipart object by the start of its upload, and lists whole
+//! seconds. So the last pass records the versions that it compares, and every other version counts
+//! as late.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +22,12 @@ use crate::remote::{Result, TransferError};
 /// A date in whole seconds, and the measurement of the source's clock, can each be off by a second.
 const DATE_ERROR_MS: u64 = 2000;
 
-/// One page of the search.
+/// One page of the scan for late writes.
 #[derive(Default)]
 pub struct LateWrites {
-    /// Keys whose object at the source never came here.
+    /// Keys whose object at the source was never imported.
     pub keys: Vec<ImportProblem>,
-    /// The versions that were checked.
+    /// Number of versions that were checked.
     pub versions: u64,
     /// Where the next page begins.
     pub next: Option<PassCursor>,
@@ -35,9 +36,10 @@ pub struct LateWrites {
 /// Which versions of a page the last pass has compared.
 enum Compared {
     Recorded(BTreeSet<VersionDigest>),
-    /// Those before this date. MinIO dates an object by the end of its upload.
+    /// The versions before this date. MinIO dates an object by the end of its upload.
     Before(u64),
-    /// The same, but one in parts may be later than its date. Releases up to 0.22 kept no record.
+    /// The single-part versions before this date, because a multipart object may be later than its
+    /// date. For imports by releases up to 0.22, which kept no record.
     WholeBefore(u64),
 }
 
@@ -52,7 +54,8 @@ impl Compared {
 }
 
 impl Engine {
-    /// Records a page of the last pass. The import finishes only if each of its keys agrees or is decided.
+    /// Records a page of the last pass. The import finishes only if each key matches the source or
+    /// has been resolved.
     pub(super) async fn record_at_finish(&self, bucket: BucketId, page: &Page) -> Result<()> {
         let recorded = self.metadata.record_at_finish(bucket, digests(page));
         Ok(recorded.await?)
@@ -153,7 +156,7 @@ fn digests(page: &Page) -> BTreeSet<VersionDigest> {
     objects.map(digest).collect()
 }
 
-/// Stored, so its input must not change.
+/// Returns a version's digest. Digests are stored, so the input must not change.
 fn digest(version: &Version) -> VersionDigest {
     let fields = serde_json::json!([version.key, listed_fields(version)]);
     Md5::digest(fields.to_string()).into()

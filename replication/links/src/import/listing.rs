@@ -1,7 +1,8 @@
-//! Listings that show a bucket and the source of its import as one.
+//! Listings that merge a bucket with the source of its import.
 //!
-//! The source is read first, then which of its keys are decided here, then the rows here. Keys only move from there to
-//! here, so one that arrives meanwhile is found twice and never missed.
+//! The order of reads is: the source, then which of its keys have local state, then the local rows.
+//! Keys only move from the source to this store, so a key that is copied in between is found twice
+//! and never missed.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +19,10 @@ use crate::Engine;
 use crate::remote::Result;
 
 const MAX_UNSORTED_PAGES: usize = 10;
-/// The page size of a search for any visible key, which may have to pass many deleted ones.
+/// The page size of a search for any visible key, which may have to skip many deleted ones.
 const KEYS_TO_FIND_ONE: usize = 19;
 
-/// By key or common prefix.
+/// Listing entries by key or common prefix.
 type Entries = BTreeMap<Vec<u8>, Vec<ListEntry>>;
 
 struct Merge<'a> {
@@ -115,8 +116,9 @@ impl Merge<'_> {
         }
     }
 
-    /// The pages of an unsorted listing can't be merged one by one, so it is read to its end. After the copy, the
-    /// keys that a merge would miss are here.
+    /// Reads a page of the source. The pages of an unsorted listing can't be merged one by one, so
+    /// it is read to its end. That is unnecessary once the bucket is copied, because the keys that
+    /// a merge would miss are then here.
     async fn source_page(&self, list: ListRequest<'_>, from: &Marker) -> Result<Page> {
         if !self.source.is_unsorted || self.source.was_copied {
             return self.source.list(list, from).await;
@@ -143,7 +145,8 @@ impl Merge<'_> {
         Err(provoked("The source of this bucket's import does not sort its listings. Until it is copied, list at most 10,000 entries: use a prefix.").into())
     }
 
-    /// The entries up to the end of the shorter of the two pages, and that end unless both are the last.
+    /// Merges a page of the source with a local page. Returns the entries up to the end of the
+    /// shorter page, and that end unless both pages are the last.
     async fn merge(&self, query: &ListQuery, page: Page) -> Result<(Vec<ListEntry>, Option<End>)> {
         let last = page
             .keys
@@ -279,7 +282,8 @@ impl Merge<'_> {
         Ok(())
     }
 
-    /// Saves a listing of the source for a folder that clients created here.
+    /// Returns whether the first key below `prefix` was written by a client here. If so, the source
+    /// need not be listed for this folder.
     async fn begins_with_own_write(&self, prefix: &[u8]) -> Result<bool> {
         let query = self.below(prefix, 1);
         let own = self.engine.list_own(&query, self.has_versions).await?;
@@ -303,7 +307,8 @@ impl Merge<'_> {
             });
         }
         let here: std::collections::HashSet<_> = versions.iter().map(|it| &it.version_id).collect();
-        // A copy that a client has retagged still ends the newer versions. Its date may lack the milliseconds.
+        // A copy that a client has retagged still marks where the source's newer versions end. Its
+        // date may lack the milliseconds.
         let copies: std::collections::HashSet<_> = versions
             .iter()
             .filter(|it| it.is_imported())
@@ -327,7 +332,7 @@ impl Merge<'_> {
         versions
     }
 
-    /// False if clients have deleted everything under a prefix, on either side.
+    /// Returns whether any key under `prefix` is visible, on either side.
     async fn has_any(&self, prefix: &[u8]) -> Result<bool> {
         let page = self.page(self.below(prefix, KEYS_TO_FIND_ONE)).await?;
         Ok(!page.entries.is_empty())
@@ -375,7 +380,8 @@ impl Merge<'_> {
         Ok(merged.collect())
     }
 
-    /// All versions if that of the id is gone, as in any bucket.
+    /// Returns the key's versions that are older than `id`. If that version is gone, returns all
+    /// versions, as any bucket does.
     async fn older_versions(&self, key: &str, id: &str) -> Result<Vec<ListEntry>> {
         let (engine, source) = (self.engine, &self.source);
         let state = engine.key_state(source.bucket, key).await?;

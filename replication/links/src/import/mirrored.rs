@@ -1,4 +1,5 @@
-//! The mirror's part in the result of a pass. It compares the keys that it has written to the source.
+//! Adds the mirror's differences to the result of a pass. The mirror itself compares the keys that
+//! it has written to the source.
 
 use std::time::Duration;
 

@@ -1,10 +1,17 @@
-//! Live import: a bucket serves what it lacks from another store, while a worker copies it.
+//! Live import: a bucket serves its missing objects from another store (the *source*) while a
+//! worker copies them.
 //!
-//! `serve` answers the gateway, by `read_through` and `listing`.
-//! `pass` walks the source and calls `sync_key`, which calls `copy` and `labels`. `choices` records what remains.
-//! `deleted` decides about copies that the source no longer has.
-//! For MinIO's volume, `volume_pass` copies only what `space` admits, and deletes MinIO's files for a `release`, whose
-//! space `release_space` forecasts. `returned` finds the conflicts after MinIO has run again.
+//! A *pass* is one walk over the source's listing. The *switch* is the moment when clients stop
+//! writing to the source. In this module, "here" means this store and "there" means the source.
+//!
+//! - `serve` handles the gateway's calls, using `read_through` and `listing`.
+//! - `pass` walks the source and calls `sync_key`, which calls `copy` and `labels`.
+//! - `choices` records the differences that remain.
+//! - `deleted` handles copies that the source no longer has.
+//! - `volume_pass` copies from MinIO's volume as far as `space` allows. In a `release` it also
+//!   deletes MinIO's files, and `release_space` forecasts the space for that.
+//! - `returned` finds the conflicts after MinIO has run again.
+//!
 //! [`holdfast_metadata::imports`] states the rules that all of them rely on.
 
 mod choices;

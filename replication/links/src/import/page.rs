@@ -21,7 +21,7 @@ pub(super) struct Page {
     /// The recorded differences of those keys.
     pub(super) records: BTreeMap<String, DifferenceRecord>,
     pub(super) next: Option<PassCursor>,
-    /// The next page has the same listed keys, with more deleted ones.
+    /// Whether the next page repeats these listed keys, to cover more deleted ones.
     pub(super) is_listed_again: bool,
 }
 

@@ -29,11 +29,11 @@ use super::volume_pass::{Admission, VolumePass};
 use crate::Engine;
 use crate::remote::{Result, TransferError, retrying};
 
-/// How far the pass runs ahead of a key that takes long.
+/// Maximum number of keys by which the pass runs ahead of a slow key.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// The seconds between the attempts of a verification while this store answers 503. They are limited, because a copy whose
-/// loss is not recorded yet gets 503 too.
+/// The pauses, in seconds, between the attempts of a verification while this store responds with
+/// 503. They are limited, because a lost copy also gets 503 until its loss is recorded.
 const OUTAGE_PAUSES: [u64; 5] = [2, 4, 8, 16, 32];
 const MAX_LISTED_PROBLEMS: usize = 50;
 const MAX_AWAITED_KEYS: usize = 50;
@@ -55,7 +55,7 @@ type Work = BoxFuture<'static, Result<Step>>;
 struct Walk {
     engine: Engine,
     source: Source,
-    /// `None` only counts.
+    /// `None` if the walk only counts keys.
     mode: Option<Mode>,
     /// Limits the keys that wait for the link's slots, so that a mirror's key does not queue behind [`KEYS_AHEAD`] others.
     turns: Semaphore,
@@ -187,7 +187,7 @@ impl Engine {
         Ok(self.metadata.begin_import_phase(&next).await?)
     }
 
-    /// Refuses a source that was wiped or exchanged, and otherwise accepts its creation date.
+    /// Refuses a source that was wiped or replaced, and otherwise accepts its creation date.
     async fn check_source(&self, import: &mut Import) -> Result<()> {
         let source = self.source_of(import).await?;
         let created = retrying(TransferError::is_brief, |_| source.read_created()).await?;
@@ -320,7 +320,7 @@ impl Engine {
     }
 }
 
-/// A release empties the volume on purpose.
+/// Returns whether a release has begun, which empties the volume on purpose.
 fn was_released(import: &Import) -> bool {
     let facts = import.job.source.volume.as_ref();
     facts.is_some_and(|it| it.released_ms.is_some())
@@ -394,7 +394,8 @@ impl Walk {
         work
     }
 
-    /// An error stops the pass. A failure that concerns only this key is an outcome.
+    /// Processes one key. An error stops the pass. A failure that concerns only this key is
+    /// returned as an `Outcome`.
     async fn key(
         self: Arc<Self>,
         key: String,

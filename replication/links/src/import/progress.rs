@@ -1,7 +1,9 @@
-//! The progress of a pass between the keys that it has counted, and its time left.
+//! The progress of a pass within the keys that are in flight, and the estimate of its remaining
+//! time.
 //!
-//! A pass counts keys in order, so its tally stands still during a large object. Its speed also changes: a second pass
-//! skips the keys that have arrived. So bytes count as they are received, and the estimate uses the recent speed.
+//! A pass counts keys in order, so its tally does not move during a large object. Its speed also
+//! changes, because a second pass skips the keys that are already copied. So bytes count as they
+//! are received, and the estimate uses the recent speed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,9 +12,9 @@ use std::time::Duration;
 
 use holdfast_runtime::time_left;
 
-/// An object costs about as much time as so many bytes.
+/// The fixed cost of an object, expressed as bytes that take the same time.
 const BYTES_PER_VERSION: u64 = 100_000;
-/// The speed is that of this last part of the pass.
+/// The period over which the speed is measured.
 const WINDOW_MS: u64 = 60_000;
 
 /// The keys that a pass has begun and not counted yet, in order: the size of each, and the bytes received.
@@ -40,7 +42,7 @@ impl KeysAhead {
     }
 }
 
-/// The cost of versions with so many bytes, in the unit of [`Forecast`].
+/// Returns the cost of `versions` versions with `bytes` in total, in the unit of [`Forecast`].
 pub(super) const fn cost(versions: u64, bytes: u64) -> u64 {
     bytes.saturating_add(versions.saturating_mul(BYTES_PER_VERSION))
 }
@@ -57,7 +59,7 @@ impl Forecast {
         let readings = self.0.iter().zip(self.0.iter().skip(1));
         let steps =
             readings.map(|(old, new)| (new.1.saturating_sub(old.1), new.0.saturating_sub(old.0)));
-        // The largest step is left out: it may be a jump over keys that had arrived.
+        // Ignore the largest step, which may be a jump over keys that were already copied.
         let jump = steps.clone().max()?;
         let (progress, ms) = steps.fold((0, 0), |sum, step| (sum.0 + step.0, sum.1 + step.1));
         let (progress, ms, left) = (progress - jump.0, ms - jump.1, total.saturating_sub(done));

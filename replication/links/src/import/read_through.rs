@@ -1,6 +1,7 @@
 //! Clients' reads and writes during an import.
 //!
-//! Until a sync after the switch has ended, the source decides each key that no client has changed here.
+//! Until a sync after the switch has ended, the source is authoritative for each key that no client
+//! has changed here.
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_gateway::ops::transfer::{SourceLookup, provoked};
@@ -18,7 +19,8 @@ use super::volume_pass::missing_bytes;
 use crate::Engine;
 use crate::remote::{Description, Result, TransferError};
 
-/// A request that began during an import continues after its end with the rows that are here.
+/// Maps `Changed` to `None`, so that a request that outlasts the import continues with the local
+/// rows.
 pub(super) fn unless_ended<T>(
     result: std::result::Result<T, impl Into<TransferError>>,
 ) -> Result<Option<T>> {
@@ -28,7 +30,8 @@ pub(super) fn unless_ended<T>(
     }
 }
 
-/// With versioning, the source can have a new version above one that was retagged here.
+/// Returns whether the local state is authoritative. With versioning, the source can still have a
+/// new version above one that was retagged here.
 fn is_decided_here(own: &VersionState, id: Option<&str>) -> bool {
     match &own.version {
         Some(version) => {
@@ -169,7 +172,8 @@ impl Engine {
             .await?)
     }
 
-    /// The bytes of a version at the source; `None` if it has to be looked up again.
+    /// Reads a version's bytes from the source. Returns `None` if the version has to be looked up
+    /// again.
     pub(crate) async fn read_at_source(
         &self,
         version: &Version,
@@ -227,7 +231,8 @@ impl Engine {
         .map(drop)
     }
 
-    /// MinIO's volume may share the disk, so a copy that does not fit would fill it for all other uploads.
+    /// Reserves space for copying a key from MinIO's volume. The volume may share the disk, so a
+    /// copy that does not fit would fill it and block all other uploads.
     async fn claim_space(&self, source: &Source, key: &str, mode: Mode) -> Result<Option<Claim>> {
         if source.remote.volume.is_none() {
             return Ok(None);
@@ -251,7 +256,7 @@ impl Engine {
         })
     }
 
-    /// The mirror's comparison of a key that no client has changed here.
+    /// Compares, for the mirror, a key that no client has changed here.
     pub(crate) async fn compare_imported_key(&self, bucket: BucketId, key: &str) -> Result<()> {
         let sync = KeySync {
             engine: self,
@@ -323,7 +328,8 @@ impl Engine {
             .map(drop)
     }
 
-    /// Makes a key independent of the source, so that the import does not take a mirrored write for a new version.
+    /// Makes a key independent of the source, so that the import does not mistake a mirrored write
+    /// for a new version.
     pub(crate) async fn detach_key(&self, bucket: &Bucket, key: &str) -> Result<()> {
         if unless_ended(self.key_state(bucket.id, key).await)?.is_none_or(|it| it.is_detached()) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The checks before MinIO's files are deleted, and the end of its volume.
+//! The checks before a *release*, which deletes MinIO's files once they are copied, and the
+//! retirement of MinIO's volume.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,9 +22,9 @@ use crate::remote::{Result, TransferError};
 pub const OWN_VOLUME_LINK: &str = "minio-volume";
 /// The key in the metadata under which `holdfast server` records its takeover, as JSON.
 pub const TAKEOVER_SETTING: &str = "minio_volume";
-/// Of one bucket.
+/// Maximum number of keys of one bucket that a message names.
 const KEYS_NAMED: usize = 20;
-/// The status does not wait longer for a measurement of the free space.
+/// How long the status waits for a measurement of the free space.
 const OUTLOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn takeover_state(metadata: &Metadata) -> std::result::Result<Value, MetadataError> {
@@ -33,10 +34,11 @@ async fn takeover_state(metadata: &Metadata) -> std::result::Result<Value, Metad
         .unwrap_or_default())
 }
 
-/// MinIO's traces when `holdfast server` last compared the users on its volume. Only a start does that.
+/// Returns the stamp of MinIO's activity at the time when `holdfast server` last compared the users
+/// on the volume. It does that only at startup.
 ///
 /// # Errors
-/// Those of the metadata.
+/// If the metadata can't be read.
 pub async fn users_activity(
     metadata: &Metadata,
 ) -> std::result::Result<Option<String>, MetadataError> {
@@ -49,7 +51,7 @@ pub async fn users_activity(
 pub struct ReleaseForecast {
     /// The open imports that it would release.
     pub imports: Vec<Import>,
-    /// Reasons why it must not start, other than space.
+    /// Reasons why the release must not start, other than space.
     pub obstacles: Vec<String>,
     /// `None` while a drive or a bucket's files are missing.
     pub space: Option<SpaceForecast>,
@@ -64,7 +66,8 @@ pub struct ReleaseForecast {
 pub struct ReleaseOutlook {
     /// Names the drives that are offline.
     pub offline_drives: Option<String>,
-    /// From the sizes at the last copies. Known only if a bucket did not fit, and none is being copied.
+    /// The forecast from the sizes recorded by the last copy passes. Known only if a bucket did not
+    /// fit, and none is being copied.
     pub space: Option<SpaceForecast>,
 }
 
@@ -81,13 +84,13 @@ pub struct VolumeEnd {
     pub left_out: Vec<String>,
 }
 
-/// A volume, and what this store has made of it.
+/// A MinIO volume, and this store's imports from it.
 struct Takeover<'a> {
     link: &'a str,
     volume: MinioVolume,
     activity: Activity,
     buckets: Vec<String>,
-    /// Also the finished ones.
+    /// All imports from the volume, including finished ones.
     imports: Vec<Import>,
 }
 
@@ -121,7 +124,8 @@ impl Takeover<'_> {
         facts.is_some_and(|it| self.activity.is_after(&it.activity))
     }
 
-    /// An object that can't be read in place needs a complete MinIO, so it blocks the release of every bucket.
+    /// Returns why this import blocks a release. An object that can't be read in place needs a
+    /// complete MinIO, so it blocks the release of every bucket.
     fn obstacle_in(&self, import: &Import) -> Option<String> {
         let (name, job) = (&import.name, &import.job);
         if !self.has_bucket_of(import) {
@@ -169,7 +173,8 @@ impl Engine {
         })
     }
 
-    /// A dead drive whose fragments were all rebuilt elsewhere does not count.
+    /// Returns a message that names the offline drives. A dead drive whose fragments were all
+    /// rebuilt elsewhere does not count.
     async fn offline_drives(&self) -> std::result::Result<Option<String>, MetadataError> {
         let drives = self.gateway.blobs().known_drives();
         let mut offline: Vec<_> = (drives.iter())
@@ -188,7 +193,7 @@ impl Engine {
         })
     }
 
-    /// While a drive is offline, MinIO's files may be the only redundancy.
+    /// Fails if a drive is offline, because MinIO's files may then be the only redundancy.
     pub(super) async fn require_all_drives(&self) -> Result<()> {
         match self.offline_drives().await? {
             None => Ok(()),
@@ -198,10 +203,10 @@ impl Engine {
         }
     }
 
-    /// For open imports from volumes.
+    /// Returns the outlook for releasing these open imports from volumes.
     ///
     /// # Errors
-    /// Those of the metadata.
+    /// If the metadata can't be read.
     #[boxed]
     pub async fn release_outlook(
         &self,
@@ -227,7 +232,8 @@ impl Engine {
         Ok(outlook)
     }
 
-    /// Checks the release of these buckets of a link's volume, or without names of all. Changes nothing.
+    /// Checks whether these buckets of a link's volume can be released. Empty `names` means all
+    /// buckets. Changes nothing.
     #[boxed]
     pub async fn forecast_release(&self, link: &str, names: &[String]) -> Result<ReleaseForecast> {
         let takeover = self.takeover(link).await?;
@@ -274,7 +280,7 @@ impl Engine {
         Ok(forecast)
     }
 
-    /// Those that concern the whole volume.
+    /// Returns the obstacles that concern the whole volume.
     async fn obstacles(&self, takeover: &Takeover<'_>) -> Result<Vec<String>> {
         let removable = takeover.volume.with(Volume::check_removable).await?;
         let mut obstacles = Vec::new();
@@ -300,7 +306,8 @@ impl Engine {
         Ok(obstacles)
     }
 
-    /// After the release, nothing would disable the keys that MinIO has revoked.
+    /// Fails if MinIO's users may have changed since they were imported. After the release, nothing
+    /// would disable the keys that MinIO has revoked.
     async fn require_current_users(&self, takeover: &Takeover<'_>) -> Result<()> {
         let known = users_activity(&self.metadata).await?;
         if takeover.link == OWN_VOLUME_LINK
@@ -391,7 +398,7 @@ impl Engine {
         Ok(lines)
     }
 
-    /// Reads all folders of a link's volume for the data that no verification reads.
+    /// Scans all folders of a link's volume for data that verification does not cover.
     #[boxed]
     pub async fn volume_leftovers(&self, link: &str) -> Result<Leftovers> {
         let is_own = |name: &str| name.starts_with("_holdfast") || name.starts_with(".holdfast");
@@ -399,7 +406,7 @@ impl Engine {
         Ok(volume.with(move |it| it.leftovers(is_own)).await??)
     }
 
-    /// Ends a link's volume and removes the link, unless buckets are still in use.
+    /// Retires a link's volume and removes the link, unless buckets are still in use.
     #[boxed]
     pub async fn retire_volume(&self, link: &str) -> Result<VolumeEnd> {
         let takeover = self.takeover(link).await?;

@@ -1,7 +1,9 @@
-//! Whether the space suffices until a release ends, in whatever order its keys are moved.
+//! Forecasts whether the free space suffices until a release ends, in whatever order its keys are
+//! moved.
 //!
-//! The first round frees the files of the keys that need no copy. From then on, the free space falls at most by the
-//! growth of the others, and each of them needs space for its copy before its own files go.
+//! The first round deletes MinIO's files of the keys that need no copy. From then on, the free
+//! space falls at most by the growth of the other keys, and each of them needs space for its copy
+//! before its files are deleted.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -26,14 +28,14 @@ const VERSION_OVERHEAD: u64 = 2048;
 /// For the database's log and the drives' indexes. One percent of the copies is added.
 const MARGIN: u64 = 8 << 20;
 
-/// The raw space of a release.
+/// The raw space that a release needs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SpaceForecast {
-    /// The copies that it still has to make.
+    /// The size of the copies that it still has to make.
     pub copy_bytes: u64,
     /// The free space that it needs at its start.
     pub needed_bytes: u64,
-    /// The part of that which is not free.
+    /// The part of `needed_bytes` that is not free.
     pub missing_bytes: u64,
 }
 
@@ -41,15 +43,15 @@ pub struct SpaceForecast {
 #[derive(Default)]
 pub(super) struct BucketSurvey {
     pub(super) space: ReleaseSpace,
-    /// The keys that survive the loss of fewer drives here than in MinIO.
+    /// Number of keys that survive the loss of fewer drives here than in MinIO.
     pub(super) weaker_keys: u64,
-    /// The greatest parity that one of them has in MinIO.
+    /// The greatest parity that one of those keys has in MinIO.
     pub(super) minio_parity: usize,
     /// A key was changed here before MinIO ran again, and no pass has compared it since.
     pub(super) has_unchecked_change: bool,
 }
 
-/// The drives here on the disk of each of MinIO's folders.
+/// For each of MinIO's folders, the drives of this store that share its disk.
 struct SharedDisks(Vec<Vec<String>>);
 
 impl SharedDisks {
@@ -68,7 +70,8 @@ impl SharedDisks {
         Self(folders.iter().map(on_disk_of).collect())
     }
 
-    /// Credits the drives with a key's files, and returns the space that those free for this store.
+    /// Credits each drive with the key's files on its disk. Returns the space that deleting those
+    /// files frees for this store.
     fn credit(&self, footprint: &Footprint, space: &mut ReleaseSpace) -> u64 {
         let mut freed = 0;
         for (drives, bytes) in self.0.iter().zip(&footprint.bytes) {
@@ -168,7 +171,7 @@ impl Engine {
         Ok(survey)
     }
 
-    /// Records the raw space that the keys which a pass has skipped need beside MinIO's files.
+    /// Records how much more raw space is needed to copy the keys that a pass has skipped.
     pub(super) async fn note_missing_space(
         &self,
         import: &mut Import,
@@ -211,7 +214,7 @@ impl Engine {
         Ok(())
     }
 
-    /// For the release of these buckets together, with the space that is free now.
+    /// Forecasts the release of these buckets together, with the space that is free now.
     pub(super) async fn forecast_space(
         &self,
         buckets: &[(&Import, ReleaseSpace)],
@@ -262,7 +265,8 @@ fn add_bucket(total: &mut ReleaseSpace, bucket: &ReleaseSpace) {
     }
 }
 
-/// `free` and `headroom` are the raw bytes that the scheme can use now, and that it leaves to clients.
+/// `free` is the raw bytes that the scheme can use now, and `headroom` the raw bytes that must stay
+/// free for clients.
 fn forecast(
     space: &ReleaseSpace,
     scheme: &Scheme,
@@ -315,7 +319,8 @@ mod tests {
         }
     }
 
-    /// The missing MiB for two copies on two drives. Each key is its copy and the files that it frees on each drive.
+    /// Returns the missing MiB for two copies on two drives. Each key is given as the size of its
+    /// copy and the space that it frees on each drive.
     fn missing_mib(free_mib: [u64; 2], keys: &[(u64, [u64; 2])]) -> u64 {
         let drives = [drive(1, free_mib[0]), drive(2, free_mib[1])];
         let disks = SharedDisks(drives.iter().map(|it| vec![it.id.to_string()]).collect());

@@ -1,10 +1,13 @@
-//! The conflicts after a return to MinIO: once it has run on its volume again, each earlier change here is one.
+//! Conflicts after a return to MinIO. Once MinIO has run on its volume again, each earlier change
+//! in this store is a conflict.
 //!
-//! MinIO's clients never saw that change, and may have built on the state that it replaced. So nothing of such a key is
-//! copied or released until an operator has chosen, and clients keep getting the state here.
+//! MinIO's clients never saw that change, and may have built on the state that it replaced. So such
+//! a key is neither copied nor released until an operator has chosen, and clients keep getting the
+//! local state.
 //!
-//! A later write erases the date of the earlier one. So the key gets a *mark*: a record of the id [`MARK`], whose ETag
-//! is empty while the key is in dispute, and the stamp of MinIO's run once it is settled.
+//! A later write erases the date of the earlier one. So the key gets a *mark*: a record with the id
+//! [`MARK`]. Its ETag is empty while the conflict is open, and is the stamp of MinIO's run once the
+//! conflict is resolved.
 
 use futures::FutureExt;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
@@ -31,13 +34,13 @@ const MARK: &str = "after-return";
 
 /// A pass's next step for a key.
 pub(super) enum AfterReturn {
-    /// It compares the key as usual.
+    /// Compare the key as usual.
     Unaffected,
-    /// The same, but the key's record is gone, and its state may have changed.
+    /// Compare the key as usual, but its record has been cleared and its state may have changed.
     Settled,
-    /// It copies the versions that are missing, and leaves MinIO's files.
+    /// Copy the missing versions, and keep MinIO's files.
     KeptBoth,
-    /// Nothing.
+    /// Skip the key, because the conflict is unresolved.
     Open(Outcome),
 }
 
@@ -58,7 +61,7 @@ struct Dispute {
 }
 
 impl Source {
-    /// Changes here until this time were made before MinIO ran again.
+    /// Returns the time up to which local changes precede MinIO's last run.
     pub(super) fn returned_ms(&self) -> Option<u64> {
         self.facts.volume.as_ref()?.returned_ms
     }
@@ -67,7 +70,7 @@ impl Source {
         self.facts.volume.as_ref().map_or("", |it| &it.activity)
     }
 
-    /// Whether the key has a change from before MinIO's last run that is not settled.
+    /// Returns whether the key has an unresolved change from before MinIO's last run.
     pub(super) fn has_unsettled_change(&self, state: &KeyState) -> bool {
         let Some(returned_ms) = self.returned_ms().filter(|_| !state.is_detached()) else {
             return false;
@@ -87,7 +90,7 @@ impl Engine {
     pub(super) async fn mark_earlier_change(&self, bucket: BucketId, key: &str) -> Result<()> {
         let source = match unless_ended(self.source(bucket).await) {
             Ok(Some(source)) if source.returned_ms().is_some() => source,
-            // A write needs no source.
+            // A client's write must succeed even if the source is unusable.
             Ok(_) | Err(TransferError::Refused(_)) => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -190,7 +193,8 @@ impl KeySync<'_> {
         Ok(metadata.record_import_seen(&place, seen, sighting).await?)
     }
 
-    /// `None` if the changes here hide nothing of MinIO's, and have added nothing.
+    /// Compares the key with MinIO's. Returns `None` if the local changes hide nothing of MinIO's,
+    /// and have added nothing.
     async fn dispute(&self, state: &KeyState) -> Result<Option<Dispute>> {
         let theirs = self.source.versions_of(self.key).await?;
         let is_decided_here = |own: &Version| {
@@ -257,7 +261,7 @@ impl KeySync<'_> {
             || retention.is_some() && retention != ours.lock.retention)
     }
 
-    /// MinIO's tags and lock of a version, if its copy has others.
+    /// Returns MinIO's tags and lock of a version, if they differ from those of its copy.
     async fn other_labels(&self, own: &Version) -> Result<Option<Seen>> {
         if own.is_delete_marker {
             return Ok(None);
@@ -273,7 +277,8 @@ impl KeySync<'_> {
         Ok(merged.is_none().then_some(theirs))
     }
 
-    /// Deleted versions return with the ordinary comparison that follows.
+    /// Replaces the local state with MinIO's. The ordinary comparison that follows restores deleted
+    /// versions.
     async fn take_minios(&self, dispute: &Dispute, space: &Space) -> Result<()> {
         let (engine, refused) = (self.engine, |it: &str| {
             TransferError::Refused(it.to_owned())
@@ -312,7 +317,8 @@ impl KeySync<'_> {
         Ok(())
     }
 
-    /// Keeps the ordinary comparison from reporting the same conflict again.
+    /// Records MinIO's versions as seen, so that the ordinary comparison does not report the same
+    /// conflict again.
     async fn note_theirs(&self, dispute: &Dispute) -> Result<()> {
         let hidden = dispute.theirs.iter().filter(|it| {
             (it.is_current || it.version_id.is_null()) && !dispute.copied.contains(&it.version_id)
@@ -335,7 +341,8 @@ fn open(reason: String) -> AfterReturn {
 }
 
 impl Dispute {
-    /// A choice that keeps the state here stays valid while only that state changes.
+    /// Builds the conflict's record. A choice that keeps the local state stays valid while only
+    /// that state changes.
     fn difference(&self, key: &str, record: Option<&DifferenceRecord>) -> Difference {
         let listed: Vec<_> = self.theirs.iter().map(listed_fields).collect();
         let labels: Vec<_> = self.relabelled.iter().map(|it| &it.1).collect();

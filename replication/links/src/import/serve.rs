@@ -1,4 +1,4 @@
-//! Answers the gateway's questions about the source of an import.
+//! Implements the interface through which the gateway reads the source of an import.
 
 use std::ops::Range;
 

@@ -20,16 +20,16 @@ use crate::remote::{Result, TransferError};
 
 #[derive(Clone, Copy)]
 pub(super) struct Setting {
-    /// Its subresource.
+    /// The name of its S3 subresource.
     pub(super) name: &'static str,
-    /// A text without which its document is empty.
+    /// A string that the document contains if the setting is in use.
     pub(super) sign: &'static str,
     get: OperationKind,
     put: OperationKind,
     delete: Option<OperationKind>,
 }
 
-/// In the order of use.
+/// The settings that are imported, in the order in which they are applied.
 pub(super) const SETTINGS: [Setting; 9] = [
     Setting {
         name: "versioning",
@@ -102,7 +102,8 @@ impl Setting {
         ["lifecycle", "policy"].contains(&self.name)
     }
 
-    /// A default KMS key here stays, because the source's keys can't be imported.
+    /// Returns whether `here` sets a default KMS key. That key is kept, because the source's keys
+    /// can't be imported.
     pub(super) fn is_own_key(self, here: Option<&str>) -> bool {
         self.name == "encryption" && here.is_some_and(|it| it.contains("aws:kms"))
     }
@@ -116,8 +117,8 @@ impl Setting {
         Ok(operation)
     }
 
-    /// A text that is equal for documents with the same meaning: MinIO shuffles tags and the lists of a policy. Another
-    /// release may give another text.
+    /// Returns a canonical form that is equal for equivalent documents, because MinIO reorders tags
+    /// and the lists of a policy. The form may differ between releases.
     pub(super) fn meaning(self, source: &Source, document: Option<&str>) -> Option<String> {
         let document = document?;
         Some(
@@ -190,7 +191,7 @@ impl Engine {
         }
     }
 
-    /// `None` deletes it.
+    /// Stores a setting. A `document` of `None` deletes it.
     pub(super) async fn store_setting(
         &self,
         source: &Source,
@@ -209,7 +210,8 @@ impl Engine {
         self.run_on_bucket(source, operation).await.map(drop)
     }
 
-    /// Also removes a public access block that refuses the policy, and returns whether it did.
+    /// Stores a setting, and removes the public access block if that refuses the policy. Returns
+    /// whether it removed the block.
     pub(super) async fn force_setting(
         &self,
         source: &Source,

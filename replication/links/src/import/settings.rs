@@ -12,7 +12,8 @@ use super::source::Source;
 use crate::Engine;
 use crate::remote::{ABSENT_KEY, Result, TransferError};
 
-/// Settings that name things of the other store: the subresource, a text that shows that it is in use, and the note.
+/// Settings that refer to resources of the other store and are not imported. Each entry is the
+/// subresource, a string that shows that it is in use, and the note for the operator.
 const LEFT_BEHIND: [(&str, &str, &str); 3] = [
     (
         "notification",
@@ -55,7 +56,8 @@ pub fn refused_setting(error: &TransferError) -> Option<&'static str> {
 }
 
 impl Source {
-    /// `None` if the bucket or the store does not have the setting.
+    /// Reads a setting's document. Returns `None` if the bucket or the store does not have the
+    /// setting.
     async fn setting(&self, name: &str, sign: &str) -> Result<Option<String>> {
         match self.request(Method::GET, "").query(name, "").send().await {
             Err(error)
@@ -85,7 +87,8 @@ impl Source {
             .any(|it| ["Enabled", "Suspended"].contains(&it.as_str())))
     }
 
-    /// Without the right to a subresource of objects, stores leave its headers out of a response and report no error.
+    /// Returns whether the link's key is denied a subresource of objects. Without that right,
+    /// stores omit its headers from responses and report no error.
     async fn is_denied(&self, subresource: &str) -> Result<bool> {
         match self
             .request(Method::GET, ABSENT_KEY)
@@ -318,7 +321,8 @@ impl Source {
 }
 
 impl Engine {
-    /// Returns the notes, and the record of both sides.
+    /// Applies the settings. Returns the notes for the operator, and the record of both sides'
+    /// documents.
     pub(super) async fn store_settings(
         &self,
         source: &Source,
@@ -336,7 +340,7 @@ impl Engine {
                 }
                 here = self.own_setting(source, setting).await?;
             } else if ["tagging", "cors", "website"].contains(&setting.name) {
-                // One that only this store has counts as changed here.
+                // A setting that only this store has counts as a local change.
                 here = None;
             }
             seen.insert(

@@ -26,7 +26,7 @@ use crate::remote::{
 
 pub(super) const PAGE_LEN: usize = 1000;
 
-/// A version of the source is a [`Version`] with the nil uid.
+/// The source bucket of an import. Its versions are represented as a [`Version`] with the nil uid.
 #[derive(Clone)]
 pub(crate) struct Source {
     pub(super) remote: Arc<Remote>,
@@ -42,22 +42,23 @@ pub(crate) struct Source {
     pub(super) history: Arc<tokio::sync::OnceCell<History>>,
     pub(super) bucket: BucketId,
     pub(super) is_versioned: bool,
-    /// Its listings are not in the order of their keys.
+    /// Whether the source's listings are not sorted by key.
     pub(super) is_unsorted: bool,
-    /// Every key has been here at some time.
+    /// Whether every key has been copied at least once.
     pub(super) was_copied: bool,
     /// When the import began, by the source's clock.
     pub(super) began_ms: u64,
     /// The latest modification time that a complete pass has listed.
     pub(super) newest_listed_ms: Option<u64>,
-    /// False for clients' requests.
+    /// Whether the bandwidth limit applies. False for clients' requests.
     pub(super) is_throttled: bool,
     /// Counts the bytes of objects as they arrive.
     pub(super) received: Option<Arc<AtomicU64>>,
 }
 
 impl Engine {
-    /// `Changed` if the import has ended, or if clients no longer need its source.
+    /// Opens the source of a bucket's import. Fails with `Changed` if the import has ended, or if
+    /// clients no longer need the source.
     pub(crate) async fn source(&self, bucket: BucketId) -> Result<Source> {
         let import = self.metadata.imports(Some(bucket)).await?.pop();
         let import = import.ok_or(TransferError::Changed)?;
@@ -88,7 +89,8 @@ impl Engine {
         let mut facts = import.job.source.clone();
         if let Some(known) = &mut facts.volume {
             let (job, now_ms) = (&import.job, self.metadata.now_ms());
-            // Releases up to 0.22 did not record a return, but the dates of MinIO's objects show it.
+            // Releases up to 0.22 did not record that MinIO ran again, but the dates of its objects
+            // show it.
             let since_start = job.source_began_ms + 1..now_ms;
             let written_ms = job.newest_listed_ms.filter(|it| since_start.contains(it));
             known.returned_ms = known.returned_ms.max(written_ms);
@@ -122,7 +124,8 @@ impl Engine {
 }
 
 impl Source {
-    /// For a pass: its requests wait for the line, the bandwidth limit and the source's throttling.
+    /// Returns this source for a pass, whose requests are subject to admission control, the
+    /// bandwidth limit and the source's throttling.
     pub(super) fn in_background(self) -> Self {
         Self {
             client: self.client.in_background(),
@@ -251,7 +254,7 @@ impl Source {
         }
     }
 
-    /// The current version or the one of an id, with its attributes.
+    /// Looks up the current version, or the version `id`, with its attributes.
     pub(super) async fn find(&self, key: &str, id: Option<&str>) -> Result<Option<Version>> {
         if !self.is_versioned && id.is_some_and(|id| id != "null") {
             return Ok(None);
@@ -339,7 +342,7 @@ impl Source {
         Description::read(response, self.of_version(Method::GET, version)).await
     }
 
-    /// Sends a read of `version`. `Changed` if the response is about other bytes.
+    /// Sends a read of `version`. Fails with `Changed` if the response has another ETag.
     async fn send(version: &Version, request: Request) -> Result<Response> {
         let response = request.send().await.map_err(unreadable)?;
         match response.header("etag").map(|it| it.trim_matches('"')) {
@@ -371,7 +374,8 @@ impl Source {
         ))
     }
 
-    /// Refuses an object with SSE-KMS if no key would guard it here, unless the operator has accepted that.
+    /// Refuses an object with SSE-KMS if no KMS key would protect it here, unless the operator has
+    /// accepted that.
     pub(super) async fn check_kms_key(&self, engine: &Engine) -> Result<()> {
         // `--keep there` for an object that was left out turns the checks off.
         if self.facts.may_drop_kms() || !self.checks_etags {
@@ -425,7 +429,7 @@ impl Source {
         Ok((bytes, has_kms_key))
     }
 
-    /// Ends with an error unless the body has `len` bytes.
+    /// Wraps a body so that it ends with an error unless it has exactly `len` bytes.
     fn exactly(&self, body: Body, len: u64, transfer: Transfer) -> ByteStream {
         let broken = |cause: &dyn std::fmt::Display| {
             S3Error::message(
@@ -481,7 +485,7 @@ impl Source {
         }
     }
 
-    /// The bytes of one part.
+    /// Returns the byte range of one part.
     pub(crate) async fn part(&self, version: &Version, number: u32) -> Result<Option<Range<u64>>> {
         match self
             .head_part(version, number)
@@ -497,7 +501,8 @@ impl Source {
         }
     }
 
-    /// The bytes of each part. Empty if the version has none, or the source does not report valid ones.
+    /// Returns the byte range of each part. Empty if the version has no parts, or the source does
+    /// not report valid ones.
     pub(crate) async fn parts(&self, version: &Version) -> Result<Vec<Range<u64>>> {
         let count = version.parts.unwrap_or(0);
         let heads = stream::iter(1..=count).map(|number| self.head_part(version, number));
@@ -526,7 +531,8 @@ impl Source {
     }
 }
 
-/// MinIO sends no date for a delete marker, so it gets that of the response.
+/// Builds the entry of a delete marker from a HEAD error. MinIO sends no date for a marker, so the
+/// response's date is used.
 fn unlisted_marker(head: &Error, is_latest: bool) -> Option<Listed> {
     head.header("x-amz-delete-marker")
         .filter(|it| *it == "true")?;
@@ -574,7 +580,7 @@ fn message_of(error: Error) -> String {
     }
 }
 
-/// The failure to read a version that the source has listed.
+/// Converts the error from reading a version that the source has listed.
 fn unreadable(error: Error) -> TransferError {
     match error.status() {
         Some(404) => TransferError::Changed,

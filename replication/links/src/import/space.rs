@@ -13,7 +13,7 @@ use crate::Engine;
 pub(super) const MEASUREMENT_LAG: Duration = Duration::from_secs(2);
 const ROOM_KEPT_FOR: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// A tenth of the capacity stays free for clients, up to this.
+/// A tenth of the capacity stays free for clients, up to this limit.
 const MAX_HEADROOM: u64 = 20 << 30;
 
 /// The space of a storage policy.
@@ -37,10 +37,11 @@ pub(crate) struct SpaceLedger {
 
 #[derive(Default)]
 struct Claims {
-    /// For the keys of admitted buckets that have not begun.
+    /// Bytes reserved for the keys of admitted buckets whose copy has not begun.
     promised: u64,
     in_flight: u64,
-    /// The copies that a measurement may not include yet, by the period in which they ended.
+    /// Bytes of finished copies that a measurement may not include yet, by the period in which they
+    /// ended.
     recent: [u64; 2],
     period_began: Option<Instant>,
 }
@@ -64,7 +65,8 @@ impl Claims {
 }
 
 impl Engine {
-    /// Imports from MinIO's volume wait until this is called.
+    /// Sets the function that measures free space. Imports from MinIO's volume wait until this is
+    /// called.
     pub fn measure_room_with(&self, gauge: RoomGauge) {
         let _first_one_stays = self.remotes.space.gauge.set(gauge);
     }
@@ -135,7 +137,7 @@ impl Space {
         self.shortfall(room, bytes.saturating_add(others))
     }
 
-    /// Sets space aside for a whole bucket, if it is free.
+    /// Reserves space for a whole bucket. Returns whether it fits.
     pub(super) async fn promise(&self, bytes: u64) -> bool {
         let room = self.room().await;
         let mut claims = self.ledger.claims.lock();
@@ -148,7 +150,8 @@ impl Space {
         fits
     }
 
-    /// `None` if the space is not free, even after the other copies have ended and were measured.
+    /// Reserves space for one key. Returns `None` if it does not fit, even after the other copies
+    /// have ended and been measured.
     pub(super) async fn claim(&self, bytes: u64) -> Option<Claim> {
         loop {
             let room = self.room().await;
@@ -172,8 +175,9 @@ impl Space {
 }
 
 impl SpaceLedger {
-    /// Space for a copy that a client's request needs. It may use the headroom, but leaves as much free as it takes.
-    /// The error is the number of bytes that are missing. A cluster's gateway can't measure, and gets `None`.
+    /// Reserves space for a copy that a client's request needs. It may use the headroom, but leaves
+    /// as much free as it takes. The error is the number of missing bytes. A cluster's gateway
+    /// can't measure free space, and gets `None`.
     pub(super) async fn claim_for_client(
         self: &Arc<Self>,
         policy: &str,

@@ -45,13 +45,13 @@ impl ImportOptions {
 pub struct ImportPreview {
     /// Differences that the operator should know; only on the first page.
     pub notes: Vec<String>,
-    /// Reasons why the import would not start; likewise.
+    /// Reasons why the import would not start; only on the first page.
     pub obstacles: Vec<String>,
-    /// Versions and delete markers.
+    /// Number of versions and delete markers.
     pub versions: u64,
-    /// Their size.
+    /// Their total size.
     pub bytes: u64,
-    /// Those that can't be imported.
+    /// The keys that can't be imported.
     pub problems: Vec<ImportProblem>,
     /// The marker and the token of the next page.
     pub next: Option<(String, Option<String>)>,
@@ -263,7 +263,8 @@ impl Engine {
         })
     }
 
-    /// `None` if the bucket does not exist yet.
+    /// Returns the target bucket after checking that it can take an import, or `None` if it does
+    /// not exist yet.
     async fn empty_bucket(&self, options: &ImportOptions) -> Result<Option<Arc<BucketContext>>> {
         let name = &options.bucket;
         let Some(found) = self

@@ -26,8 +26,9 @@ pub enum ImportStep {
 }
 
 impl Engine {
-    /// The import for `Metadata::begin_import_phase`. `None` if there is nothing to do, and `Refused` if the step is
-    /// out of order. A release needs a [`Self::forecast_release`] without obstacles first.
+    /// Returns the updated import for `Metadata::begin_import_phase`, or `None` if there is nothing
+    /// to do. Fails with `Refused` if the step is out of order. A release must be preceded by a
+    /// [`Self::forecast_release`] without obstacles.
     #[boxed]
     pub async fn plan_import_step(
         &self,
@@ -55,7 +56,7 @@ impl Engine {
             && import.job.pass.is_deep
             && import.job.pass.tally.problems > 0;
         if let Some(link) = import.link.as_deref().filter(|_| !phase.is_detached()) {
-            // An older release has started it.
+            // The import was started by an older release.
             if import.job.source.url.is_none() {
                 import.job.source.hides_keys = self.source_of(&import).await?.is_minio().await?;
                 let pass = &import.job.pass;
@@ -97,8 +98,9 @@ impl Engine {
         Ok(Some(import))
     }
 
-    /// A stopped MinIO has no clients, so each copy from its volume is after the switch. If it has run again, it
-    /// decides until that copy ends.
+    /// Prepares a copy pass from MinIO's volume. A stopped MinIO has no clients, so each such pass
+    /// counts as after the switch. If MinIO has run again, it is authoritative until this pass
+    /// ends.
     async fn plan_volume_copy(&self, import: &mut Import, releases: bool) -> Result<()> {
         let job = &mut import.job;
         let (Some(link), Some(facts)) = (&import.link, &mut job.source.volume) else {

@@ -1,7 +1,7 @@
 //! Compares the versions of one key with the source's.
 //!
-//! A client's change here is kept, and other keys follow the source. A change there that is later than one here, or than
-//! the switch, is a [`Finding`].
+//! A client's local change is kept, and all other keys follow the source. A change at the source
+//! that is later than a local change, or than the switch, is a [`Finding`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -33,7 +33,7 @@ pub(super) enum Depth {
 
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
-    /// Copies instead of reporting.
+    /// Whether differences are repaired by copying, instead of being reported.
     pub(super) repairs: bool,
     pub(super) depth: Depth,
     /// Removes versions that the source has deleted.
@@ -41,9 +41,10 @@ pub(super) struct Mode {
     /// The operator has confirmed that the versions which the source lacks were deleted on purpose.
     pub(super) allows_empty: bool,
     pub(super) is_current_only: bool,
-    /// Gives up noncurrent versions that can't be copied, so that the older ones arrive.
+    /// Skips noncurrent versions that can't be copied, so that the older ones are still copied.
     pub(super) skips_refused: bool,
-    /// It runs for a pass over the whole bucket, not for a client's request or the mirror.
+    /// Whether this is part of a pass over the whole bucket, not of a client's request or the
+    /// mirror.
     pub(super) is_pass: bool,
     /// The key has a recorded conflict, which only a choice ends.
     pub(super) is_disputed: bool,
@@ -91,8 +92,9 @@ pub(super) struct KeySync<'a> {
 }
 
 impl KeySync<'_> {
-    /// `listed` has the source's versions from a listing of the bucket, and the state that was read after it. It is
-    /// used only if nothing is here or everything agrees: otherwise the difference may be the listing's age.
+    /// Compares the key. `listed` has the source's versions from a listing of the bucket, and the
+    /// local state that was read after it. It is used only if nothing is imported yet or everything
+    /// matches, because a difference may only mean that the listing is stale.
     pub(super) async fn run(&self, listed: Option<(Vec<Version>, KeyState)>) -> Result<Comparison> {
         let listed = &listed.filter(|(versions, state)| {
             let imported = state.versions.iter().filter(|it| it.is_imported());
@@ -170,7 +172,8 @@ impl KeySync<'_> {
         for theirs in at_source {
             let (id, own) = (&theirs.version_id, here.remove(&theirs.version_id));
             if own.map_or(state.is_overridden(&id.0), |it| !it.is_imported()) {
-                // The mirror compares the current one, unless it first sends a newer version.
+                // The mirror compares the source's current version itself, unless it has a newer
+                // version to send first.
                 let mut old_here = state.versions.iter().skip(1);
                 if (!theirs.is_current || old_here.any(|it| it.etag == theirs.etag))
                     && let Some(cause) = self.old_mirrored_difference(theirs, state).boxed().await?
@@ -215,7 +218,7 @@ impl KeySync<'_> {
             }
             beneath = Some(id.clone());
         }
-        // The oldest first, so that the newest is current in the bucket that keeps them.
+        // Oldest first, so that the newest becomes current in the set-aside bucket.
         let absent = state.versions.iter().rev().filter(|it| {
             here.contains_key(&it.version_id)
                 && it.is_imported()
@@ -267,7 +270,7 @@ impl KeySync<'_> {
             && state.versions.first().is_none_or(Version::is_imported)
     }
 
-    /// Returns false if the version was given up.
+    /// Copies a version. Returns false if it was skipped.
     async fn copy(&self, theirs: &Version, state: &KeyState, place: ImportPlace) -> Result<bool> {
         let source = self.source;
         // A pass takes the copy of an old version as proof that the source is the same.
@@ -318,7 +321,7 @@ impl KeySync<'_> {
         let is_unseen = |theirs: &&Version| {
             let is_seen = match state.seen.get(&theirs.version_id.0) {
                 Some(seen) => seen.etag == theirs.etag,
-                // The operator has handed these over by starting the import.
+                // By starting the import, the operator allowed clients to replace these versions.
                 None => theirs.last_modified_ms <= self.source.began_ms,
             };
             !is_seen
@@ -407,7 +410,8 @@ impl KeySync<'_> {
             } else {
                 Some(&ours)
             };
-            // The end of such a lock may move each day, and a verification can take longer.
+            // The retention date of such a lock may move each day, and a verification can take
+            // longer than that.
             if description.unknown_lock.is_some() && (is_changed || !self.mode.repairs) {
                 description.lock.retention = base.unwrap_or(&ours).lock.retention;
             }
@@ -484,8 +488,8 @@ impl KeySync<'_> {
 }
 
 impl Source {
-    /// Like [`Self::versions_of`], also for a key that MinIO serves but does not list. Of that,
-    /// the current version and the known ids can be found.
+    /// Like [`Self::versions_of`], but also handles a key that MinIO serves and does not list. For
+    /// such a key, it finds only the current version and the versions with known ids.
     pub(super) async fn all_versions_of(
         &self,
         key: &str,
@@ -553,7 +557,8 @@ pub(super) fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {
     )
 }
 
-/// Compares with the result of a HEAD, whose date has whole seconds. It may have none for a delete marker.
+/// Returns whether two versions are the same write. `theirs` comes from a HEAD, whose date has
+/// whole seconds and may be missing for a delete marker.
 pub(super) fn is_same_write(own: &Version, theirs: &Version) -> bool {
     own.version_id == theirs.version_id
         && own.etag == theirs.etag

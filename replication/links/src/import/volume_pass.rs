@@ -1,8 +1,10 @@
-//! The steps around each key's copy from MinIO's volume: the check of free space, and a release's deletion of the files.
+//! The steps around each key's copy from MinIO's volume: checking the free space and, in a release,
+//! deleting MinIO's files.
 //!
-//! A key's files are deleted only after each of its versions was read back here, or was replaced or deleted by a client,
-//! and all fragments here are intact. The key is detached first, so that its absence from the volume is never taken for
-//! a delete. A second round takes the keys that lacked space or waited for a repair.
+//! A key's files are deleted only after each of its versions was read back here, or was replaced or
+//! deleted by a client, and all fragments here are intact. The key is detached from the import
+//! first, so that its absence from the volume is never mistaken for a delete. A second round
+//! handles the keys that lacked space or waited for a repair.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,7 +24,7 @@ use crate::Engine;
 use crate::remote::volume::MinioVolume;
 use crate::remote::{Result, TransferError};
 
-/// The name among an import's settings of the quota that it has set, in bytes.
+/// The entry in an import's settings that records the quota, in bytes, that the import has set.
 const QUOTA: &str = "quota";
 /// The seconds between the checks of a key whose repair is queued. An idle repair worker starts within five.
 const REPAIR_PAUSES: [u64; 4] = [2, 4, 4, 8];
@@ -44,7 +46,8 @@ pub(super) enum Admission {
 }
 
 impl VolumePass {
-    /// `None` for another source. Records whether the bucket fits.
+    /// Returns `None` if the source is not a volume. Otherwise also records whether the bucket
+    /// fits.
     pub(super) async fn begin(
         engine: &Engine,
         source: &Source,
@@ -188,7 +191,8 @@ impl VolumePass {
         let mut pauses = REPAIR_PAUSES.into_iter();
         loop {
             let damage = damage_of_key(sync).await?;
-            // Afterwards, because the open files of a drive can outlast its folder.
+            // Check the drives afterwards, because a drive's open files stay readable after its
+            // folder is gone.
             sync.engine.require_all_drives().await?;
             if damage.is_none() || !self.awaits_repairs.load(Ordering::Relaxed) {
                 return Ok(damage);
@@ -242,7 +246,8 @@ impl Engine {
     }
 }
 
-/// Checks all versions, so that all their repairs are queued at once.
+/// Returns the first damage among the key's copies. Checks all versions, so that all their repairs
+/// are queued at once.
 async fn damage_of_key(sync: &KeySync<'_>) -> Result<Option<String>> {
     let (engine, mut first) = (sync.engine, None);
     let state = engine.key_state(sync.source.bucket, sync.key).await?;

@@ -1,7 +1,8 @@
 //! The only code that replaces or deletes a destination's current object.
 //!
-//! It replaces only an object that this store last saw or put there, or one that an operator has given up. Writes are
-//! conditional where the destination supports that, because an upload can take hours.
+//! It replaces only an object that this store last saw or wrote there, or one that an operator has
+//! chosen to discard. Writes are conditional where the destination supports that, because an upload
+//! can take hours.
 
 use std::sync::atomic::Ordering;
 
@@ -21,11 +22,12 @@ use crate::remote::{Result, TransferError};
 pub(super) enum Dispute {
     WrittenThere,
     DeletedThere,
-    /// Deletes of versions are not sent.
+    /// The version was deleted here, and deletes of versions are not replicated.
     VersionDeletedHere,
     MarkerRemovedThere,
     RestoredHere,
-    /// The object may be another writer's, so no choice deletes it.
+    /// Only the destination has the object. It may belong to another writer, so no choice deletes
+    /// it.
     OnlyThere,
 }
 
@@ -43,7 +45,7 @@ impl<'a> Reconciler<'a> {
         Ok(there)
     }
 
-    /// The receipt that shows that this store last saw or put this object there.
+    /// Returns the receipt which proves that this store last saw or wrote this object there.
     pub(super) fn base_of(&self, there: &Observed) -> Option<Receipt> {
         let seen = self.receipts.get(&Receipt::SEEN);
         let mut candidates = Vec::from_iter(seen.cloned());
@@ -68,7 +70,8 @@ impl<'a> Reconciler<'a> {
         candidates.into_iter().find(|it| there.has_receipt(it))
     }
 
-    /// A version with an id keeps its tags beneath a new one. An object without one loses them.
+    /// Returns whether the destination's object may be overwritten. A version with an id keeps its
+    /// tags as an old version, but an object without one loses them, so its tags must be known too.
     pub(super) fn may_replace(&self, there: &Observed) -> bool {
         let Receipt { id, tags, .. } = &there.receipt;
         self.base_of(there).is_some_and(|base| {
@@ -96,7 +99,8 @@ impl<'a> Reconciler<'a> {
         self.replace(version, there).await.map(|()| true)
     }
 
-    /// Checks that a version that has arrived is current there, and repairs that where it loses nothing.
+    /// Checks that a version that was sent is current at the destination. If not, repairs that
+    /// where no data would be lost.
     pub(super) async fn confirm(&mut self, version: &'a Version, mut there: Lookup) -> Result<()> {
         let is_undeleted = there.object.is_none() && self.remove_own_markers().await?;
         if is_undeleted {
@@ -231,7 +235,8 @@ impl<'a> Reconciler<'a> {
             (None, None) => Receipt::default(),
             _ => self.visit.write_over(object, class, there).await?,
         };
-        // At a Holdfast this is an extra copy, and the version's receipt stays that of its replica.
+        // At a Holdfast destination this write is an extra copy, and the version keeps the receipt
+        // of its replica.
         if self.visit.to.origin.is_some() {
             return Ok(());
         }
@@ -253,7 +258,8 @@ impl<'a> Reconciler<'a> {
 }
 
 impl Visit<'_> {
-    /// Puts `object` over `there`; `None` deletes it. `Changed` if another write came first.
+    /// Overwrites `there` with `object`, or deletes it for `None`. Fails with `Changed` if another
+    /// write came first.
     async fn write_over(
         &self,
         object: Option<&Version>,
@@ -285,7 +291,8 @@ impl Visit<'_> {
     }
 }
 
-/// A body that was damaged or cut off on its way also gets a 400.
+/// Returns whether the error may be a refusal of the condition. A body that was damaged or
+/// truncated in transit also gets a 400.
 fn may_be_about_condition(error: &holdfast_s3_client::Error) -> bool {
     matches!(error.status(), Some(400 | 412 | 501))
         && !matches!(

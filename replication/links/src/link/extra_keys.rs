@@ -28,7 +28,7 @@ impl OpenRoute {
         };
         let bucket = self.engine.gateway.existing_bucket(&self.name).await?;
         let listed = match bucket.bucket.mode.is_importing() {
-            // The import brings these keys.
+            // The import will copy these keys.
             true => Ok(Page::default()),
             false => self.client.list(list, &Marker { key, token }).await,
         };
@@ -63,10 +63,11 @@ impl Reconciler<'_> {
             .is_none_or(|it| it.replica_origin().is_none() && self.rule_for(it).is_none())
     }
 
-    /// Reports a write at the destination to such a key.
+    /// Reports a write at the destination to a key whose current state no rule sends.
     pub(super) async fn check_extra_key(&mut self) -> Result<()> {
         let (visit, there) = (self.visit, self.observe_current().await?);
-        // A Holdfast's replica was deleted here, and its pending write is on the way.
+        // Ignore a Holdfast's `REPLICA`, whose original was deleted here, and its `PENDING` write,
+        // which is on its way here.
         let Some(object) = there.object.as_ref().filter(|it| {
             self.base_of(it).is_none() && !matches!(&*it.replication_status, "REPLICA" | "PENDING")
         }) else {

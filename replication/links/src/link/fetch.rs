@@ -1,4 +1,5 @@
-//! Carries out the choice of the destination's side, by an ordinary conditional write to the bucket here.
+//! Carries out an operator's choice to keep the destination's object, by an ordinary conditional
+//! write to the local bucket.
 
 use std::ops::Range;
 
@@ -69,7 +70,7 @@ impl Visit<'_> {
         here.client.request(method, self.to.name.as_str(), self.key)
     }
 
-    /// `Changed` if the object has been replaced.
+    /// Downloads the destination's object. Fails with `Changed` if it has been replaced.
     pub(super) async fn download(
         &self,
         there: &Observed,
@@ -156,7 +157,8 @@ impl Visit<'_> {
         completed
     }
 
-    /// The KMS key of the object that it replaces comes first, then the bucket's default, then SSE-S3.
+    /// Returns the encryption headers for the local write. It prefers the KMS key of the replaced
+    /// object, then the bucket's default, then SSE-S3.
     async fn encryption_here(
         &self,
         there: &Observed,

@@ -39,7 +39,8 @@ impl<'a> Reconciler<'a> {
         self.update_all(&wanted).await
     }
 
-    /// Releases before 0.13 stored no `SEEN`, so the last receipt must outlive its version.
+    /// Saves the last receipt as `SEEN`, so that it outlives its version. Releases before 0.13
+    /// stored no `SEEN`.
     async fn keep_base(&mut self) -> Result<()> {
         if !self.receipts.contains_key(&Receipt::SEEN)
             && !self.deleted().is_empty()
@@ -101,7 +102,8 @@ impl<'a> Reconciler<'a> {
             if self.visit.is_same(version, object).await? {
                 return self.adopt_current(version, object, None).await;
             }
-            // An object that was written after this version is no outdated copy of an earlier one.
+            // An object that was written after this version can't be an outdated copy of an earlier
+            // one.
             if object.modified_ms() > version.last_modified_ms {
                 return Ok(());
             }
@@ -126,7 +128,8 @@ impl<'a> Reconciler<'a> {
         Ok(())
     }
 
-    /// Recognises an upload whose response was lost. It was of `next`, unless that has been replaced here since.
+    /// Recognises an upload whose response was lost. It was the upload of `next`, unless that
+    /// version has been replaced here since.
     pub(super) async fn adopt_in_flight(
         &mut self,
         next: Option<&'a Version>,
@@ -174,7 +177,8 @@ impl<'a> Reconciler<'a> {
             let Some(index) = found else { continue };
             let id = &listed[index].version_id;
             let receipt = match self.visit.observe(Some(id)).await?.object {
-                // A later delete there is no copy of a marker whose object has not arrived.
+                // A delete marker at the destination does not count as a copy of this one unless
+                // the earlier versions have arrived.
                 None if version.is_delete_marker
                     && (changes.len() == count || *id == version.version_id.0) =>
                 {
@@ -214,7 +218,8 @@ impl<'a> Reconciler<'a> {
         .await
     }
 
-    /// Reports the versions beneath the newest that has arrived, if the destination keeps versions and lacks them.
+    /// Reports the older versions that the destination lacks although it has a newer one, if it
+    /// keeps versions.
     async fn skip_missing(&mut self, passed: &[&Version]) -> Result<()> {
         let keeps_versions = self.receipts.values().any(|it| it.id.is_some());
         let mut changes = Vec::new();

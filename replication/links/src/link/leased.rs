@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) struct Leased {
     pub(super) client: Client,
-    /// A handle under the lease.
+    /// A metadata handle that is bound to the lease.
     pub(super) lease: Metadata,
     /// Stops requests as an expired lease does. Those that were sent completely still get their responses.
     pub(super) stopping: CancellationToken,

@@ -14,7 +14,8 @@ use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
 
 impl Visit<'_> {
-    /// Ends the import of the key if a client has changed it. Returns false if the import still decides about it.
+    /// Ends the import of the key if a client has changed it. Returns false if the source is still
+    /// authoritative for it.
     pub(super) async fn take_over_from_import(&self) -> Result<bool> {
         let bucket = &self.bucket.bucket;
         if !bucket.mode.is_importing() {
@@ -67,7 +68,8 @@ impl<'a> Reconciler<'a> {
         self.update_all(current.as_slice()).await
     }
 
-    /// Why the state here may be older than the source's, although the mirror has not sent it.
+    /// Returns a conflict if the local state, which the mirror has not sent, may be older than the
+    /// source's.
     fn obstacle(
         &self,
         current: Option<&Version>,
@@ -161,7 +163,7 @@ impl<'a> Reconciler<'a> {
             .get(&Receipt::READ)
             .is_some_and(|it| it.etag == there.receipt.etag)
         {
-            // An imported version is no client's answer to that read, and may be older.
+            // An imported version is not a client's reaction to that read, and may be older.
             return Ok(self.versions.last().is_none_or(|it| !it.is_imported()));
         }
         if self.receipts.keys().any(|uid| *uid != Receipt::IN_FLIGHT) {

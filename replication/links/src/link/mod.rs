@@ -1,8 +1,13 @@
 //! Replication to other buckets. See `docs/internals/adr/0027-links-replicate-state.md`.
 //!
-//! `route` works off a queue, and `visit` hands each key to `in_order`, `replicas` or `mirror`. Those change existing
-//! objects only through `current` and `tags_and_lock`, which replace only what this store last saw or put there.
-//! Everything else goes into the `report`. The gateway's `receive` is the other end at a Holdfast.
+//! A *route* is a bucket and one destination. A *visit* brings one key up to date there. A
+//! *receipt* records the state of a version that the destination has acknowledged. "Here" means
+//! this store and "there" means the destination.
+//!
+//! `route` processes a route's queue, and `visit` hands each key to `in_order`, `replicas` or
+//! `mirror`. Those change existing objects only through `current` and `tags_and_lock`, which
+//! replace only state that this store last saw or wrote there. Every other difference goes into the
+//! `report`. If the destination is a Holdfast, its gateway's `receive` handles the requests.
 
 mod current;
 mod extra_keys;

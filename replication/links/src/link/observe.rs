@@ -16,7 +16,7 @@ use crate::remote::{Description, Result, TransferError, is_ambiguous};
 
 /// An object at the destination.
 pub(super) struct Observed {
-    /// With its actual tags and lock.
+    /// The object's identity, with its actual tags and lock.
     pub(super) receipt: Receipt,
     pub(super) size: u64,
     pub(super) description: Description,
@@ -27,7 +27,7 @@ pub(super) struct Observed {
 #[derive(Default)]
 pub(super) struct Lookup {
     pub(super) object: Option<Observed>,
-    /// Not every store reports this.
+    /// Whether the version is a delete marker. Not every store reports this.
     pub(super) is_marker: bool,
 }
 
@@ -76,13 +76,13 @@ impl Visit<'_> {
             .optional_query("versionId", id)
     }
 
-    /// The current object, or the version of an id.
+    /// Looks up the current object, or the version `id`.
     pub(super) async fn observe(&self, id: Option<&str>) -> Result<Lookup> {
         if self.may_hit_another_key() {
             return Ok(Lookup::default());
         }
         let response = match self.request(Method::HEAD, id).send().await {
-            // An id can be that of the link's previous address, which this store finds invalid.
+            // The id may come from the link's previous address, and be invalid at this destination.
             Err(error)
                 if matches!(
                     (error.status(), id),
@@ -135,7 +135,8 @@ impl Visit<'_> {
         })
     }
 
-    /// For an object that should have tags: not every store counts them in its response to a HEAD.
+    /// Fetches the tags of an object that should have some, because not every store counts them in
+    /// its response to a HEAD.
     pub(super) async fn complete_tags(&self, found: &mut Receipt) -> Result<()> {
         if found.tags.is_empty() {
             match self
@@ -151,7 +152,8 @@ impl Visit<'_> {
         Ok(())
     }
 
-    /// The key's entries in a listing, the newest first. None if the link's key may not list them.
+    /// Returns the key's entries in a listing, the newest first. Empty if the link's key may not
+    /// list them.
     pub(super) async fn listed(&self, versions: bool) -> Result<Vec<Listed>> {
         let bucket = &self.to.route.plan.destination.bucket;
         let mut list = ListRequest {
@@ -218,7 +220,7 @@ impl Visit<'_> {
         }
     }
 
-    /// Stops reading at the first difference.
+    /// Compares the bytes of both objects, and stops reading at the first difference.
     async fn has_same_bytes(&self, version: &Version, there: &Observed) -> Result<bool> {
         let mut theirs = self.download(there, None).await?;
         let ours = self
@@ -242,7 +244,8 @@ impl Visit<'_> {
         Ok(true)
     }
 
-    /// Refuses an object that the destination must not get. `is_new` means that it has no object of this key.
+    /// Refuses an object that must not be sent. `is_new` means that the destination has no object
+    /// with this key.
     pub(super) async fn check_sendable(&self, version: &Version, is_new: bool) -> Result<()> {
         let reason = if self.bucket.is_backup(&version.key) {
             "it is a metadata backup, which holds secrets and is not replicated"
@@ -264,7 +267,8 @@ impl Visit<'_> {
         !self.to.has_literal_keys && is_ambiguous(self.key)
     }
 
-    /// MinIO no longer lists `a/b` once it has an object `a`.
+    /// Refuses a key that would hide a folder: MinIO no longer lists `a/b` once it has an object
+    /// `a`.
     async fn check_hides_no_folder(&self) -> Result<()> {
         if self.to.has_literal_keys || self.may_hit_another_key() || self.key.ends_with('/') {
             return Ok(());

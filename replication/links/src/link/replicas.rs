@@ -1,4 +1,5 @@
-//! Sends a key's versions to a Holdfast, which puts each into its place and refuses an id that it has.
+//! Sends a key's versions to another Holdfast, which orders them itself and refuses an id that it
+//! already has.
 
 use futures::FutureExt;
 use holdfast_gateway::ops::transfer::replica_id;
@@ -10,7 +11,8 @@ use super::observe::Observed;
 use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
 
-/// Sending a smaller replica twice costs less than a HEAD before each.
+/// Size from which a HEAD precedes the upload. Sending a smaller replica twice costs less than a
+/// HEAD before each.
 const LOOK_FIRST_FROM: u64 = 1 << 20;
 
 impl<'a> Reconciler<'a> {
@@ -52,7 +54,8 @@ impl<'a> Reconciler<'a> {
                 continue;
             }
             is_older_there = match version.is_delete_marker {
-                // Markers are sent again. But a client there may have removed the current one to get its object back.
+                // Delete markers are sent again, except the current one: a client there may have
+                // removed it to get its object back.
                 true => {
                     is_older_there && self.is_newest(version) && !self.visit.queued.sends_replicas
                 }
@@ -68,7 +71,8 @@ impl<'a> Reconciler<'a> {
     async fn send_replica(&mut self, version: &'a Version) -> Result<()> {
         self.visit.check_sendable(version, false).await?;
         let id = replica_id(version);
-        // An earlier attempt may have arrived without them, and announcing them would hide that.
+        // An earlier attempt may have arrived without the tags or lock, and recording them as in
+        // flight would hide that.
         let has_tags_or_lock = !Receipt::default().is_up_to_date(version);
         let looks_first = has_tags_or_lock
             || version.size >= LOOK_FIRST_FROM
@@ -160,7 +164,8 @@ impl<'a> Reconciler<'a> {
     }
 }
 
-/// Only a replica's tags and lock are kept up to date, so another version with the same bytes may have other ones.
+/// Returns whether the object has the version's tags and lock. They are kept up to date only on a
+/// replica, so another version with the same bytes may differ.
 fn has_tags_and_lock_of(version: &Version, there: &Observed) -> bool {
     let (ours, theirs) = (
         &Visit::with_state_of(version, Receipt::default()),
@@ -178,7 +183,8 @@ fn has_tags_and_lock_of(version: &Version, there: &Observed) -> bool {
 }
 
 impl Visit<'_> {
-    /// A Holdfast does not send a replica on, so it is `FAILED` there only if it was lost with a region.
+    /// Returns whether the destination has lost the replica's data. A Holdfast does not forward
+    /// replicas, so a replica is `FAILED` there only if it was lost with a region.
     pub(super) fn has_lost_data(&self, version: &Version, there: &Observed) -> bool {
         self.to.origin.is_some()
             && version.replica_origin().is_none()

@@ -1,7 +1,8 @@
 //! The differences that one visit finds, and the operator's choice for them.
 //!
-//! A key has one record. Its fingerprint has a word `THERE:HERE` for each finding, with a digest of each side's state.
-//! A choice holds while the state that it gives up is unchanged, so it also works for a key that is written often.
+//! A key has one record. Its fingerprint has a word `THERE:HERE` for each finding, with a digest of
+//! each side's state. A choice stays valid while the state that it discards is unchanged, so it
+//! also works for a key that is written often.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -75,7 +76,8 @@ impl Report {
         &self.expiring
     }
 
-    /// Returns the reason, unless nothing differs or all findings are accepted.
+    /// Saves or clears the key's record. Returns the reason, unless nothing differs or all findings
+    /// are accepted.
     pub(super) async fn store(
         &self,
         metadata: &Metadata,

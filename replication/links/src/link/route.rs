@@ -1,4 +1,5 @@
-//! Works off the queue of one route. A key is never visited twice at once, which keeps its versions in order.
+//! Processes the queue of one route. A key is never visited twice at once, which keeps its versions
+//! in order.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -51,8 +52,9 @@ pub(super) struct OpenRoute {
 }
 
 impl Engine {
-    /// Returns when no key is due, or when the destination as a whole fails. Can be cancelled at any time.
-    /// `lease` is a handle under the worker's lease.
+    /// Sends a route's queued keys. Returns when no key is due, or when the destination as a whole
+    /// fails. Can be cancelled at any time. `lease` is a metadata handle that is bound to the
+    /// worker's lease.
     pub fn run_route(self, route: Route, lease: Metadata) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let mut report = Report {
@@ -90,7 +92,7 @@ impl Engine {
     }
 }
 
-/// The error in a route's status.
+/// Maintains the error in a route's status.
 struct Report<'a> {
     metadata: &'a Metadata,
     lease: &'a Metadata,
@@ -180,7 +182,8 @@ impl OpenRoute {
         Ok(open)
     }
 
-    /// Restored metadata can have rules and mirrors that were ended since, and objects whose bytes are gone.
+    /// Fails while restored metadata awaits reconciliation. It can have rules and mirrors that were
+    /// removed since, and objects whose bytes are gone.
     async fn check_not_restored(&self) -> Result<()> {
         if self.origin.is_some() || self.engine.metadata.reconcile_pending().await?.is_none() {
             return Ok(());
@@ -209,7 +212,8 @@ impl OpenRoute {
             .request(method, &self.route.plan.destination.bucket, key)
     }
 
-    /// False also if the link's key may not read the setting.
+    /// Returns whether the destination has a default KMS key. Returns false if the link's key may
+    /// not read the setting.
     pub(super) async fn has_default_kms(&self) -> Result<bool> {
         let read = || async {
             match self
@@ -248,7 +252,7 @@ impl OpenRoute {
                 return Ok(response);
             }
             Err(error) if error.status() == Some(404) => "does not exist: create it",
-            // This store's refusal names the statement.
+            // A refusal by this store names the policy statement, so pass it on.
             Err(error)
                 if error.status() == Some(403) && self.route.plan.destination.link.is_none() =>
             {
@@ -270,7 +274,8 @@ impl OpenRoute {
     async fn drain(self: Arc<Self>) -> Result<()> {
         let mut visits = JoinSet::new();
         let result = self.visit_due_keys(&mut visits).await;
-        // The destination carries out a write that is abandoned here. The next run would not see it yet, and repeat it.
+        // Let running writes finish. The destination would still carry out an abandoned write, and
+        // the next run might not see it yet and repeat it.
         self.stopping.cancel();
         let ended = async { while visits.join_next().await.is_some() {} };
         let _the_rest_is_aborted = tokio::time::timeout(LONGEST_UPLOAD_STALL, ended).await;
@@ -306,7 +311,7 @@ impl OpenRoute {
         }
     }
 
-    /// Returns the key. An error is the destination's as a whole.
+    /// Visits a key and returns it. An error means that the destination as a whole has failed.
     async fn visit(self: Arc<Self>, queued: QueuedKey) -> Result<Vec<u8>> {
         let slot = self.remote.slots.acquire();
         let Some(_slot) = self.stopping.run_until_cancelled(slot).await else {

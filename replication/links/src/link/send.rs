@@ -74,7 +74,8 @@ impl Visit<'_> {
         ))
     }
 
-    /// Adapts to a destination without tags, or one that needs even parts. The receipt has the tags that were stored.
+    /// Uploads a version, adapting to a destination that lacks tags or needs parts of equal size.
+    /// The receipt has the tags that were stored.
     pub(super) async fn put(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
         let (limitations, mut sent) = (&self.to.remote.limitations, version.clone());
         // One retry for each limitation.
@@ -95,7 +96,8 @@ impl Visit<'_> {
         }
     }
 
-    /// A 501 may name no header, and an early refusal of a large body may arrive as a broken connection.
+    /// Checks with a separate request whether an upload failed because tags are unsupported. A 501
+    /// may name no header, and an early refusal of a large body may arrive as a broken connection.
     async fn is_about_tags(&self, error: &TransferError) -> bool {
         matches!(error, TransferError::Remote(it) if it.status() == Some(501) || matches!(it, Error::Connection(_)))
             && self
@@ -185,7 +187,8 @@ impl Visit<'_> {
             .await
     }
 
-    /// An upload can be completed only once, so a repetition adds no version.
+    /// Completes a multipart upload with retries. An upload can be completed only once, so a retry
+    /// adds no version.
     async fn complete_with_retries(&self, request: Request, parts: &[Receipt]) -> Result<Receipt> {
         for ms in COMPLETION_PAUSES_MS {
             let error = match complete(request.clone(), parts).await {
@@ -278,7 +281,8 @@ impl Visit<'_> {
     }
 
     async fn encryption_headers(&self, version: &Version) -> Result<Vec<(String, String)>> {
-        // The destination's default KMS key comes first, then within this store the version's own, then SSE-S3.
+        // Prefer the destination's default KMS key, then the version's own key if the destination
+        // is in this store, then SSE-S3.
         Ok(match &version.attributes.encryption {
             None => Vec::new(),
             Some(_) if self.to.has_default_kms().await? => Vec::new(),

@@ -57,7 +57,7 @@ impl Reconciler<'_> {
             let Some(sent) = self.sent(version).cloned() else {
                 continue;
             };
-            // Without an id, only the newest can be addressed.
+            // Without version ids, only the newest version can be addressed.
             if is_replaced && sent.id.is_none() {
                 self.save(vec![(
                     version.uid,
@@ -115,7 +115,7 @@ impl Reconciler<'_> {
             }
         }
         if !pushed.is_empty() {
-            // If the response is lost, either state there is this store's own.
+            // Record both states, because if the response is lost, the destination may have either.
             let (mut before, mut after) = (sent.clone(), sent.clone());
             for field in &pushed {
                 field.copy(theirs, &mut before);
@@ -214,10 +214,11 @@ impl Reconciler<'_> {
         }
     }
 
-    /// A new retention could end a lock that Holdfast does not know, so it is never sent.
+    /// Reports a lock at the destination that Holdfast does not understand. A new retention could
+    /// end that lock, so none is sent.
     fn dispute_lock(&mut self, version: &Version, lock: &str) -> Option<Choice> {
         let ours = Visit::with_state_of(version, Receipt::default());
-        // The destination may have applied its default.
+        // The destination may have applied its default retention.
         if ours.lock.retention.is_none() && !self.visit.to.route.plan.is_mirror() {
             return None;
         }
@@ -252,7 +253,7 @@ impl Reconciler<'_> {
 }
 
 impl Field {
-    /// Equal for values with the same effect.
+    /// Returns a form of the field that is equal for values with the same effect.
     fn state(self, of: &Receipt, now_ms: u64) -> serde_json::Value {
         match self {
             Self::Tags => json!(of.tags),

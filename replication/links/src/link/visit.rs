@@ -29,9 +29,10 @@ pub(super) struct Visit<'a> {
 /// How a version is created at the destination.
 #[derive(Clone, Copy)]
 pub(super) enum Write<'a> {
-    /// With its id and date, at a Holdfast.
+    /// As a replica with its id and date, at another Holdfast.
     Replica,
-    /// As the current object, if that has this ETag or is absent.
+    /// As the current object, on condition that the existing one has this ETag, or for `None` that
+    /// there is none.
     Over(Option<&'a str>),
     Unconditional,
 }
@@ -39,7 +40,7 @@ pub(super) enum Write<'a> {
 /// A key's versions, and what is known about them at the destination.
 pub(super) struct Reconciler<'a> {
     pub(super) visit: Visit<'a>,
-    /// The oldest first.
+    /// The key's versions, the oldest first.
     pub(super) versions: &'a [Version],
     pub(super) receipts: HashMap<Uuid, Receipt>,
     pub(super) report: Report,
@@ -50,7 +51,8 @@ impl<'a> Visit<'a> {
         &self.to.engine.metadata
     }
 
-    /// Returns the reason why the key is held back, or for a difference that remains and is not accepted.
+    /// Brings the key up to date. Returns the reason if the key is held back, or if a difference
+    /// remains that is not accepted.
     pub(super) async fn run(self) -> Result<Option<String>> {
         let (metadata, route) = (self.metadata(), &self.to.route);
         let subject = Subject::Key(self.key.to_owned());
@@ -80,7 +82,8 @@ impl<'a> Visit<'a> {
         {
             key.check_extra_key().boxed().await?;
         }
-        // After the report, because the receipts of deleted versions may be the only sign of a difference.
+        // Store the report before removing receipts, because those of deleted versions may be the
+        // only sign of a difference.
         let reason = key.report.store(metadata, route.pair(), subject).await?;
         if reason.is_none() {
             key.skip_accepted().await?;
@@ -113,7 +116,8 @@ impl<'a> Reconciler<'a> {
             .collect()
     }
 
-    /// The Deny of the rules' author that keeps the key from being sent.
+    /// Returns the reason if a Deny for the author of the replication rules keeps the key from
+    /// being sent.
     async fn denial(&self) -> Result<Option<String>> {
         let (visit, versions) = (self.visit, self.versions.iter());
         let copy = PendingCopy {
@@ -151,7 +155,8 @@ impl<'a> Reconciler<'a> {
             .collect()
     }
 
-    /// Lifecycle keeps a version until it has a receipt, so one that is accepted as left out needs a receipt too.
+    /// Gives a receipt to each version that is accepted as left out, because lifecycle keeps a
+    /// version until it has one.
     async fn skip_accepted(&mut self) -> Result<()> {
         let changes = self
             .report

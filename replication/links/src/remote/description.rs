@@ -18,7 +18,8 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 
 pub(crate) struct Description {
     pub(crate) attributes: ObjectAttributes,
-    /// Only one of AWS's: a tier or a policy of the other store means nothing here.
+    /// The storage class, only if it is one of AWS's. A tier or a policy of the other store means
+    /// nothing here.
     pub(crate) class: Option<StorageClass>,
     pub(crate) lock: LockState,
     /// The headers of its object lock that Holdfast has no equivalent of, such as an event hold.
@@ -28,14 +29,15 @@ pub(crate) struct Description {
     pub(crate) has_server_key: bool,
     pub(crate) has_kms_key: bool,
     pub(crate) is_from_aws: bool,
-    /// Of all its bytes.
+    /// The checksum of the whole object.
     pub(crate) checksum: Option<Checksum>,
-    /// The names of the tags that are not among the attributes.
+    /// The names of the reserved tags, which are left out of the attributes.
     pub(crate) reserved_tags: Vec<String>,
 }
 
 impl Description {
-    /// `get` is a GET of the same version. It is sent for the tags, if there are any.
+    /// Parses the headers of a response. `get` is a GET of the same version, which is sent to fetch
+    /// the tags if there are any.
     pub(crate) async fn read(headers: &HeaderMap, get: Request) -> Result<Self> {
         let text = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
         let (mut known, unknown_lock) = (in_utf8(headers), unknown_lock(headers));
@@ -45,7 +47,8 @@ impl Description {
         }
         let (mut attributes, lock) = parse::described_object(&Headers::unchecked(known))?;
         let mut lock = transfer::stored_lock(lock);
-        // The end of its retention may move with the clock. Without rounding, every response would look like a change.
+        // The retention date may move with the clock. Without rounding, every response would look
+        // like a change.
         if text("x-amz-object-lock-event-hold") == Some("ON")
             && let Some(retention) = &mut lock.retention
         {
@@ -55,7 +58,7 @@ impl Description {
         if text("x-amz-tagging-count").is_some_and(|count| count != "0") {
             let document = get.query("tagging", "").send().await?.text().await?;
             let mut tags = xml::tags(&document)?;
-            // Reserved here, as at AWS.
+            // The prefix `aws:` is reserved here, as at AWS.
             let reserved = tags.extract_if(.., |it| it.0.to_ascii_lowercase().starts_with("aws:"));
             reserved_tags.extend(reserved.map(|it| it.0));
             attributes.tags = TagSet::unchecked(tags);
@@ -141,7 +144,8 @@ fn unknown_lock(headers: &HeaderMap) -> Option<String> {
     (!unknown.is_empty()).then(|| unknown.join(", "))
 }
 
-/// MinIO stores headers as they were sent. HTTP clients read those that are not UTF-8 as Latin-1.
+/// Converts headers that are not UTF-8 from Latin-1, as HTTP clients do. MinIO stores headers as
+/// they were sent.
 fn in_utf8(headers: &HeaderMap) -> HeaderMap {
     let mut headers = headers.clone();
     for value in headers.values_mut() {

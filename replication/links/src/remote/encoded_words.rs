@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 
-/// The value that Holdfast's own clients get for `text`.
+/// Encodes `text` as Holdfast does for its own clients.
 pub(crate) fn encode(text: &str) -> String {
     let is_plain = |byte: u8| byte == b'\t' || (0x20..0x7f).contains(&byte);
     match text.bytes().all(is_plain) {

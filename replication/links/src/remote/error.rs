@@ -19,7 +19,7 @@ pub enum TransferError {
     /// This store failed or refused.
     #[error("{}", .0.text())]
     Local(S3Error),
-    /// It can't work until a person changes something.
+    /// The transfer can't succeed until an operator changes something.
     #[error("{0}")]
     Refused(String),
     /// One side changed meanwhile, and has to be read again.
@@ -46,13 +46,14 @@ impl TransferError {
             )
     }
 
-    /// Whether a client can cause it while both stores are healthy: by its rate, or by what it asks for.
+    /// Returns whether a client can cause the error while both stores are healthy, by its request
+    /// rate or by an unusual request.
     fn can_be_provoked(&self) -> bool {
         let Self::Remote(error) = self else {
             return true;
         };
         match error.status() {
-            // A missing object is no error here, so the bucket is missing.
+            // A missing object is handled elsewhere, so this 404 means that the bucket is missing.
             Some(404 | 408) => false,
             Some(400..=499 | 501) => {
                 error.header("x-minio-error-code").unwrap_or(error.code()) != "InvalidAccessKeyId"
@@ -120,7 +121,8 @@ impl From<tokio::task::JoinError> for TransferError {
     }
 }
 
-/// For a client of a bucket that is being imported. It must never look like a missing object.
+/// Converts the error for a client of a bucket that is being imported. It must never look like a
+/// missing object.
 impl From<TransferError> for S3Error {
     fn from(error: TransferError) -> Self {
         let failed = unavailable(

@@ -1,4 +1,5 @@
-//! The parts of S3 that a destination has refused, as R2 and B2 do. Each process learns them from the first refusal.
+//! The S3 features that a destination lacks, as R2 and B2 do. Each process learns them from the
+//! first refusal.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +29,8 @@ impl Limitations {
         is_missing || self.learn(error)
     }
 
-    /// Returns whether the error shows a limitation. A missing right or an invalid tag is none.
+    /// Records the limitation that the error shows, and returns whether there is one. A missing
+    /// permission or an invalid tag does not count.
     pub(crate) fn learn(&self, error: &TransferError) -> bool {
         let TransferError::Remote(error) = error else {
             return false;

@@ -1,8 +1,9 @@
-//! Admits as many large transfers as the line to another store carries, and notices when they get nowhere.
+//! Admission control for large transfers to and from another store, and detection of stalls.
 //!
-//! Sixteen transfers on a slow line all end late, and one interruption loses them all. So their number is the measured
-//! throughput divided by a share for each. Where the connection is the limit and not the line, as with a long round trip,
-//! the share is half of one connection's rate, so the number doubles until the line is full.
+//! Sixteen transfers on a slow network path all finish late, and one interruption loses them all.
+//! So the number of concurrent transfers is the measured throughput divided by a share for each. If
+//! a single connection is the bottleneck, as with a long round trip, the share is half of one
+//! connection's rate. The number then doubles until the path is saturated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,9 +18,10 @@ const LARGE_FROM: u64 = 1 << 20;
 const FEWEST: u64 = 2;
 const SHARE_BYTES_PER_SECOND: u64 = 256 << 10;
 const WINDOW_SECONDS: u64 = 5;
-/// Buffers take about so much of an upload at once, which says nothing about the line.
+/// Buffers absorb about this much of an upload at once, which says nothing about the network.
 const BUFFERED_LEN: u64 = 2 << 20;
-/// A silent upload times out only after minutes, so the next transfers start beside it.
+/// Stall time after which further transfers may start, because a stalled upload times out only
+/// after minutes.
 const SILENCE_OVERTAKEN_FROM: Duration = Duration::from_secs(10);
 const SILENCE_REPORTED_FROM: Duration = Duration::from_secs(60);
 const FAILURES_REPORTED_FROM: u32 = 3;
@@ -35,26 +37,27 @@ pub(crate) struct Line {
 struct State {
     active: u64,
     limit: u64,
-    /// Active transfers that fell silent and don't count against the limit. They are those of an earlier generation.
+    /// Number of active transfers that have stalled and don't count against the limit. They belong
+    /// to an earlier generation.
     overtaken: u64,
     generation: u64,
-    /// Bytes a second.
+    /// The throughput that each transfer should get, in bytes per second.
     share: u64,
     window_began: Instant,
     window_bytes: u64,
     moved_at: Instant,
-    /// Since the last large transfer that arrived.
+    /// Number of failures since the last large transfer that succeeded.
     failures: u32,
     last_failure: Option<(Instant, String)>,
 }
 
 /// One admitted transfer. Dropping it admits the next.
 pub(crate) struct Transfer {
-    /// `None` for a small one.
+    /// `None` for a small transfer.
     line: Option<Arc<Line>>,
     generation: u64,
     began: Instant,
-    /// So many of its first bytes count only once it has arrived.
+    /// Number of leading bytes that are counted only once the transfer has succeeded.
     buffered_len: u64,
     moved_len: AtomicU64,
 }
@@ -105,7 +108,7 @@ impl Line {
         }
     }
 
-    /// Why large transfers get nowhere, if so.
+    /// Returns why large transfers make no progress, if they don't.
     pub(super) fn obstacle(&self) -> Option<String> {
         let state = self.state.lock();
         if state.active > 0 && state.moved_at.elapsed() >= SILENCE_REPORTED_FROM {
@@ -127,7 +130,8 @@ impl State {
             (self.window_began, self.window_bytes) = (Instant::now(), 0);
             self.moved_at = Instant::now();
         }
-        // One generation at a time, because a slow line is also silent while its buffers drain.
+        // Only one generation may be overtaken at a time, because a slow path also looks stalled
+        // while its buffers drain.
         let is_silent = self.moved_at.elapsed() >= SILENCE_OVERTAKEN_FROM;
         if is_silent && self.is_full() && self.overtaken == 0 {
             self.overtaken = self.active;
@@ -144,11 +148,13 @@ impl State {
         let seconds = self.window_began.elapsed().as_secs();
         let rate = self.window_bytes / seconds.max(WINDOW_SECONDS);
         if seconds < WINDOW_SECONDS {
-            // A lower bound already, so a fast line does not wait for the window's end.
+            // The rate so far is a lower bound, so a fast path need not wait for the end of the
+            // window.
             self.limit = self.limit.max(rate / SHARE_BYTES_PER_SECOND);
             return;
         }
-        // Only a few connections show how fast one can be. More give a lower bound.
+        // Only a measurement with few connections shows how fast one can be. More connections give
+        // a lower bound.
         let least = if self.active <= FEWEST {
             SHARE_BYTES_PER_SECOND / 8
         } else {
@@ -180,7 +186,8 @@ impl Transfer {
     pub(crate) fn arrived(&self) {
         self.update(|it| {
             it.failures = 0;
-            // Only this window's part of them, or the line would look faster than it is.
+            // Count only this window's share of the buffered bytes, or the path would look faster
+            // than it is.
             let windows = self.began.elapsed().as_secs().div_ceil(WINDOW_SECONDS);
             it.measure(self.buffered_len / windows.max(1));
         });
@@ -213,7 +220,7 @@ mod tests {
 
     const LEN: u64 = 20 << 20;
 
-    /// The most uploads that run at once, of sixteen. The rates are in bytes a second.
+    /// Returns the peak concurrency of sixteen uploads. The rates are in bytes per second.
     async fn peak(line_rate: u64, connection_rate: u64) -> u64 {
         let (line, peak) = (&Line::new(), &AtomicU64::new(0));
         let upload = |_| async move {

@@ -40,7 +40,7 @@ impl Engine {
 impl Transport for Local {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
         let (mut head, body) = request.into_parts();
-        // It never leaves the process.
+        // The request never leaves the process, so it counts as secure.
         head.extensions.insert(Scheme::Https);
         let bytes = body
             .map_err(|error| S3Error::message(ErrorCode::IncompleteBody, error.to_string()))

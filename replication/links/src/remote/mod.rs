@@ -39,11 +39,12 @@ use crate::import::SpaceLedger;
 
 pub(crate) type Result<T> = std::result::Result<T, TransferError>;
 
-/// For requests of which only the error matters.
+/// A key that should not exist, for requests of which only the error matters.
 pub(crate) const ABSENT_KEY: &str = "holdfast-import-probe";
 /// Parts of one object that are transferred at once.
 pub(crate) const PARTS_AT_ONCE: usize = 4;
-/// Under a limit, transfers take turns in such small pieces that none looks stalled.
+/// Under a bandwidth limit, transfers take turns in pieces of this size, so that none looks
+/// stalled.
 const THROTTLED_PIECE_LEN: usize = 16 << 10;
 /// Unused bandwidth is saved up for this long.
 const BURST: Duration = Duration::from_millis(250);
@@ -51,21 +52,21 @@ const BURST: Duration = Duration::from_millis(250);
 /// Another store, with the limits that all background transfers to and from it share.
 pub struct Remote {
     pub(crate) client: Client,
-    /// One for each key that is being transferred.
+    /// One permit for each key that is being transferred.
     pub(crate) slots: Semaphore,
     pub(crate) parallel: usize,
     pub(crate) line: Arc<Line>,
     pub(crate) limitations: Limitations,
     /// Set if the store is the folders of a stopped MinIO.
     pub(crate) volume: Option<MinioVolume>,
-    /// `None` within this process.
+    /// `None` if the requests do not leave this process.
     transport: Option<Arc<HttpTransport>>,
     bandwidth: Option<Arc<Mutex<TokenBucket>>>,
     /// Set once the store has been recognised as MinIO.
     seen_as_minio: OnceCell<()>,
 }
 
-/// By name, each with the row that it was opened from.
+/// The open links by name, each with the row that it was opened from.
 type OpenLinks = HashMap<String, (Link, Arc<Remote>)>;
 
 /// The connections of one process. Clones share them.
@@ -73,7 +74,7 @@ type OpenLinks = HashMap<String, (Link, Arc<Remote>)>;
 pub(crate) struct Remotes {
     open: Arc<tokio::sync::Mutex<OpenLinks>>,
     own_id: Arc<OnceCell<String>>,
-    /// Gets the requests of all links, instead of their addresses.
+    /// If set, this client gets the requests of all links, and their addresses are ignored.
     stand_in: Option<Client>,
     pub(crate) space: Arc<SpaceLedger>,
 }
@@ -140,7 +141,7 @@ impl Remote {
         }
     }
 
-    /// Why background transfers get nowhere although they keep running, if so.
+    /// Returns why background transfers are running without progress, if they are.
     pub(crate) fn obstacle(&self) -> Option<String> {
         Some(match self.client.throttling() {
             Some(cause) => format!(
@@ -153,7 +154,7 @@ impl Remote {
         })
     }
 
-    /// Its buckets. `None` if the key is valid but may not list them.
+    /// Lists the store's buckets. Returns `None` if the key is valid but may not list them.
     #[boxed]
     pub async fn buckets(&self) -> Result<Option<Vec<String>>> {
         match self.client.buckets().await {
@@ -162,8 +163,8 @@ impl Remote {
         }
     }
 
-    /// A proxy may replace `Server`, so MinIO's own header for errors counts too. Only `true` is remembered, because
-    /// a proxy's own error page says nothing.
+    /// Returns whether the store is MinIO. A proxy may replace `Server`, so MinIO's own error
+    /// header counts too. Only `true` is cached, because an error page from a proxy proves nothing.
     pub(crate) async fn is_minio(&self, client: &Client, bucket: &str) -> Result<bool> {
         if self.volume.is_some() || self.seen_as_minio.initialized() {
             return Ok(true);
@@ -227,7 +228,8 @@ impl Engine {
         self.open_link(link).await
     }
 
-    /// A renewed temporary key goes to the open connection, so that a transfer can outlast its key.
+    /// Opens a link, or returns its open connection. A renewed temporary key is passed to the open
+    /// connection, so that a transfer can outlast its key.
     pub(crate) async fn open_link(&self, link: Link) -> Result<Arc<Remote>> {
         let name = link.name.as_str();
         let mut open = self.remotes.open.lock().await;
@@ -261,7 +263,8 @@ impl Engine {
         Ok(remote)
     }
 
-    /// A client for the source of an import. This store refuses its requests.
+    /// Returns a client for the source of an import. It sends this store's id, so that this store
+    /// refuses to be its own source.
     pub(crate) async fn import_client(&self, client: &Client) -> Result<Client> {
         let id = self
             .remotes

@@ -22,9 +22,9 @@ use super::{Result, TransferError};
 
 /// The secret of a link to a volume whose MinIO had no KMS key.
 pub const NO_KMS_KEY: &str = "none";
-/// The code of a version whose bytes can't be read in place.
+/// The error code for a version whose bytes can't be read in place.
 pub(crate) const UNSUPPORTED: &str = "XHoldfastUnsupported";
-/// The code of a key whose files are damaged.
+/// The error code for a key whose files are damaged.
 pub(crate) const DAMAGED: &str = "XHoldfastDamaged";
 const ACTIVITY_KEPT_FOR: Duration = Duration::from_millis(500);
 
@@ -34,7 +34,7 @@ pub fn is_volume(address: &str) -> bool {
     address.starts_with('/')
 }
 
-/// Cheap to clone.
+/// A handle to the volume of a stopped MinIO. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct MinioVolume {
     volume: Arc<Volume>,
@@ -48,7 +48,7 @@ impl From<holdfast_minio::Error> for TransferError {
 }
 
 impl MinioVolume {
-    /// Blocks.
+    /// Opens the volume. Blocks on the disk.
     pub(super) fn open(address: &str, secret: &str) -> Result<Self> {
         let key = (secret != NO_KMS_KEY).then(|| StaticKey::parse(secret));
         let volume = Volume::open(&folders_of(address)?, key.transpose()?)?;
@@ -67,7 +67,7 @@ impl MinioVolume {
         Ok(tokio::task::spawn_blocking(move || call(&volume)).await?)
     }
 
-    /// It may be half a second old.
+    /// Returns MinIO's activity, cached for up to half a second.
     pub(crate) async fn recent_activity(&self) -> Result<Activity> {
         let (read_at, activity) = self.activity.lock().clone();
         match read_at.elapsed() < ACTIVITY_KEPT_FOR {
@@ -115,7 +115,7 @@ impl MinioVolume {
     }
 }
 
-/// Without `has_versions`, only the current object.
+/// Converts summaries to listing entries. Without `has_versions`, returns only the current object.
 pub(crate) fn listed(newest_first: Vec<Summary>, has_versions: bool) -> Vec<Listed> {
     let all = newest_first.into_iter().enumerate();
     all.filter(|(index, it)| has_versions || *index == 0 && !it.is_marker)
@@ -271,7 +271,8 @@ fn object(volume: &Volume, head: &Parts, bucket: &str, key: &str) -> Reply {
     }
 }
 
-/// The forms that an import sends. Parts are counted from 1, without the gaps that MinIO's numbers may have.
+/// Parses the forms of range that an import sends. Parts are counted from 1, without the gaps that
+/// MinIO's numbers may have.
 fn requested_range(head: &Parts, object: &Object) -> Option<Range<u64>> {
     if let Some(number) = parameter(head, "partNumber") {
         let (len, before) = object
@@ -320,7 +321,7 @@ fn describe(object: &Object) -> HeaderMap {
 
 fn tagging(object: &Object) -> String {
     let escape = |text: &str| {
-        // XML can't carry these.
+        // XML can't represent these characters.
         let is_illegal =
             |it: char| it < ' ' && !"\t\n\r".contains(it) || "\u{fffe}\u{ffff}".contains(it);
         text.replace(is_illegal, "\u{fffd}")

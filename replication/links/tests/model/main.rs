@@ -1,11 +1,11 @@
 //! Seeded runs of imports and links between two stores in one process.
 //!
-//! Clients write to both stores, settings change, requests and responses are lost, and either store goes back in time.
-//! No acknowledged write may disappear from both stores unless a client or an operator gave it up, and "verified" and
-//! "up to date" must mean equal.
+//! Clients write to both stores, settings change, requests and responses are lost, and either store
+//! is rolled back. No acknowledged write may disappear from both stores unless a client or an
+//! operator discarded it. "Verified" and "up to date" must mean that the stores are equal.
 //!
-//! Fixed seeds always run. `HOLDFAST_SEED` adds others, and `HOLDFAST_LINK_MODEL_SEEDS` sets their number. If that
-//! is 1, a failing run is also reduced to the steps that it needs.
+//! Fixed seeds always run. `HOLDFAST_SEED` adds others, and `HOLDFAST_LINK_MODEL_SEEDS` sets their
+//! number. If that is 1, a failing run is also reduced to the steps that it needs.
 
 #![allow(clippy::unwrap_used, reason = "a failure fails the test")]
 
@@ -82,7 +82,7 @@ fn expected(setup: Setup) -> BTreeSet<String> {
     sided.chain(others.into_iter().map(str::to_owned)).collect()
 }
 
-/// Leaves out the steps without which the run fails in the same way.
+/// Removes each step that is not needed to reproduce the failure.
 async fn shorten(setup: Setup, mut steps: Vec<Step>, mut failure: String) -> String {
     for index in (0..steps.len()).rev() {
         let mut fewer = steps.clone();

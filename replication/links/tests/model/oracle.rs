@@ -1,8 +1,8 @@
-//! What may disappear, and what "equal" means. It knows the clients' requests and the stores' contents, and none of
-//! the engine's records.
+//! The test oracle, which decides which data may disappear and when the stores are equal. It knows
+//! the clients' requests and the stores' contents, but none of the engine's records.
 //!
-//! Every write has a value of its own, which makes it a [`Fact`]. A fact may leave the last store that has it only
-//! after a client or an operator has given it up.
+//! Every write has a unique value, which makes it a [`Fact`]. A fact may leave the last store that
+//! has it only after a client or an operator has discarded it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub(crate) struct Object {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Contents {
-    /// With their ids, the newest first. A delete marker has no object.
+    /// Each key's versions with their ids, the newest first. A delete marker has no object.
     pub(crate) versions: BTreeMap<Key, Vec<(String, Option<Object>)>>,
     pub(crate) rule: Option<String>,
     /// The bodies in the bucket for objects that the source of an import has deleted or lost.
@@ -101,7 +101,7 @@ impl Contents {
     }
 }
 
-/// The part of the history that goes back in time with the store here.
+/// The part of the oracle's state that is rolled back together with the local store.
 #[derive(Clone, Default)]
 pub(crate) struct History {
     /// The body that a client last put here; `None` after a delete.
@@ -149,7 +149,7 @@ impl Oracle {
         self.contents.iter().flat_map(Contents::facts).collect()
     }
 
-    /// Tags and locks go with their object.
+    /// Returns whether a fact was discarded. Tags and locks are discarded with their object.
     fn is_given_up(&self, fact: &Fact) -> bool {
         self.given_up.contains(fact)
             || self.given_up.contains(&Fact {
@@ -168,14 +168,15 @@ impl Oracle {
         self.is_importing() && !has_arrived && !self.history.written.contains_key(key)
     }
 
-    /// An acknowledged change gives up what its client could see.
+    /// Records an acknowledged change, which discards the state that its client could see.
     pub(crate) fn client_changed(&mut self, side: Side, key: Key, change: Change, body: &str) {
         let own = &self.contents[side as usize];
         let (mut facts, mut targets) = (
             own.facts(),
             Vec::from_iter(own.current(key).map(|it| &it.body)),
         );
-        // Until the switch, the later of two writes decides, also if its client could not see the other.
+        // Until the switch, the later of two writes wins, even if its client could not see the
+        // other.
         let is_later_write = self.is_importing()
             && !self.history.is_switched
             && matches!(change, Change::Put | Change::Delete);
@@ -186,14 +187,14 @@ impl Oracle {
             && self.is_importing()
             && !matches!(change, Change::Put | Change::Delete)
         {
-            // These fetch their version's tags and lock first.
+            // These changes fetch their version's tags and lock first.
             facts.extend(self.contents[1].facts());
         }
         if side == There && self.is_importing() && change == Change::Tag {
-            // New tags there also follow those that the source has lost.
+            // New tags at the source also supersede those that the source has lost.
             facts.extend(self.ever_there.iter().cloned());
         }
-        // A write to the source also follows the writes that the source has lost.
+        // A write to the source also supersedes the writes that the source has lost.
         if side == There && self.is_importing() && matches!(change, Change::Put | Change::Delete) {
             facts.extend(self.ever_there.iter().cloned());
             targets.extend(self.ever_there.iter().map(|it| &it.body));
@@ -369,7 +370,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// The source could be turned off: this store has all of it that was not given up, and nothing that it has dropped.
+    /// Checks that the source could be turned off: this store has all its facts that were not
+    /// discarded, and none that the source has dropped.
     pub(crate) fn check_verified(&self, is_quick: bool) -> Checked {
         let [here, there] = &self.contents;
         for fact in here.lacks(&there.facts()) {

@@ -86,7 +86,8 @@ pub(crate) enum Step {
     Finish,
 }
 
-/// Clients use the source, and from some step on only this store. Nothing goes back in time.
+/// Generates a migration: clients use the source, and from some step on only this store. Nothing is
+/// rolled back.
 pub(crate) fn draw_move(seed: u64) -> Vec<Step> {
     let random = &mut Random::new(seed);
     let (changes, moved_at) = (

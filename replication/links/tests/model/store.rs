@@ -1,4 +1,4 @@
-//! A store in this process, which can go back in time, and the unreliable line to it.
+//! A store in this process that can be rolled back, and an unreliable connection to it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -40,13 +40,13 @@ use crate::steps::{Fault, KEYS, Key};
 pub(crate) const BUCKET: &str = "films";
 pub(crate) const LINK: &str = "other";
 
-/// The way to a store. Clones share its state.
+/// The connection to a store. Clones share its state.
 #[derive(Clone, Default)]
 pub(crate) struct Line {
     engine: Arc<Mutex<Option<Engine>>>,
     /// Hides replicas and checksums, so that the store looks like any S3 service.
     pub(crate) is_plain: bool,
-    /// Each strikes the next request for its key that it applies to.
+    /// Pending faults. Each affects the next request for its key that it applies to.
     pub(crate) armed: Arc<Mutex<BTreeMap<Key, Fault>>>,
     pub(crate) struck: Arc<Mutex<Vec<Fault>>>,
 }
@@ -115,7 +115,8 @@ impl Transport for Line {
     }
 }
 
-/// Runs the mirror just when a pass checks whether it has compared its keys. Beside the pass, timing would decide.
+/// Runs the mirror exactly when a pass checks whether the mirror has compared its keys. Running
+/// both concurrently would not be deterministic.
 struct MirrorOnDemand(Line);
 
 #[async_trait]
@@ -142,7 +143,8 @@ pub(crate) async fn run_routes(engine: &Engine) {
     }
 }
 
-/// The state that survives a restart. Nothing is swept from the drive, so it suits every earlier database.
+/// The state that survives a restart. Nothing is swept from the drive, so any earlier database can
+/// use it.
 struct Machine {
     folder: TempDir,
     drives: MemoryStore,
@@ -188,12 +190,12 @@ pub(crate) struct Store {
     pub(crate) engine: Engine,
     pub(crate) bucket: BucketId,
     machine: Machine,
-    /// By version, so that each is read once.
+    /// A cache of bodies by version, so that each is read once.
     bodies: HashMap<Uuid, String>,
 }
 
 impl Store {
-    /// With an empty bucket, and a link that leads to `outbound`.
+    /// Creates a store with an empty bucket, and a link that leads to `outbound`.
     pub(crate) async fn new(clock: &Arc<ManualClock>, inbound: &Line, outbound: &Line) -> Self {
         let drive = Drive {
             id: DriveId::generate(),
@@ -289,7 +291,7 @@ impl Store {
         self.engine = self.machine.start().await;
     }
 
-    /// A client's request, which no fault strikes. Returns the response's body.
+    /// Sends a client's request, without faults. Returns the response's body.
     pub(crate) async fn send(
         &self,
         method: Method,
