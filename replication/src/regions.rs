@@ -1,11 +1,12 @@
-//! Brings to a region what it is owed: see [`holdfast_metadata::regions`].
+//! Copies pending blobs into a region: see [`holdfast_metadata::regions`].
 //!
-//! The region that is owed a blob pulls it: the bytes that its objects have cross the link once, and are
-//! encoded where they are kept. Killed at any moment, the debt is still a row, and what was written is recorded as
-//! stray.
+//! The destination region pulls each blob. The bytes that objects use cross the link once and are
+//! encoded at the destination. If the worker is killed at any point, the pending copy remains in
+//! the database, and the fragments already written are recorded as strays.
 //!
-//! Each source region has [lanes](lane) of its own, so one that is slow, throttled or dead delays no other.
-//! One worker of the region holds the lease and [offers] the others what its own link can't carry.
+//! Each source region has its own [lanes](lane), so a slow, throttled or offline source delays no
+//! other. One worker of the region holds the lease and [offers] the other workers the copies that
+//! exceed its own bandwidth.
 
 mod batch;
 mod demand;
@@ -39,15 +40,15 @@ use self::search::Search;
 use self::transfers::Transfers;
 use crate::worker::{Progress, WorkError, Worker};
 
-/// What was done since the process began.
+/// Copy statistics since the process started.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Done {
     blobs: u64,
-    /// Their own bytes, which is what came over the link.
+    /// Total size of the copied blobs, which equals the bytes transferred over the link.
     bytes: u64,
-    /// Attempts that are made again.
+    /// Number of failed attempts. They are retried.
     failed: u64,
-    /// Why the last of them failed.
+    /// The error of the most recent failed attempt.
     last_failure: Option<String>,
 }
 
@@ -87,7 +88,8 @@ pub struct Copier {
 }
 
 impl Copier {
-    /// Copies what `metadata`'s region is owed, out of other regions' drives and on its own.
+    /// Creates a worker that copies the pending blobs of `metadata`'s region from other regions'
+    /// drives to its own.
     #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs) -> Self {
         Self {
@@ -132,7 +134,7 @@ impl Worker for Copier {
             queued.cancel();
             (searched, demanded)
         };
-        // Queueing takes seconds if the database is far. The lanes are refilled meanwhile.
+        // Queueing takes seconds if the database is remote, so keep refilling the lanes meanwhile.
         let copy = async {
             if was_idle {
                 let _late = tokio::time::timeout(QUEUEING_HEAD_START, queued.cancelled()).await;
@@ -151,7 +153,7 @@ impl Worker for Copier {
         };
         let ((searched, demanded), copied) = tokio::join!(queue, copy);
         if let Err(error) = searched {
-            // What is owed already need not wait for that.
+            // Copies that are already queued need not wait for the backfill.
             self.done.last_failure = Some(format!("backfill of older objects failed: {error}"));
         }
         if let Err(error) = demanded {
@@ -171,14 +173,15 @@ impl Worker for Copier {
         tokio::time::sleep(PAUSE).await;
     }
 
-    /// What is owed is at risk: it rests only as long as it takes others to get a turn.
+    /// Blobs with pending copies are at risk, so the worker rests only long enough for other
+    /// workers to run.
     fn usual_pace(&self) -> u8 {
         90
     }
 
     fn doing(&self) -> String {
         if self.transfers.pause().is_set() {
-            // Copies that end meanwhile are counted after the pause.
+            // Copies that finish during the pause are counted after it.
             return self.done.describe("to this region before the pause");
         }
         let offered = self.transfers.offered();
@@ -204,7 +207,7 @@ impl fmt::Debug for Copier {
     }
 }
 
-/// Saves an idle worker a second query, if the database is near.
+/// How long an idle worker waits for queueing. This saves a second query if the database is nearby.
 const QUEUEING_HEAD_START: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_millis(500);
 

@@ -15,7 +15,8 @@ use crate::crew::{Crew, PAGES_PER_STEP};
 use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, Targets};
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
-/// A step with large fragments takes seconds, and the rest after it must keep the pace.
+/// A step with large fragments takes seconds, so the rest after it must be long enough to keep the
+/// pace.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 
 /// Moves fragments between the drives of a region, as `P` plans.
@@ -101,9 +102,9 @@ impl<P: Planner> Worker for Relocator<P> {
 
 /// Chooses the moves of a pass.
 pub(crate) trait MovePlan: Send {
-    /// Whether the members of a set must be read.
+    /// Returns whether the blobs of a placement set must be read.
     fn concerns(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool;
-    /// Empty if the blob stays.
+    /// Returns the moves for a blob's fragments, which are empty if the blob stays in place.
     fn targets(&mut self, location: &BlobLocation, chunks: &mut Chunks) -> Targets;
 }
 
@@ -114,7 +115,7 @@ pub(crate) struct MovePass {
     pub(crate) finished_jobs: u64,
     pub(crate) moved_bytes: u64,
     pub(crate) has_stale_jobs: bool,
-    /// The last failure, or empty.
+    /// The most recent error message, or empty.
     pub(crate) obstacle: String,
 }
 

@@ -1,9 +1,13 @@
-//! Brings every blob back to all its fragments, those that can lose the fewest more first.
+//! Rebuilds missing and damaged fragments, starting with the blobs that have the least redundancy
+//! left.
 //!
-//! A round counts the backlog (`count.rs`), walks the placement sets with debts in order of urgency and repairs their
-//! members, then deletes strays (`strays.rs`). A long round starts over every few seconds, so that a new urgent debt
-//! does not wait. That costs little, because repaired sets are gone. The state is in the metadata alone: after a crash
-//! at any point the same debts are found, and what was written is settled, found intact, or a recorded stray.
+//! A round counts the backlog (`count.rs`), then walks the placement sets with debts (pending
+//! repairs) in order of urgency and repairs their blobs. Finally it deletes strays (`strays.rs`). A
+//! long round restarts every few seconds, so that a new urgent debt does not wait. A restart is
+//! cheap, because repaired sets no longer appear.
+//!
+//! All state is in the metadata. After a crash at any point, the same debts are found again, and
+//! every fragment that was written is committed, found intact, or recorded as a stray.
 
 mod count;
 mod pace;
@@ -38,34 +42,35 @@ use crate::worker::{Advance, DEFAULT_PACE_PERCENT, Progress, WorkError, Worker};
 
 pub use self::status::{Owed, RepairHandle, RepairStatus};
 
-/// The worker that repairs.
+/// The repair worker.
 pub struct Repairer {
     crew: Crew,
     clock: Arc<dyn Clock>,
     handle: RepairHandle,
-    /// The drives as they were at the last step.
+    /// The drive states as of the last step.
     states: HashMap<DriveId, DriveState>,
     round: Option<Round>,
-    /// A long count or pass over the strays continues beside the repairs, a page in each step.
+    /// A long count or stray pass runs alongside the repairs, one page per step.
     count: Option<Count>,
     strays: Option<StrayPass>,
     next_count: Instant,
     next_strays: Instant,
     chunks: Chunks,
-    /// Until the next round.
+    /// Time to wait before the next round.
     pause: Duration,
     marks: Option<Marks>,
     pressure: Option<SpacePressure>,
     clients: Clients,
 }
 
-/// A round that is under way.
+/// The state of the current round.
 struct Round {
     selection: Selection,
     began: Instant,
-    /// When it starts over.
+    /// When the round restarts.
     restart: Instant,
-    /// The time since the last start that repaired nothing, with the rests that followed it.
+    /// Time since the last restart spent on work that repaired nothing, including the rests after
+    /// that work.
     in_vain: Duration,
     has_swept: bool,
     settled: u64,
@@ -89,7 +94,8 @@ impl Round {
         }
     }
 
-    /// Counts the part of a step that a new start would repeat: its failed jobs, or all of it if it only read pages.
+    /// Records the part of a step that a restart would repeat: its failed jobs, or the entire step
+    /// if it only read pages.
     fn count_step(&mut self, worked: Duration, pace_percent: u8, outcomes: &[Outcome]) {
         let took = worked * 100 / u32::from(pace_percent);
         let failed = outcomes.iter().filter(|it| it.error.is_some()).count();
@@ -100,8 +106,8 @@ impl Round {
         };
     }
 
-    /// Blobs that can't be repaired are tried again after each start. So the next start comes later the more time they
-    /// took, and the walk gets past them.
+    /// Restarts the walk. Every restart retries the blobs that can't be repaired, so the next
+    /// restart is delayed in proportion to the time they took. This lets the walk get past them.
     fn start_over(&mut self) {
         self.selection = Selection::new(SetFilter::Damaged);
         self.restart = Instant::now() + RESTART_AFTER + std::mem::take(&mut self.in_vain) * 4;
@@ -110,7 +116,7 @@ impl Round {
 }
 
 impl Repairer {
-    /// A repair of the debts in the region that `metadata` answers for.
+    /// Creates a worker that repairs the debts in `metadata`'s region.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -139,14 +145,15 @@ impl Repairer {
         (repairer, handle)
     }
 
-    /// Has it delete strays only if the database has issued their drive's mark.
+    /// Makes the worker delete strays only if the database has issued their drive's mark.
     #[must_use]
     pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
         self.marks = marks;
         self
     }
 
-    /// Has it delete old copies before their grace period ends on drives that are low on space.
+    /// Lets the worker delete old copies before their grace period ends, on drives that are low on
+    /// space.
     #[must_use]
     pub fn with_haste(mut self, haste: Haste) -> Self {
         self.pressure = Some(SpacePressure::new(haste));
@@ -164,7 +171,8 @@ impl Repairer {
         drives.iter().map(|drive| (drive.id, drive.state)).collect()
     }
 
-    /// Only a drive that comes or goes changes what is urgent. One that fills up goes back and forth between two states.
+    /// Restarts the round if the set of readable drives has changed. Other state changes don't
+    /// affect urgency, and a nearly full drive alternates between two states.
     fn notice_drives(&mut self) {
         let now = self.states_now();
         if now != self.states && can_be_read(&now) != can_be_read(&self.states) {
@@ -204,7 +212,7 @@ impl Repairer {
     }
 
     async fn step_strays(&mut self, has_repairs: bool) -> Result<(), WorkError> {
-        // An error ends the pass, so that it can't hold up the repairs.
+        // An error ends the pass, so that it can't block the repairs.
         let Some(mut pass) = self.strays.take() else {
             return Ok(());
         };
@@ -235,7 +243,7 @@ impl Repairer {
         Ok(())
     }
 
-    /// Queues the next blobs, and repairs a task of them, in the step that `began`.
+    /// Queues the next blobs and runs one repair task. `began` is the start of the step.
     async fn repair(&mut self, round: &mut Round, began: Instant) -> Result<(), WorkError> {
         let drives = self.crew.mover.store.known_drives();
         for _ in 0..PAGES_PER_STEP {
@@ -244,7 +252,7 @@ impl Repairer {
             }
             let (metadata, states) = (&self.crew.mover.metadata, &self.states);
             let rank = |set: &PlacementSet| match set.spares(|it| is_readable(states, it)) {
-                // Only another region or a drive that returns can help these.
+                // These blobs can be repaired only from another region, or when a drive returns.
                 ..0 => Some(i16::MAX),
                 spares => Some(spares),
             };
@@ -265,7 +273,8 @@ impl Repairer {
         Ok(())
     }
 
-    /// While one more lost drive would lose an object, the repair comes before clients.
+    /// Returns whether losing one more drive would lose an object. Repair then has priority over
+    /// clients.
     fn is_urgent(&self) -> bool {
         self.handle.status().by_spares.contains_key(&0)
     }
@@ -305,7 +314,7 @@ impl Repairer {
         round.settled += written + found_intact;
         round.blocked += sum(|it| it.blocked);
         round.count_step(began.elapsed(), self.crew.style.pace_percent, outcomes);
-        // The rest before this step is a part of what it takes.
+        // The rate includes the rest before this step.
         let rate = (bytes > 0).then(|| {
             let since = round.last_written.replace(Instant::now()).unwrap_or(began);
             bytes.saturating_mul(1000) / (since.elapsed().as_millis() as u64).max(1)
@@ -322,14 +331,14 @@ impl Repairer {
             status.bytes_per_second = match (status.bytes_per_second, rate) {
                 (before, None) => before,
                 (0, Some(now)) => now,
-                // A few steps' mean, so that one slow blob does not change the forecast.
+                // A moving average, so that one slow blob barely changes the estimate.
                 (before, Some(now)) => before.saturating_mul(7).saturating_add(now) / 8,
             };
         });
         round.error = error.or(round.error.take());
     }
 
-    /// One step of a round; whether the round is over.
+    /// Runs one step of a round. Returns whether the round is over.
     async fn step(&mut self, round: &mut Round) -> Result<bool, WorkError> {
         let began = Instant::now();
         self.step_count().await?;
@@ -350,12 +359,12 @@ impl Repairer {
         if !std::mem::replace(&mut round.has_swept, true) {
             self.begin_strays().await?;
         }
-        // If these take long, they continue beside the next round.
+        // A slow count or stray pass continues during the next round.
         let is_all_done = self.count.is_none() && self.strays.is_none();
         Ok(is_all_done || Instant::now() >= round.restart)
     }
 
-    /// The end of a round: another one at once if this one has done something.
+    /// Finishes a round. The next round starts immediately if this one made progress.
     fn end_round(&mut self, round: Round) -> Progress {
         self.pause = match round.blocked > MANY_BLOCKED {
             true => round.began.elapsed().clamp(PAUSE, LONGEST_PAUSE),
@@ -395,7 +404,8 @@ impl Worker for Repairer {
         MOVING
     }
 
-    /// Only a round that makes progress runs without rests, so that one with blocked fragments does not spin.
+    /// Only a round that makes progress runs without rests, so that a round with blocked fragments
+    /// does not spin.
     fn usual_pace(&self) -> u8 {
         let is_repairing = self.round.as_ref().is_some_and(|it| it.settled > 0);
         match is_repairing && (self.clients.are_idle() || self.is_urgent()) {
@@ -434,7 +444,8 @@ impl Worker for Repairer {
         if matches!(step, Ok(true)) {
             return Ok(self.end_round(round));
         }
-        // After an error the round continues behind the failed task, which must not be the first of every round.
+        // After an error, the round continues after the failed task. Otherwise every round would
+        // start with that task.
         self.round = Some(round);
         step.map(|_| Progress::Busy)
     }
@@ -444,7 +455,7 @@ impl Worker for Repairer {
         (status.by_spares.is_empty() && status.blocked == 0).then_some(Queue::Repairs)
     }
 
-    /// Until a drive came or went, or a while has passed.
+    /// Waits until the set of readable drives changes or the pause has elapsed.
     async fn wait(&mut self) {
         let until = tokio::time::Instant::now() + self.pause;
         while tokio::time::Instant::now() < until {
@@ -458,7 +469,7 @@ impl Worker for Repairer {
         }
     }
 
-    /// Bytes of the backlog when it was last counted.
+    /// Returns the progress through the backlog of the last count, in bytes.
     fn advance(&self) -> Option<Advance> {
         let status = self.handle.status();
         let total: u64 = status.by_spares.values().map(|owed| owed.bytes).sum();
@@ -486,17 +497,19 @@ impl Worker for Repairer {
 const NAME: &str = "repair";
 /// How long a new urgent debt waits behind a backlog that is being repaired.
 const RESTART_AFTER: Duration = Duration::from_secs(10);
-/// Beside busy clients rebuilds also rest within a task, because the rest between two does nothing for their latency.
-/// Four large blobs are rebuilt at once, so each rests twice four times as long as it works.
+/// While clients are busy, rebuilds also rest within a task, because rests between tasks don't
+/// improve client latency. Four large blobs are rebuilt concurrently, so each rests 2 × 4 times as
+/// long as it works.
 const REST_FACTOR_AT_HALF_PACE: u32 = 8;
-/// Between two rounds that repaired nothing. With many blocked fragments it is as long as the round took.
+/// Pause after a round that repaired nothing. With many blocked fragments, the pause is as long as
+/// the round took.
 const PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const MANY_BLOCKED: u64 = 2000;
-/// How soon a drive that went or came is noticed.
+/// Interval between checks for drives that went offline or came back.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SPACE_CHECKS_PER_LOOK: u32 = 4;
-/// A step may take seconds (a big blob), and is to be followed by a rest of its share.
+/// A step with a large blob may take seconds, and the rest after it must be proportional.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

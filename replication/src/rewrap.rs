@@ -1,8 +1,9 @@
-//! Puts data keys and the secrets of access keys under the master key that wraps new ones.
+//! Rewraps data keys and the secrets of access keys with the current master key.
 //!
-//! After a rotation every sealed blob's row is visited once, in pages; no content is touched. A row
-//! is changed only where it is still as it was read, so requests and other workers never get in each
-//! other's way. What is left to do is what the rows say: killed at any point, the next step goes on.
+//! After a rotation, the row of every sealed blob is visited once, in pages. Object data is not
+//! touched. A row is updated only if it is unchanged since it was read, so requests and other
+//! workers never conflict with the rewrap. The rows themselves record what is left to do, so the
+//! worker can be killed at any point and resume.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -19,14 +20,14 @@ use crate::worker::{Progress, WorkError, Worker};
 pub struct Rewrapper {
     metadata: Metadata,
     keyring: Keyring,
-    /// How far it has got with each old key: rows that can't be rewrapped stay behind.
+    /// The last blob visited for each old key. The cursor skips rows that can't be rewrapped.
     passed: HashMap<String, BlobId>,
     rewrapped: u64,
     stuck: u64,
 }
 
 impl Rewrapper {
-    /// Rewraps by the key of `keyring` that wraps what its others do.
+    /// Creates a worker that rewraps from the other keys of `keyring` to its current wrapping key.
     #[must_use]
     pub fn new(metadata: Metadata, keyring: Keyring) -> Self {
         Self {
@@ -38,7 +39,7 @@ impl Rewrapper {
         }
     }
 
-    /// A page of rows that another key than `to` wraps.
+    /// Returns a page of rows that are wrapped by a key other than `to`.
     async fn next_page(&self, to: &MasterKeyId) -> Result<Vec<WrappedRow>, WorkError> {
         for key in self.keyring.keys().iter().filter(|key| key.id() != to) {
             let id = key.id().as_str();
@@ -51,18 +52,18 @@ impl Rewrapper {
         Ok(Vec::new())
     }
 
-    /// The same data key, wrapped by master key `to`.
+    /// Wraps a row's data key with master key `to`.
     fn rewrap(&mut self, to: &MasterKeyId, row: WrappedRow) -> Option<Rewrapped> {
         let blob = row.blob.as_bytes();
         let opened = self.keyring.unwrap(&row.master_key, blob, &row.wrapped_key);
         let Ok(Ok(data)) = opened else {
-            // The objects are as unreadable as they were: an operator must look.
+            // The objects were already unreadable. An operator must investigate.
             tracing::error!(blob = %row.blob, key = row.master_key, "can't unwrap a data key");
             self.stuck += 1;
             return None;
         };
         let (by, wrapped_key) = self.keyring.wrap(blob, &data).ok()?;
-        // Another rotation came in between: the next step follows it.
+        // If another rotation happened meanwhile, the next step uses the new key.
         (by == *to).then_some(Rewrapped { row, wrapped_key })
     }
 }
@@ -78,7 +79,7 @@ impl Worker for Rewrapper {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        // Where several processes share the store there may be none that all of them have.
+        // If several processes share the store, there may be no key that all of them have.
         let Ok(to) = self.keyring.wrapping() else {
             return Ok(Progress::Idle);
         };
@@ -118,10 +119,11 @@ impl Worker for Rewrapper {
     }
 }
 
-/// Rows of one step: a few milliseconds of the metadata's writer, so that no request waits longer.
+/// Rows per step. This occupies the metadata writer for a few milliseconds, which bounds the delay
+/// for requests.
 const STEP: usize = 200;
-/// Between two looks: each is an index lookup for every old key, of which there is rarely one, and a scan
-/// of the access keys.
+/// Interval between checks. Each check scans the access keys and does one index lookup per old key.
+/// There are rarely any old keys.
 const PAUSE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(crate) enum End {
     Committed { stored_bytes: u64 },
 }
 
-/// The steps of a rewrite of a blob `B` with an outcome `O`.
+/// The steps of rewriting a blob `B`, with an outcome of type `O`.
 #[async_trait]
 pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
     async fn reserve(&self, blob: &B, targets: Targets) -> Result<Begun>;

@@ -1,9 +1,10 @@
-//! Runs workers, each in a task of its own: paces them, pauses after failures, shows their state,
-//! and stops them between two steps.
+//! Runs each worker in its own task: throttles it, backs off after failures, publishes its state,
+//! and stops it between steps.
 //!
-//! A step is never cancelled: on stop the runner lets each worker finish the step it is in. One that
-//! panics has failed like any other: a repair that has silently ended would be worse than a defect.
-//! A worker that only one process at a time may run begins no step without its lease.
+//! A step is never cancelled: on shutdown, the runner lets each worker finish its current step. A
+//! panic counts as an ordinary failure and is retried, because a repair worker that silently ended
+//! would be worse than the defect. A worker that may run in only one process at a time starts no
+//! step without its lease.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -31,7 +32,7 @@ use self::forecast::Forecast;
 pub use self::table::{LeaseStatus, Orders, WorkerState, WorkerStatus, WorkerTable};
 use self::tenure::{Tenure, Turn};
 
-/// The workers of this process. Cheap to clone: all clones are one set.
+/// The workers of this process. Cheap to clone: all clones share one set.
 #[derive(Debug, Clone, Default)]
 pub struct Workers(Arc<Running>);
 
@@ -45,14 +46,14 @@ struct Running {
 }
 
 impl Workers {
-    /// No workers yet, and no leases: what is started is run, whoever else runs it.
+    /// Creates an empty set without leases. Its workers run even if another process runs them too.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// No workers yet; what only one process at a time may run is run under its lease. Must be
-    /// called within a tokio runtime.
+    /// Creates an empty set in which exclusive workers run under their leases. Must be called
+    /// within a tokio runtime.
     #[must_use]
     pub fn leased(leases: Leases) -> Self {
         let table = WorkerTable::default();
@@ -68,8 +69,8 @@ impl Workers {
         }))
     }
 
-    /// Starts a worker. Must be called within a tokio runtime. The token ends this one alone, after
-    /// the step that it is in; it is then no longer shown.
+    /// Starts a worker. Must be called within a tokio runtime. Cancelling the returned token stops
+    /// only this worker, after its current step, and removes it from the table.
     pub fn start(&self, worker: impl Worker) -> CancellationToken {
         self.start_boxed(Box::new(worker))
     }
@@ -101,7 +102,7 @@ impl Workers {
         own
     }
 
-    /// By which name all processes know the lease of this region's workers that move fragments.
+    /// Returns the cluster-wide name of the lease for this region's workers that move fragments.
     #[must_use]
     pub fn moving_lease(&self) -> String {
         let leases = self.0.leases.as_ref();
@@ -111,14 +112,14 @@ impl Workers {
         )
     }
 
-    /// A live view of the workers.
+    /// Returns a live view of the workers.
     #[must_use]
     pub fn table(&self) -> WorkerTable {
         self.0.table.clone()
     }
 
-    /// Asks all to stop and waits until each has finished its step. What has not by `deadline` is
-    /// abandoned: steps are safe to be cut. Returns whether all finished.
+    /// Tells all workers to stop and waits for their current steps. Steps still running at
+    /// `deadline` are aborted, which is safe at any point. Returns whether all workers finished.
     #[boxed]
     pub async fn stop(self, deadline: Duration) -> bool {
         self.0.stop.cancel();
@@ -128,7 +129,8 @@ impl Workers {
         tasks.abort_all();
         if let Some((leases, keeper)) = &self.0.leases {
             keeper.abort();
-            // What was cut short may still be at its drives: its leases end in their time.
+            // An aborted step may still have I/O in flight on the drives, so in that case the
+            // leases are left to expire.
             if finished {
                 leases.end().await;
             }
@@ -137,7 +139,7 @@ impl Workers {
     }
 }
 
-/// Where a worker is run.
+/// The runner's context for one worker.
 struct Seat<'a> {
     stop: &'a CancellationToken,
     nudge: &'a Notify,
@@ -234,7 +236,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
                     }
                 }
             }
-            // No failure: the next turn says who has it.
+            // This is not a failure. The next lease check reports the new holder.
             Err(WorkError::Metadata(MetadataError::LeaseLost(_))) if tenure.is_some() => {
                 if let Some(tenure) = &mut tenure {
                     tenure.give_up(&mut *worker);
@@ -253,14 +255,14 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
     }
 }
 
-/// What a panic says of itself.
+/// Returns a panic's message.
 fn said(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
     text.or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "no panic message".to_owned())
 }
 
-/// Tells of failure number `failures`.
+/// Logs a failure and records it in the worker's status. `failures` counts consecutive failures.
 fn fail(error: &WorkError, name: &'static str, failures: u32, seat: &Seat<'_>) {
     report(name, error, failures, RETRY.pause(failures));
     seat.table.change(seat.row, |status| {
@@ -271,7 +273,7 @@ fn fail(error: &WorkError, name: &'static str, failures: u32, seat: &Seat<'_>) {
     });
 }
 
-/// Once when it begins to fail, then each time the pause is at its longest.
+/// Logs the first of a series of failures, and then every tenth.
 fn report(name: &'static str, error: &WorkError, failures: u32, pause: Duration) {
     if failures == 1 || failures.is_multiple_of(10) {
         tracing::warn!(
@@ -283,8 +285,8 @@ fn report(name: &'static str, error: &WorkError, failures: u32, pause: Duration)
     }
 }
 
-/// A rest that follows a failure ends when an operator asks for work; one for the sake of others
-/// does not.
+/// Sleeps for `pause`, or until shutdown. With `nudge`, an operator's request for work also ends
+/// the sleep. That applies to the backoff after a failure, but not to throttling.
 async fn rest(stop: &CancellationToken, nudge: Option<&Notify>, pause: Duration) {
     let asked = async {
         match nudge {
@@ -299,8 +301,9 @@ async fn rest(stop: &CancellationToken, nudge: Option<&Notify>, pause: Duration)
     }
 }
 
-/// A busy worker works at most its share of the time, so that requests find the drives and the
-/// metadata's writer free in between; a long step is not followed by a long gap.
+/// Returns how long to rest after a step. A busy worker works for at most its share of the time,
+/// which leaves the drives and the metadata writer free for requests. `longest` caps the rest after
+/// a long step.
 fn rest_after(worked: Duration, pace_percent: u8, longest: Duration) -> Duration {
     let pace = u32::from(pace_percent.clamp(1, 100));
     let share = |time: Duration| time * (100 - pace) / pace;
@@ -318,7 +321,7 @@ mod tests {
 
     use super::*;
 
-    /// Fails twice, works three times, then waits for ever.
+    /// Fails twice, works three times, then waits forever.
     struct Scripted {
         steps: Arc<AtomicU64>,
     }
@@ -390,7 +393,7 @@ mod tests {
         assert_eq!(steps.load(Ordering::SeqCst), 6);
     }
 
-    /// One of several of a name; counts steps and the pace that it was told.
+    /// One of several workers with the same name. Records the paces that it is given.
     struct OneOfSome {
         subject: &'static str,
         seen: Arc<Mutex<Vec<(&'static str, u8)>>>,
@@ -505,7 +508,7 @@ mod tests {
         assert!(workers.stop(Duration::from_secs(5)).await);
     }
 
-    /// Notes what it is told and done.
+    /// Records the calls that it receives.
     struct Told(Arc<Mutex<Vec<&'static str>>>);
 
     #[async_trait]
@@ -631,7 +634,7 @@ mod tests {
         assert!(workers.stop(Duration::from_secs(1)).await);
     }
 
-    /// Its one step takes ten seconds.
+    /// A worker whose step takes ten seconds.
     struct Slow(Arc<AtomicU64>);
 
     #[async_trait]

@@ -1,7 +1,8 @@
-//! The worker that keeps a safe point of each replicated bucket in each of its regions.
+//! The worker that maintains a safe point of each replicated bucket in each of its regions. A safe
+//! point is the newest snapshot of which a region has every object.
 //!
-//! `metadata/src/snapshots/safe_points.rs` has the rules. This worker adds what the database can't know: which regions
-//! are offline, and which pools are full.
+//! `metadata/src/snapshots/safe_points.rs` has the rules. This worker adds the facts that the
+//! database lacks: which regions are offline, and which pools are full.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,36 +21,40 @@ use tokio::time::Instant;
 
 use crate::worker::{Progress, WorkError, Worker};
 
-/// The pause between two rounds while a point is on its way, and otherwise.
+/// Pause between two rounds while a point is being replicated, and when none is.
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
 const IDLE_PAUSE: Duration = Duration::from_secs(2);
 
-/// Checks of one round, and those of them that run at once, because the database may be far.
+/// Maximum checks per round, and how many run concurrently to hide the latency of a remote
+/// database.
 const CHECKS_PER_ROUND: usize = 64;
 const CHECKS_AT_ONCE: usize = 4;
 
-/// A point that waits is checked again after a tenth of its age, but at least this often.
+/// A pending point is rechecked after a tenth of its age, but at least this often.
 const MAX_RECHECK: Duration = Duration::from_secs(30);
 
-/// How often the space and the regions that are declared down are read.
+/// Interval between checks of the free space and of the regions that are declared down.
 const SPACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// A younger point will free its space by itself.
+/// Minimum age of a point that may be dropped. A younger point will soon be replaced, which frees
+/// its space anyway.
 const DROPPED_AFTER_MS: u64 = 60_000;
 
-/// The space of a dropped point is free after this time, on a drive that is nearly full.
+/// Time within which a nearly full drive frees the space of a dropped point.
 const FREED_WITHIN_MS: u64 = 120_000;
 
-/// The least time without a point. A new one would fill the pool again before the operator has noticed.
+/// Minimum time before a dropped point is recreated. Otherwise the pool would fill up again before
+/// the operator notices.
 const DROPPED_FOR_MS: u64 = 10 * 60_000;
 
-/// The worker `safe-points`.
+/// The `safe-points` worker.
 pub struct SafePoints {
     metadata: Metadata,
     blobs: Blobs,
-    /// The settings and regions for which all buckets had the right points.
+    /// The settings token and regions for which all buckets were last found to have the required
+    /// points.
     aligned: Option<(String, Reach)>,
-    /// By point and the beginning of its cut: when it is checked again.
+    /// The time of the next check, keyed by point and the start time of its cut.
     rechecks: BTreeMap<(BucketId, Region, u64), Instant>,
     space_checked: Option<Instant>,
     arriving: usize,
@@ -57,7 +62,7 @@ pub struct SafePoints {
 }
 
 impl SafePoints {
-    /// `blobs` must show the drives of all regions.
+    /// Creates the worker. `blobs` must know the drives of all regions.
     #[must_use]
     pub const fn new(metadata: Metadata, blobs: Blobs) -> Self {
         Self {
@@ -71,7 +76,7 @@ impl SafePoints {
         }
     }
 
-    /// The regions by their drives, without the declarations of the operator.
+    /// Derives the regions and their state from the drives, ignoring the operator's declarations.
     fn seen(&self) -> Reach {
         let mut balances = BTreeMap::<_, i64>::new();
         for drive in self.blobs.known_drives().iter() {
@@ -97,16 +102,18 @@ impl SafePoints {
         Ok(reach)
     }
 
-    /// Returns whether more buckets may need it.
+    /// Adjusts the buckets' points to the current settings and regions. Returns whether more
+    /// buckets may need adjusting.
     async fn align(&mut self, token: &str, seen: &Reach) -> Result<bool, MetadataError> {
         let state = (token.to_owned(), seen.clone());
-        // A process that has not seen the drives yet would take every point for unwanted.
+        // A process that has not seen the drives yet would consider every point unwanted.
         if self.aligned.as_ref() == Some(&state) || seen.regions.is_empty() {
             return Ok(false);
         }
         let reach = self.with_declared(seen).await?;
         let was_right = self.metadata.align_safe_points(&reach).await?;
-        // The end of a declaration changes neither the token nor the drives.
+        // Don't cache the result while a region is declared down, because lifting the declaration
+        // changes neither the token nor the drives.
         self.aligned = (was_right && reach == *seen).then_some(state);
         Ok(!was_right)
     }
@@ -156,7 +163,8 @@ impl SafePoints {
         failure.map_or(Ok(has_more), Err)
     }
 
-    /// Gives up old points whose bytes keep a pool from taking writes, and lets them begin again later.
+    /// Drops old points whose data prevents a pool from accepting writes, and allows them to
+    /// restart later.
     async fn follow_space(&mut self, due: &DuePoints, seen: &Reach) -> Result<(), MetadataError> {
         let drives = self.blobs.known_drives();
         let is_due = self
@@ -207,12 +215,12 @@ fn is_full(drive: &Drive) -> bool {
     drive.reason.starts_with(Drive::FULL)
 }
 
-/// The least space that is worth a point.
+/// Returns the minimum amount of freed space that justifies dropping a point.
 fn useful_bytes(drive: &Drive) -> u64 {
     (drive.capacity_bytes / 100).min(1 << 30)
 }
 
-/// The full drives of the policy's pools that refuse writes, in online regions.
+/// Returns the full drives in those of the policy's pools that reject writes, in online regions.
 fn full_drives<'a>(policy: &Policy, reach: &Reach, drives: &'a [Drive]) -> Vec<&'a Drive> {
     let online = reach.regions.difference(&reach.offline);
     let mut schemes = Vec::from_iter(online.flat_map(|region| policy.schemes_in(region)));
@@ -221,8 +229,9 @@ fn full_drives<'a>(policy: &Policy, reach: &Reach, drives: &'a [Drive]) -> Vec<&
     Vec::from_iter(drives.iter().filter(|it| is_full(it) && is_in_pool(it)))
 }
 
-/// The old points of the fewest buckets that together hold `wanted_bytes`. None if all of them hold less, because the
-/// pool would stay full, or while an earlier drop may still free its space.
+/// Returns the old points of the fewest buckets that together hold `wanted_bytes`. Returns nothing
+/// if all of them together hold less, because the pool would stay full, or while an earlier drop
+/// may still free space.
 fn to_drop<'a>(
     points: &[&'a SafePoint],
     wanted_bytes: u64,
@@ -234,7 +243,7 @@ fn to_drop<'a>(
         return Vec::new();
     }
     let may_drop = |point: &&SafePoint| {
-        // While another region is offline, this point may be all that is left of the bucket.
+        // While another region is offline, this point may be the bucket's only remaining state.
         let is_source_offline = reach.offline.iter().any(|it| *it != point.region);
         let since_ms = point.as_of_ms.or(point.next_since_ms);
         since_ms.is_some_and(|it| it + DROPPED_AFTER_MS <= now_ms) && !is_source_offline
@@ -242,7 +251,7 @@ fn to_drop<'a>(
     let mut old = Vec::from_iter(points.iter().copied().filter(may_drop));
     old.sort_by_key(|it| (Reverse(it.kept.bytes), it.bucket_id));
     let (mut chosen, mut bytes) = (Vec::new(), 0);
-    // The points of one bucket share their total.
+    // Each point of a bucket reports the same bucket-wide total, so count it once.
     for of_bucket in old.chunk_by(|a, b| a.bucket_id == b.bucket_id) {
         chosen.extend(of_bucket);
         bytes += of_bucket[0].kept.bytes;
@@ -266,7 +275,7 @@ impl Worker for SafePoints {
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let (due, seen) = (self.metadata.due_safe_points().await?, self.seen());
         self.arriving = due.arriving.len() + due.to_cut.len();
-        // A bucket that is locked for long, or damaged, must not stop the other steps.
+        // A bucket that is corrupt or stays locked must not block the other steps.
         let aligned = self.align(&due.settings_token, &seen).await;
         let begun = match due.to_cut.is_empty() {
             true => Ok(()),
@@ -294,7 +303,8 @@ impl Worker for SafePoints {
         .await;
     }
 
-    /// The age of the points is what a loss would cost.
+    /// Runs with little rest, because the age of a point determines how much data is lost with a
+    /// region.
     fn usual_pace(&self) -> u8 {
         90
     }

@@ -1,9 +1,9 @@
-//! Reads a share of all writes again, after a minute, an hour and a day, as any reader would and
-//! fragment by fragment, and says loudly if anything is not as it was written.
+//! Reads back a sample of all writes after a minute, an hour and a day, both through the normal
+//! read path and fragment by fragment. Logs an error if anything differs from what was written.
 //!
-//! Which writes is decided in their own transactions (see [`holdfast_metadata::samples`]), so none
-//! is forgotten and none is chosen twice. A look that finds damage makes debts of it, which the
-//! repair settles, and is an ERROR all the same: what is wrong within a day was not rot.
+//! Each write's own transaction decides whether it is sampled (see [`holdfast_metadata::samples`]),
+//! so no sample is lost or chosen twice. Damage is queued for repair, but is still logged as an
+//! ERROR, because damage within a day is not bit rot.
 
 use std::time::Duration;
 
@@ -22,24 +22,24 @@ use tokio::sync::watch;
 use crate::verify::content::{Content, Hashed, Reader};
 use crate::worker::{Progress, WorkError, Worker};
 
-/// What was looked at since the process began, and what waits.
+/// Results of read-back sampling since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SampleReport {
-    /// Looks whose bytes and fragments were all as they were written.
+    /// Number of checks that found the data and all fragments intact.
     pub good: u64,
-    /// Looks that found something wrong.
+    /// Number of checks that found damage.
     pub failed: u64,
-    /// Looks that found fragments out of reach, and nothing wrong with the others.
+    /// Number of checks that could not reach some fragments and found the others intact.
     pub unreached: u64,
-    /// Blobs that were removed before their look.
+    /// Number of blobs that were deleted before their check.
     pub gone: u64,
-    /// Objects that were hashed and compared with their ETag or checksum.
+    /// Number of objects that were hashed and compared with their ETag or checksum.
     pub hashed: u64,
-    /// Looks that wait, due or not.
+    /// Number of pending checks, including those not yet due.
     pub pending: u64,
 }
 
-/// The worker that reads again.
+/// The worker that reads back sampled writes.
 pub struct Sampler {
     metadata: Metadata,
     blobs: Blobs,
@@ -47,17 +47,18 @@ pub struct Sampler {
     report: watch::Sender<SampleReport>,
 }
 
-/// What one look found.
+/// The result of one check.
 enum Found {
     Good,
     Gone,
     Unreached(String),
-    /// What is wrong, and the fragments of which debts are to be made.
+    /// Descriptions of the damage, and the debts to record.
     Wrong(Vec<String>, Vec<Debt>),
 }
 
 impl Sampler {
-    /// Looks at the samples of `region`. The receiver has what was found so far.
+    /// Creates a worker that checks the samples of `region`. The receiver provides the results so
+    /// far.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -74,7 +75,8 @@ impl Sampler {
         (sampler, receiver)
     }
 
-    /// Where a blob is now, if it is there.
+    /// Returns the blob's current location, or `None` if it is not live or has no readable
+    /// placement.
     async fn locate(&self, blob: BlobId) -> Result<Option<BlobLocation>, WorkError> {
         let Some(audit) = self.metadata.audit_blob(blob).await? else {
             return Ok(None);
@@ -104,7 +106,8 @@ impl Sampler {
         };
         let mut found = self.read(&location).await?;
         if matches!(found, Found::Wrong(..)) {
-            // It may have been removed, moved or repaired meanwhile: what counts is how it is now.
+            // The blob may have been deleted, moved or repaired meanwhile. Only its current state
+            // counts.
             match self.locate(sample.blob).await? {
                 None => return Ok(Found::Gone),
                 Some(now) if now != location => {
@@ -158,8 +161,8 @@ impl Sampler {
         })
     }
 
-    /// Compares the object that was written with this blob at once, if there is one, with what was
-    /// stored with it.
+    /// Compares the object's data with its stored ETag and checksum, if the blob is the entire
+    /// content of a single-part object.
     async fn hash(&self, location: &BlobLocation) -> Result<Vec<String>, WorkError> {
         let owners = self.metadata.audit_owners(location.blob, 1).await?;
         let Some(OwnerName {
@@ -171,14 +174,14 @@ impl Sampler {
             return Ok(Vec::new());
         };
         let exact = VersionSelector::Exact(VersionId(version_id));
-        // Whatever is not there any more was removed just now.
+        // A bucket or version that is not found was just deleted.
         let Ok(bucket) = self.metadata.bucket(&bucket).await else {
             return Ok(Vec::new());
         };
         let Ok(version) = self.metadata.version(bucket.id, &key, &exact).await else {
             return Ok(Vec::new());
         };
-        // An object of parts would be read whole for each of its parts that is a sample.
+        // Skip multipart objects, which would be read in full once for each sampled part.
         if version.parts.is_some() || version.size != location.len {
             return Ok(Vec::new());
         }
@@ -193,7 +196,7 @@ impl Sampler {
                 Ok(Vec::new())
             }
             Hashed::Other(wrong) => Ok(wrong),
-            // Told already, by the read before.
+            // The preceding read has already reported an unreadable blob.
             Hashed::Unreadable(_) | Hashed::Nothing | Hashed::Encrypted => Ok(Vec::new()),
         }
     }
@@ -287,9 +290,9 @@ impl Worker for Sampler {
     }
 }
 
-/// How soon after it is due a sample is looked at.
+/// Interval between polls for due samples.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Objects that are named when something is wrong.
+/// Maximum number of objects named in an error message.
 const OWNERS: usize = 3;
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Spreads blobs that lie too close together over zones and nodes.
+//! Moves the fragments of misplaced blobs, which occupy fewer zones or nodes than they could.
 //!
-//! What was written or repaired while a zone was away lies in the others, and so does what a gateway
-//! wrote that did not know of a new zone yet. The census counts such blobs. This worker then finds their placement
-//! sets, and moves what would lie better elsewhere ([`Spread`]). Nothing has to be remembered over a crash, because the
-//! placements say it themselves, and while no blob is misplaced nothing is read for this.
+//! A blob is misplaced if it was written or repaired while a zone was offline, or written by a
+//! gateway that did not yet know a new zone. The census counts such blobs. This worker then finds
+//! their placement sets and moves fragments to better drives ([`Spread`]). It keeps no state across
+//! a crash, because the placements show what is left to do. While no blob is misplaced, it reads
+//! nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,33 +24,33 @@ use crate::repair::RepairHandle;
 use crate::status::StatusHandle;
 use crate::worker::{Advance, Progress, WorkError};
 
-/// What was spread since the process began.
+/// Spreading statistics since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Spreading {
-    /// Fragments that were moved.
+    /// Number of fragments moved.
     pub moved_fragments: u64,
-    /// Their bytes.
+    /// Total size of the moved fragments, in bytes.
     pub moved_bytes: u64,
 }
 
-/// A live view of the spreading. Cheap to clone.
+/// A live view of the spreading statistics. Cheap to clone.
 pub type SpreadHandle = StatusHandle<Spreading>;
 
-/// The worker that spreads.
+/// The `spread` worker.
 pub type Spreader = Relocator<SpreadPlanner>;
 
 /// Plans the moves of a [`Spreader`].
 pub struct SpreadPlanner {
-    /// Told when much has moved, so that the census counts again.
+    /// Notified after a pass has moved data, so that the census counts again.
     repair: RepairHandle,
     risk: watch::Receiver<Option<Risk>>,
     handle: SpreadHandle,
     pass: Option<MovePass>,
-    /// Which count the last pass went by.
+    /// The time of the census count on which the last pass was based.
     counted_ms: u64,
-    /// The movable blobs of that count.
+    /// Number of movable blobs in that count.
     counted: u64,
-    /// What stood in the way of the last pass; empty when nothing did.
+    /// The last pass's error, or empty if it had none.
     obstacle: String,
     /// Doubles with each pass that moves nothing, so a short outage causes only a short delay.
     backoff: Duration,
@@ -76,7 +77,8 @@ impl MovePlan for SpreadPlan<'_> {
 }
 
 impl Spreader {
-    /// Spreads over the drives of `store` what a census counts in `risk`.
+    /// Creates a worker that spreads the misplaced blobs counted in `risk` over the drives of
+    /// `store`.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -102,7 +104,7 @@ impl Spreader {
 }
 
 impl SpreadPlanner {
-    /// A pass over what was counted since the last one, if there is something to move.
+    /// Starts a pass if a census count since the last pass found movable blobs.
     fn begin(&mut self) -> Option<MovePass> {
         let risk = self.risk.borrow_and_update().clone()?;
         if !has_work(&risk, self.counted_ms) {
@@ -125,7 +127,7 @@ impl SpreadPlanner {
     }
 }
 
-/// Whether a count is newer than `counted_ms`, and has found blobs that can move.
+/// Returns whether a count is newer than `counted_ms` and found movable blobs.
 const fn has_work(risk: &Risk, counted_ms: u64) -> bool {
     risk.as_of_ms > counted_ms && risk.misplaced.movable > 0
 }
@@ -147,7 +149,7 @@ impl Planner for SpreadPlanner {
         let Some(mut pass) = self.pass.take().or_else(|| self.begin()) else {
             return Ok(Progress::Idle);
         };
-        // A step that fails ends the pass: the next count finds what it has left.
+        // A failed step ends the pass. The next count finds the remaining blobs.
         let step = pass.step(crew, &mut SpreadPlan { spread, drives }).await;
         for outcome in step.inspect_err(|_| crew.drop_queued())? {
             pass.chunks.avoid(&outcome.refused);
@@ -164,14 +166,14 @@ impl Planner for SpreadPlanner {
         Ok(Progress::Busy)
     }
 
-    /// Until a new count has found something.
+    /// Waits until a new count finds movable blobs.
     async fn wait(&mut self, _: &Mover) {
         tokio::time::sleep(self.backoff).await;
         let mut risk = self.risk.clone();
         let counted_ms = self.counted_ms;
         let is_due = |risk: &Option<Risk>| risk.as_ref().is_some_and(|it| has_work(it, counted_ms));
         if risk.wait_for(is_due).await.is_err() {
-            // Nobody counts any more.
+            // The census has stopped.
             std::future::pending::<()>().await;
         }
         tokio::time::sleep(SETTLE).await;
@@ -201,8 +203,8 @@ impl Planner for SpreadPlanner {
     }
 }
 
-/// Between a count and the first move: drives of a zone come back one after another, and what the first
-/// one took would have to move again.
+/// Delay between a count and the first move. A zone's drives come back one by one, and fragments
+/// moved to the first would have to move again.
 const SETTLE: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 

@@ -1,7 +1,7 @@
-//! What it would mean that a drive does not come back: which blobs have a fragment there, and how
-//! many more fragments they could lose then.
+//! Computes the impact of losing a drive for good: how many blobs have a fragment on it, and how
+//! many more fragments they could then lose.
 //!
-//! Asked before an operator gives a drive up.
+//! This is checked before an operator removes a drive.
 
 use std::collections::HashSet;
 
@@ -13,10 +13,10 @@ use holdfast_types::{Drive, DriveId};
 
 use crate::worker::WorkError;
 
-/// What depends on `drive`, with the other drives as they are in `drives`.
+/// Counts the data that depends on `drive`, given the states of the other drives in `drives`.
 ///
 /// # Errors
-/// The metadata could not be asked, or a placement can't be read: its blob may depend on the drive.
+/// A metadata query failed, or a placement is unreadable, so its blob may depend on the drive.
 #[boxed]
 pub async fn stake(
     metadata: &Metadata,
@@ -27,7 +27,8 @@ pub async fn stake(
         .iter()
         .filter(|other| other.id != drive && other.state.readable());
     let readable: HashSet<DriveId> = others.map(|other| other.id).collect();
-    // A walk that may have missed a blob must not let an operator give up its last spare.
+    // Retry an incomplete walk. If it missed a blob, the operator could remove that blob's last
+    // spare.
     for _ in 0..ATTEMPTS {
         let mut found = Stake::default();
         let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));

@@ -1,18 +1,20 @@
-//! Removes the bytes of what was removed.
+//! Deletes the fragments of deleted objects (garbage collection).
 //!
-//! For each garbage row that is due: the metadata decides, under the blob's lock, that no
-//! reference is left and commits the blob as dead; only then are its fragments deleted, on each
-//! drive that a placement names; and only when each of them is confirmed gone is the row taken
-//! away. A fragment whose drive cannot be reached, or fails, keeps its row, and the blob is tried
-//! again later: nothing is forgotten because a drive was away. Killed at any point, a later step
-//! asks again, is told `dead` again, and finds fragments absent, which is as good as deleted.
+//! Each due garbage row goes through three stages. First the metadata checks, under the blob's
+//! lock, that no reference is left, and commits the blob as dead. Then its fragments are deleted
+//! from each drive that a placement names. The row is removed only after every deletion is
+//! confirmed. If a drive is unreachable or fails, the row stays and the blob is retried later, so
+//! an offline drive never leaks fragments. After a crash at any point, a later step finds the blob
+//! `dead` again and treats absent fragments as deleted.
 //!
-//! The blobs of a step share both transactions, so a step costs the same round trips for one blob as for hundreds.
+//! The blobs of a step share both transactions, so a step needs as many round trips for one blob as
+//! for hundreds.
 //!
-//! Fragments that the metadata never knew are not this worker's: they need to be condemned first.
+//! This worker does not handle fragments that are unknown to the metadata. Their blob ids must be
+//! condemned first.
 //!
-//! Bytes stay for a grace period after their removal, or for seconds while drives are short of space, and
-//! always while a download reads their version (`haste`).
+//! Deleted data is kept for a grace period, or only for seconds while drives are low on space. It
+//! is always kept while a download reads its version (`haste`).
 
 mod haste;
 
@@ -42,21 +44,23 @@ pub struct Sweeper {
     region: Region,
     haste: Option<Haste>,
     after: Option<Garbage>,
-    /// Drives that an operator removed: nothing on them can be deleted, or needs to be.
+    /// Drives that an operator removed. Their fragments can't be deleted and don't need to be.
     removed: BTreeSet<DriveId>,
     swept: u64,
     kept_this_round: u64,
     kept_last_round: u64,
-    /// Rows that were passed in this round: those of other regions, and those that a download needs.
+    /// Number of rows skipped in this round, because they belong to other regions or a download
+    /// needs them.
     passed: u64,
-    /// Rows of the next step.
+    /// Number of rows in the next step.
     batch: usize,
-    /// The same among this region's rows. It shrinks after a failure: a slow link may not carry a full batch in time.
+    /// The batch size for this region's own rows. It shrinks after a failure, because a full batch
+    /// may time out on a slow link.
     own_batch: usize,
 }
 
 impl Sweeper {
-    /// Sweeps what placements of `region` name on the drives behind `blobs`.
+    /// Creates a worker that deletes the garbage of `region` from the drives behind `blobs`.
     #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, region: Region) -> Self {
         Self {
@@ -75,14 +79,15 @@ impl Sweeper {
         }
     }
 
-    /// Spares the versions that are being read, and sweeps before the grace is over while room is short.
+    /// Makes the worker keep the versions that are being read, and shorten the grace period while
+    /// space is low.
     #[must_use]
     pub fn with_haste(mut self, haste: Haste) -> Self {
         self.haste = Some(haste);
         self
     }
 
-    /// This region's rows of a page, without those that a download needs.
+    /// Returns this region's rows of a page, except those that a download needs.
     async fn sweepable(
         &self,
         due: &[(Garbage, bool)],
@@ -90,7 +95,8 @@ impl Sweeper {
     ) -> Result<Vec<Garbage>, WorkError> {
         let ours = due.iter().filter(|(_, is_ours)| *is_ours);
         let mut ours: Vec<Garbage> = ours.map(|(row, _)| row.clone()).collect();
-        // The sweep itself checks this too, but a download of 10,000 parts would cost as many transactions a round.
+        // The sweep itself checks this too, but a download of 10,000 parts would then cost 10,000
+        // transactions per round.
         if let (Some(first), Some(last)) = (ours.first(), ours.last())
             && !cutoff.being_read.is_empty()
         {
@@ -145,7 +151,7 @@ impl Sweeper {
         let (mut finished, mut dead) = (BTreeSet::new(), Vec::new());
         for (blob, outcome) in begun.await? {
             match outcome {
-                // Its due rows were removed: the bytes are in use.
+                // The blob is still in use. Its due rows were removed.
                 SweepOutcome::Referenced => {}
                 // Only its garbage rows are left.
                 SweepOutcome::Unknown => finished.extend([blob]),
@@ -172,7 +178,7 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Whether every fragment of these placements is gone for certain.
+    /// Deletes the fragments of these placements. Returns whether every deletion was confirmed.
     async fn delete_fragments(&self, blob: BlobId, placements: &[Placement]) -> bool {
         let fragments = placements
             .iter()
@@ -180,8 +186,8 @@ impl Sweeper {
             .filter(|(drive, _)| !self.removed.contains(drive));
         let deletion = self.blobs.delete(fragments).await;
         for (drive, fragment, reason) in &deletion.unreached {
-            // Not louder: a drive that is away is logged where its state changes, not for each
-            // fragment that is on it.
+            // Debug level only: an offline drive is logged once when its state changes, not for
+            // each of its fragments.
             tracing::debug!(%drive, %fragment, "can't delete a fragment until its drive responds: {reason}");
         }
         deletion.unreached.is_empty()
@@ -253,7 +259,8 @@ impl Worker for Sweeper {
     }
 
     async fn wait(&mut self) {
-        // What is kept waits for a drive, which takes a while; new garbage is an hour old already.
+        // Kept rows wait for a drive to return, which takes a while. New garbage is already an hour
+        // old, so it is not urgent.
         let passed = std::mem::take(&mut self.passed);
         let pause = if self.kept_last_round > 0 || passed > FEW {
             PAUSE_WHEN_KEPT
@@ -294,7 +301,7 @@ fn largest_batch(metadata: &Metadata) -> usize {
     }
 }
 
-/// The fragments that a placement says are on drives.
+/// Returns the fragments of a placement that have a drive.
 fn fragments_of(
     blob: BlobId,
     placement: &Placement,
@@ -314,23 +321,28 @@ fn fragments_of(
         })
 }
 
-/// Rows of one step on SQLite, whose only writer serves no request meanwhile.
+/// Rows per step on SQLite, whose single writer can't serve requests during the step's
+/// transactions.
 const BATCH: usize = 64;
-/// A step takes about fifteen round trips, one after the other. The region's copier takes about eight for the 512
-/// blobs that it has in flight, and must not be faster.
+/// Rows per step on PostgreSQL. A step takes about fifteen sequential round trips. The region's
+/// copier takes about eight for the 512 blobs that it has in flight, and must not outpace the
+/// sweep.
 const BATCH_ON_POSTGRES: usize = 1024;
-/// A step ends when the database has refused so many blobs alone: then the cause is hardly in their rows. Damaged rows
-/// don't count, because they stay at the front of every step.
+/// A step ends once the database has rejected this many single blobs, because the cause is then
+/// unlikely to be in their rows. Corrupt rows don't count, because they stay at the front of every
+/// step.
 const MOST_REFUSALS: usize = 4;
-/// The same behind rows of other regions, of which there may be very many while one is away.
+/// Rows per step while skipping other regions' rows, which can be very numerous while a region is
+/// offline.
 const BATCH_OF_OTHERS: usize = 1000;
-/// Blobs whose fragments are deleted at once: at 4+2 about a hundred deletes in flight.
+/// Number of blobs whose fragments are deleted concurrently. At 4+2, about a hundred deletes are in
+/// flight.
 const AT_ONCE: usize = 16;
-/// Between two rounds.
+/// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-/// So many rows of other regions may be passed each second.
+/// A round that skips more rows than this is followed by the longer pause.
 const FEW: u64 = 1000;
-/// Between two rounds when rows were kept, or many passed: each round asks for every one of them again.
+/// Pause after a round that kept rows or skipped many, because each round reads all of them again.
 const PAUSE_WHEN_KEPT: Duration = Duration::from_secs(30);
 const CHECK_SPACE_EVERY: Duration = Duration::from_millis(250);
 

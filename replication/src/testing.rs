@@ -1,4 +1,4 @@
-//! A small Holdfast for the workers' tests: real metadata, drives in memory, a clock that is moved.
+//! A small store for the workers' tests: real metadata, in-memory drives and a manual clock.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use tempfile::TempDir;
 
 use crate::worker::{Progress, Worker};
 
-/// Six drives, layout 4+2, one bucket.
+/// A test store with six drives, layout 4+2 and one bucket.
 pub(crate) struct World {
     pub(crate) metadata: Metadata,
     pub(crate) store: MemoryStore,
@@ -42,7 +42,7 @@ pub(crate) const WEST: &str = "west";
 pub(crate) const NORTH: &str = "north";
 
 impl World {
-    /// A handle under a new term of a lease.
+    /// Takes a lease and returns a metadata handle fenced by the new term.
     pub(crate) async fn take_lease(&self, name: &str) -> Metadata {
         let take = TakeLease {
             name: name.to_owned(),
@@ -63,7 +63,7 @@ impl World {
         Self::over(MemoryStore::with_drives(6, 1)).await
     }
 
-    /// One with other drives.
+    /// Creates a store on the given drives.
     pub(crate) async fn over(store: MemoryStore) -> Self {
         let samples = SampleRule {
             share: Share::NONE,
@@ -72,7 +72,8 @@ impl World {
         Self::build(store, samples, LOCAL).await
     }
 
-    /// One with six drives in each of two regions, as the region `west` sees it. Its writes are in the other.
+    /// Creates a store with six drives in each of two regions, as seen from region `west`. Objects
+    /// are written to the other region.
     pub(crate) async fn from_west() -> Self {
         let samples = SampleRule {
             share: Share::NONE,
@@ -85,7 +86,7 @@ impl World {
         Self::build(MemoryStore::new(drives), samples, WEST).await
     }
 
-    /// The same with a third region, `north`.
+    /// Like `from_west`, with a third region, `north`.
     pub(crate) async fn with_north() -> Self {
         let world = Self::from_west().await;
         for mut drive in MemoryStore::with_drives(6, 1).drives() {
@@ -100,13 +101,13 @@ impl World {
         world
     }
 
-    /// One whose writes are read again by a rule.
+    /// Creates a store whose writes are sampled for read-back according to `samples`.
     pub(crate) async fn sampling(samples: SampleRule) -> Self {
         Self::build(MemoryStore::with_drives(6, 1), samples, LOCAL).await
     }
 
     async fn build(store: MemoryStore, samples: SampleRule, seen_from: &str) -> Self {
-        // In memory where that can be: what a power cut leaves is not what is tested here.
+        // Use tmpfs where available, because these tests don't cover power loss.
         let folder = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new());
         let folder = folder.unwrap();
         let clock = Arc::new(ManualClock::new(1_767_225_600_000));
@@ -152,18 +153,19 @@ impl World {
         }
     }
 
-    /// The database's file, for tests that damage it.
+    /// Returns the path of the database file, for tests that damage it.
     pub(crate) fn database(&self) -> PathBuf {
         self.folder.path().join("m.db")
     }
 
-    /// Gives the placement of a blob a layout, as its row has it: `?` is none, and can't be read.
+    /// Overwrites the layout text in a blob's placement row. `?` is an invalid layout, which makes
+    /// the row unreadable.
     pub(crate) async fn set_layout(&self, blob: BlobId, layout: &str) {
         self.damage("placements", blob, &format!("layout = '{layout}'"))
             .await;
     }
 
-    /// Changes the one row that a table has for a blob, by an SQL assignment.
+    /// Applies an SQL assignment to the blob's only row in `table`.
     pub(crate) async fn damage(&self, table: &str, blob: BlobId, assignment: &str) {
         let options = SqliteConnectOptions::new().filename(self.database());
         let mut connection = options.connect().await.unwrap();
@@ -185,12 +187,12 @@ impl World {
         blob
     }
 
-    /// Publishes what was written.
+    /// Commits a written blob as an object.
     pub(crate) async fn publish(&self, receipt: Receipt, key: &str) -> Result<(), MetadataError> {
         self.publish_sealed(receipt, key, None).await
     }
 
-    /// The same with its seal.
+    /// Like `publish`, with the blob's seal.
     pub(crate) async fn publish_sealed(
         &self,
         receipt: Receipt,
@@ -217,7 +219,7 @@ impl World {
         self.metadata.put_object(put).await.map(|_| ())
     }
 
-    /// The command that publishes a blob, still without it.
+    /// Returns the command that publishes a blob, with its `blob` field still unset.
     pub(crate) fn put_of(blob: BlobId, key: &str) -> PutObject {
         PutObject {
             op: OpId::from(blob),
@@ -233,12 +235,12 @@ impl World {
         }
     }
 
-    /// Writes 100,000 bytes that nobody has published.
+    /// Writes a blob of 100,000 bytes without publishing it.
     pub(crate) async fn write(&self, blob: BlobId) -> Receipt {
         self.write_len(blob, 100_000).await
     }
 
-    /// The same with another length.
+    /// Like `write`, with the given length.
     pub(crate) async fn write_len(&self, blob: BlobId, len: usize) -> Receipt {
         let body = Bytes::from(vec![7; len]);
         let spec = PutSpec {
@@ -289,7 +291,7 @@ impl World {
         self.metadata.delete_object(delete).await.unwrap();
     }
 
-    /// How many fragments of a blob are on drives, those that are away included.
+    /// Counts a blob's fragments on all drives, including offline ones.
     pub(crate) async fn fragments(&self, blob: BlobId) -> usize {
         let mut count = 0;
         for drive in self.store.drives() {
@@ -304,7 +306,7 @@ impl World {
     }
 }
 
-/// Steps a worker until it has nothing to do.
+/// Runs a worker until it is idle.
 pub(crate) async fn rounds(worker: &mut impl Worker) {
     for _ in 0..5000 {
         if worker.work().await.unwrap() == Progress::Idle {

@@ -1,12 +1,12 @@
-//! Checks that what was stored is there and that all rows and fragments agree, and says what breaks
-//! which invariant, with the names of the objects that it concerns. On a live store it queues bad
+//! Checks that all stored data is present and that rows and fragments agree. Each finding names the
+//! violated invariant and the affected objects. On a live store, the verification also queues bad
 //! fragments for repair and records its result for the status (`record`).
 //!
-//! It runs on a stopped store, opened only to be looked at, and on a live one beside the requests.
-//! The rows of one page are read in one snapshot; what disagrees with a drive is looked at again
-//! before it is told. Memory is that of a page, whatever the store's size. The idea is Dropbox's
-//! and ShardStore's: what production believes of itself is checked by a program that is simpler
-//! than production.
+//! It runs either on a stopped store, opened read-only, or on a live store alongside requests. The
+//! rows of one page are read in one snapshot. A mismatch with a drive is rechecked before it is
+//! reported. Memory use is that of one page, regardless of the store's size. The idea comes from
+//! Dropbox and ShardStore: a program that is simpler than the production code checks the production
+//! state.
 
 pub(crate) mod content;
 mod fragments;
@@ -44,47 +44,47 @@ pub use holdfast_model::verification::{
 /// Why a verification has no result.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum VerifyError {
-    /// The metadata could not be asked, or a column holds what it can't. Nothing more can be said.
+    /// A metadata query failed, or a column holds an invalid value.
     #[error("the metadata can't be read: {0}")]
     Metadata(#[from] MetadataError),
-    /// It was told to stop.
+    /// The verification was cancelled.
     #[error("the verification was stopped")]
     Stopped,
 }
 
-/// What a verification needs. Cheap to clone.
+/// The inputs of a verification. Cheap to clone.
 #[derive(Clone)]
 pub struct Verifier {
-    /// The rows.
+    /// The metadata database.
     pub metadata: Metadata,
     /// The read path.
     pub blobs: Blobs,
     /// The drives.
     pub store: Arc<dyn FragmentStore>,
-    /// What each drive has of the metadata's journal; none where none is kept.
+    /// Returns each drive's file store for the metadata journal; empty if there is no journal.
     pub journal: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
-    /// What time it is.
+    /// The source of the current time.
     pub clock: Arc<dyn Clock>,
-    /// Whose placements are looked at.
+    /// The region whose placements are checked.
     pub region: Region,
-    /// A fragment that no row knows is told only if its blob's id is older than this: the inventory
-    /// takes its time.
+    /// A fragment without a row is reported only if its blob id is older than this, because the
+    /// inventory needs time to delete it.
     pub grace_ms: u64,
-    /// Whether requests and workers go on meanwhile: then suspects are looked at again, and the
-    /// work is paced.
+    /// Whether requests and workers run concurrently. If so, suspected problems are rechecked and
+    /// the work is throttled.
     pub is_live: bool,
-    /// How long all suspects together are waited for, on a live store.
+    /// Total time that a verification of a live store may wait to recheck suspected problems.
     pub patience: Duration,
 }
 
 impl Verifier {
-    /// How long suspects are waited for where nothing else is wanted.
+    /// The default total wait for rechecks.
     pub const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// Looks at everything.
+    /// Verifies the entire store.
     ///
     /// # Errors
-    /// See [`VerifyError`]; what was found until then is lost.
+    /// See [`VerifyError`]. The findings up to that point are lost.
     pub fn run<'v>(
         &'v self,
         depth: Depth,
@@ -140,20 +140,20 @@ impl Verifier {
     }
 }
 
-/// A verification under way.
+/// The state of a running verification.
 struct Run<'v> {
     of: &'v Verifier,
     watch: &'v Watch,
     stop: &'v CancellationToken,
     report: Report,
-    /// Whether the metadata knows all that was ever written; one that was restored does not.
+    /// Whether the metadata records every write. Restored metadata does not until it is reconciled.
     is_reconciled: bool,
-    /// How long suspects may still be waited for, all together.
+    /// Remaining time that may be spent waiting for rechecks.
     patience: Duration,
     worked_since: Instant,
-    /// Objects that were read completely and do not match their hashes.
+    /// Number of objects that were read completely and do not match their hashes.
     wrong_hashes: u64,
-    /// Why a debt could not be recorded.
+    /// The error from a failed attempt to record a debt.
     record_error: Option<MetadataError>,
 }
 
@@ -258,7 +258,7 @@ impl Run<'_> {
         }
     }
 
-    /// Buckets whose bytes may not be read in this region.
+    /// Returns the buckets whose data may not be read in this region.
     async fn confined_elsewhere(&self) -> Result<HashSet<BucketId>, VerifyError> {
         let metadata = &self.of.metadata;
         let (mut found, mut after) = (HashSet::new(), None::<String>);
@@ -302,7 +302,7 @@ impl Run<'_> {
             Hashed::Other(wrong) => wrong,
             Hashed::Unreadable(why) => vec![format!("its bytes can't be read: {why}")],
         };
-        // It may have been removed, and its bytes with it, since its row was read.
+        // The version and its data may have been deleted since its row was read.
         if self.of.is_live && self.is_gone(version).await? {
             return Ok(());
         }
@@ -357,14 +357,14 @@ impl Run<'_> {
         });
     }
 
-    /// A few of those that a blob's trouble is the trouble of.
+    /// Returns a few of the objects that use a blob.
     async fn concerned(&self, blob: BlobId) -> Result<Vec<Concerned>, VerifyError> {
         let owners = self.of.metadata.audit_owners(blob, OWNERS).await?;
         Ok(owners.iter().map(concerned).collect())
     }
 
-    /// Between two pieces of work: ends if it was told to; beside requests, rests as long as it
-    /// worked.
+    /// Called between units of work. Fails if the verification was cancelled. On a live store,
+    /// rests as long as it worked.
     async fn go_on(&mut self) -> Result<(), VerifyError> {
         if self.stop.is_cancelled() {
             return Err(VerifyError::Stopped);
@@ -377,7 +377,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Waits for a suspect, unless too much was waited already; whether it did.
+    /// Waits before a recheck, unless the total wait is used up. Returns whether it waited.
     async fn may_wait(&mut self, pause: Duration) -> bool {
         let Some(left) = self.patience.checked_sub(pause) else {
             return false;
@@ -404,15 +404,15 @@ fn concerned(owner: &OwnerName) -> Concerned {
     }
 }
 
-/// Versions of one page.
+/// Versions per page.
 const VERSIONS: usize = 200;
-/// What the database says of its own file, at most.
+/// Maximum number of problems taken from the database's own integrity check.
 const ROWS: usize = 1000;
-/// Objects named with a finding.
+/// Maximum number of objects named in a finding.
 const OWNERS: usize = 3;
-/// Work at a time, beside requests.
+/// Time worked between two rests on a live store.
 const WORK: Duration = Duration::from_millis(50);
-/// And the rest after it at most.
+/// Maximum duration of one rest.
 const LONGEST_REST: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! What a worker is: something that does a bit, rests when there is nothing to do, and can be
-//! killed at any moment.
+//! The trait for background workers. A worker runs in short steps, waits when it has nothing to do,
+//! and can be killed at any moment.
 //!
-//! The state of the work lives in the metadata and on the drives, never in the worker: one that
-//! starts again finds what is left to do. The idea is Garage's: one trait for all background work,
-//! so that one loop paces it and one table shows it.
+//! The state of the work is in the metadata and on the drives, never in the worker, so a restarted
+//! worker finds what is left to do. The idea is Garage's: one trait for all background work, so
+//! that one loop throttles it and one table shows it.
 
 use std::time::Duration;
 
@@ -15,36 +15,37 @@ use holdfast_runtime::Backoff;
 /// See [`Worker::usual_pace`].
 pub(crate) const DEFAULT_PACE_PERCENT: u8 = 50;
 
-/// Whether there is more to do at once.
+/// Whether a worker has more work right now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// There is: ask again soon.
+    /// There is more work. Run the next step soon.
     Busy,
-    /// There is not: wait first.
+    /// There is no work. Wait before the next step.
     Idle,
 }
 
-/// How far a piece of work is.
+/// The progress of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Advance {
-    /// How much of it is done.
+    /// Number of units done.
     pub done: u64,
-    /// How much it is in all.
+    /// Total number of units.
     pub total: u64,
-    /// Of what, in the plural.
+    /// The name of the unit, in the plural.
     pub unit: &'static str,
 }
 
-/// Why a step was not done. It is tried again, after a pause that grows with each failure.
+/// Why a step failed. The step is retried after a pause that grows with each failure.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WorkError {
-    /// The metadata could not be asked or told.
+    /// A metadata query or command failed.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// It waits for drives, memory or something else that may come; in words for an operator.
+    /// The step is waiting for drives, memory or another resource. Holds a message for an operator.
     #[error("{0}")]
     Waiting(String),
-    /// A step broke off: a defect, which a person must look at. The others go on.
+    /// The step panicked. This is a defect that a person must investigate. The other workers
+    /// continue.
     #[error("a work step was aborted: {0}")]
     Panicked(String),
 }
@@ -52,42 +53,43 @@ pub enum WorkError {
 /// Background work, one step at a time.
 #[async_trait]
 pub trait Worker: Send + 'static {
-    /// Its name, for logs and tables: one or two words with a hyphen.
+    /// Returns the worker's name for logs and tables: one word, or two joined by a hyphen.
     fn name(&self) -> &'static str;
 
-    /// Does one step of bounded size. It is never cancelled by the runner, but the process may die
-    /// in the middle: whatever it leaves must be right, or be put right by a later step.
+    /// Runs one step of bounded size. The runner never cancels a step, but the process may die
+    /// during one. Any intermediate state must be consistent, or be corrected by a later step.
     ///
     /// # Errors
-    /// What stood in the way; the same step is tried again later.
+    /// The cause of the failure. The same step is retried later.
     async fn work(&mut self) -> Result<Progress, WorkError>;
 
-    /// Returns when there may be more to do. Dropped half-way when the process stops.
+    /// Returns when there may be more work. The future is dropped when the process stops.
     async fn wait(&mut self);
 
-    /// After [`Worker::wait`]: the queue that must have work before another step is of use. `None` if the worker
-    /// has another reason for a step, such as a running job or a count that is not zero. Called every second.
+    /// Returns the queue that must have work before another step is useful, or `None` if the worker
+    /// has another reason for a step, such as a running job or a nonzero count. Called every second
+    /// after [`Worker::wait`].
     fn idle_until(&mut self) -> Option<Queue> {
         None
     }
 
-    /// The handle through which it changes the metadata, where only one process at a time may run it:
-    /// the runner puts it under the worker's lease, anew with each term. `None` says that every
-    /// process may run it at once.
+    /// Returns the worker's metadata handle, if only one process at a time may run the worker. The
+    /// runner fences the handle with the worker's lease at the start of each term. `None` means
+    /// that all processes may run the worker concurrently.
     fn leased(&mut self) -> Option<&mut Metadata>;
 
-    /// The lease that it needs: its name's, unless several workers share one.
+    /// Returns the name of the worker's lease: its own name, unless several workers share a lease.
     fn lease(&self) -> &'static str {
         self.name()
     }
 
-    /// Whether each region has one of its own, which works on the drives there. Of the others there is one for
-    /// all regions.
+    /// Returns whether each region runs its own instance, for that region's drives. Otherwise one
+    /// instance serves all regions.
     fn is_regional(&self) -> bool {
         false
     }
 
-    /// Whether another process should have the lease for now. Asked before each step.
+    /// Returns whether another process should hold the lease for now. Called before each step.
     ///
     /// # Errors
     /// The database could not be read.
@@ -95,43 +97,43 @@ pub trait Worker: Send + 'static {
         Ok(false)
     }
 
-    /// Told between two steps that the lease was lost: lets go of what works beside its steps.
-    /// Another may have worked since, when the next step comes.
+    /// Called between steps when the lease was lost. The worker must stop any work that runs
+    /// outside its steps. Another process may have done work by the time of the next step.
     fn lease_lost(&mut self) {}
 
-    /// What it has done or is doing, in words for an operator.
+    /// Describes the worker's progress for an operator.
     fn doing(&self) -> String;
 
-    /// What it works on, where there is one worker for each of several things.
+    /// Returns the item that the worker handles, such as a drive, if there is one worker per item.
     fn subject(&self) -> Option<String> {
         None
     }
 
-    /// How far it is with the piece of work that it is at, where it knows.
+    /// Returns the progress of the current job, if known.
     fn advance(&self) -> Option<Advance> {
         None
     }
 
-    /// The share of the time that it works while it has work, in percent, unless an operator has set another. It may
-    /// change after each step.
+    /// Returns the default share of the time that the worker runs while it has work, in percent. An
+    /// operator's setting overrides it. The value may change after each step.
     fn usual_pace(&self) -> u8 {
         DEFAULT_PACE_PERCENT
     }
 
-    /// Told before each step which share of the time it shall work, in percent. Only one that paces
-    /// itself needs to listen: the runner rests after every step that leaves work to do.
+    /// Called before each step with the share of the time to work, in percent. Only a worker that
+    /// throttles itself needs this, because the runner already rests after every busy step.
     fn set_pace(&mut self, percent: u8) {
         let _ = percent;
     }
 
-    /// Told when an operator pauses it, and when it may go on, between two steps. Only one that also
-    /// works beside its steps needs to listen: while it is paused no step is asked for.
+    /// Called between steps when an operator pauses or resumes the worker. Only a worker that also
+    /// works outside its steps needs this, because the runner calls no step during a pause.
     fn set_paused(&mut self, paused: bool) {
         let _ = paused;
     }
 
-    /// The longest rest after a step, at a pace of one half. A worker whose steps are short needs
-    /// none of seconds; one whose steps take seconds keeps its share of the time only with it.
+    /// Returns the longest rest after a step, at a pace of 50%. A worker whose steps take seconds
+    /// must raise it to stay within its share of the time.
     fn longest_rest(&self) -> Duration {
         LONGEST_REST
     }
@@ -139,7 +141,7 @@ pub trait Worker: Send + 'static {
 
 /// See [`Worker::longest_rest`].
 const LONGEST_REST: Duration = Duration::from_millis(250);
-/// For failed steps and webhook deliveries.
+/// Backoff for failed steps and webhook deliveries.
 pub(crate) const RETRY: Backoff = Backoff::from_millis(1000, 60_000);
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Two processes over one PostgreSQL, each with its workers: one is stopped by a signal in the
-//! middle of its work, the other takes over, and the first wakes up again.
+//! Two processes run their workers on one PostgreSQL. The first is frozen by a signal in the middle
+//! of its work, the second takes over, and the first is resumed.
 //!
-//! Every event arrives, and after the takeover from the second alone; every object that expires is
-//! removed once. The test starts itself again as the two children. Time is the machine's, and so is
-//! the lease's.
+//! Every event must be delivered, and after the takeover only by the second process. Every expired
+//! object must be removed exactly once. The test binary runs itself as the two child processes. The
+//! test and the leases use real time.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,12 +29,12 @@ use sqlx::Connection as _;
 
 use holdfast_test_support::postgres_server;
 
-/// Longer than any test: no event is put aside.
+/// Longer than any test, so no event becomes a dead letter.
 const PATIENCE: Duration = Duration::from_secs(24 * 3600);
 const CHILD: &str = "HOLDFAST_FROZEN_CHILD";
 const BUCKET: &str = "films";
 const WORKERS: [&str; 3] = ["webhooks", "lifecycle", "usage-fold"];
-/// A machine that is busy elsewhere renews within it, too.
+/// Long enough that even a loaded machine renews its leases in time.
 const TERMS: Terms = Terms {
     term: Duration::from_secs(4),
     renew_every: Duration::from_millis(300),
@@ -66,7 +66,8 @@ fn one_takes_over_from_another_that_is_frozen_and_each_thing_is_done_by_one() {
     let second = Process::start("second", &url("second"));
     second.until("it waits", |seen| seen.all("standby"));
 
-    // Stopped wherever it is just then: events are under way, and objects expire.
+    // Freeze the first process at an arbitrary point, while events are being delivered and objects
+    // expire.
     put("before");
     put("old");
     until("the first delivers", || hook.heard("first", "before") > 0);
@@ -95,7 +96,7 @@ fn one_takes_over_from_another_that_is_frozen_and_each_thing_is_done_by_one() {
     let expected = ["lifecycle", "usage-fold", "webhooks"].map(|name| (name, 2, "second"));
     assert_eq!(held, expected);
 
-    // What expired was removed once, and one of the two says that it did it.
+    // Each expired object was removed once, and is counted by exactly one process.
     let removed = || runtime.block_on(expired(&metadata));
     until("what is old is gone", || removed().len() == 40);
     until("each removal was somebody's", || {
@@ -104,7 +105,7 @@ fn one_takes_over_from_another_that_is_frozen_and_each_thing_is_done_by_one() {
     let removed = removed();
     assert!(removed.values().all(|times| *times == 1), "{removed:?}");
 
-    // The second stops well: the first need not wait for the end of its leases.
+    // The second process shuts down cleanly, so the first need not wait for its leases to expire.
     second.signal("TERM");
     first.until("it works again", |seen| seen.all("ours"));
     put("last");
@@ -122,7 +123,7 @@ async fn open(url: &str) -> Metadata {
         .unwrap()
 }
 
-/// A bucket whose objects are told to a webhook, and of which those under `old/` expire.
+/// Creates a bucket that sends events to a webhook, and whose objects under `old/` expire.
 async fn furnish(url: &str, port: u16) -> Metadata {
     let metadata = open(url).await;
     let policy = Policy::new(
@@ -195,8 +196,8 @@ async fn put(metadata: &Metadata, key: &str) {
     metadata.put_object(put).await.unwrap();
 }
 
-/// Ends the transactions that the first left open when it was frozen: what the database does by
-/// itself once they have been idle for 30 s, without the wait.
+/// Terminates the transactions that the frozen process left open. The database would do the same
+/// after 30 s of idleness.
 async fn end_what_stands_still(looker: &mut sqlx::PgConnection) {
     sqlx::query(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
@@ -207,7 +208,7 @@ async fn end_what_stands_still(looker: &mut sqlx::PgConnection) {
     .unwrap();
 }
 
-/// How often lifecycle removed each key.
+/// Returns how often lifecycle removed each key.
 async fn expired(metadata: &Metadata) -> BTreeMap<Vec<u8>, u64> {
     let mut removed = BTreeMap::new();
     let mut cursor = ChangeCursor::default();
@@ -233,7 +234,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// What a child said last.
+/// The last status that a child process printed.
 #[derive(Debug, Clone, Default)]
 struct Seen {
     /// `ours`, `standby` or another state, by worker.
@@ -301,7 +302,7 @@ impl Process {
         assert!(sent.success());
     }
 
-    /// Until every thread of it stands still.
+    /// Waits until all threads of the process are stopped.
     fn until_frozen(&self) {
         let tasks = format!("/proc/{}/task", self.child.id());
         until("all threads are stopped", || {
@@ -315,13 +316,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Does nothing in an ordinary run.
+/// The entry point of a child process. Does nothing in an ordinary test run.
 #[test]
 fn the_process_that_works() {
     let Ok(task) = std::env::var(CHILD) else {
@@ -337,7 +338,7 @@ async fn work(name: &str, url: &str) {
     let workers = Workers::leased(Leases::with_terms(metadata.clone(), name, TERMS));
     let facts = EventFacts {
         region: Region::parse("here").unwrap(),
-        // Says in each event who delivers it.
+        // Identifies the delivering process in each event.
         owner_id: name.to_owned(),
     };
     let clock = Arc::new(SystemClock);
@@ -372,7 +373,7 @@ async fn work(name: &str, url: &str) {
     metadata.close().await;
 }
 
-/// Takes all events, and remembers who delivered them.
+/// A webhook endpoint that accepts all events and records which process delivered them.
 struct Hook {
     port: u16,
     heard: Arc<Mutex<Vec<(String, String)>>>,
@@ -384,7 +385,7 @@ impl Hook {
         let port = listener.local_addr().unwrap().port();
         let heard = Arc::<Mutex<_>>::default();
         let shared = Arc::clone(&heard);
-        // It ends with the test's process.
+        // The thread runs until the test process exits.
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let heard = Arc::clone(&shared);
@@ -394,14 +395,14 @@ impl Hook {
         Self { port, heard }
     }
 
-    /// How many different keys under a prefix were told by a process.
+    /// Counts the distinct keys under a prefix for which `process` delivered events.
     fn heard(&self, process: &str, prefix: &str) -> usize {
         let heard = self.heard.lock().unwrap();
         let told = heard.iter().filter(|(who, _)| who == process);
         Self::under(told.map(|(_, key)| key.as_str()), prefix)
     }
 
-    /// How many different keys under a prefix were told.
+    /// Counts the distinct keys under a prefix for which any process delivered events.
     fn keys(&self, prefix: &str) -> usize {
         let heard = self.heard.lock().unwrap();
         Self::under(heard.iter().map(|(_, key)| key.as_str()), prefix)
@@ -414,9 +415,9 @@ impl Hook {
     }
 }
 
-/// Takes one request; `None` at the end of the connection.
+/// Handles one request. Returns `None` at the end of the connection.
 fn take(stream: &TcpStream, heard: &Mutex<Vec<(String, String)>>) -> Option<()> {
-    // Requests come one after the other: nothing is read ahead.
+    // A one-byte buffer, so that no part of the next request is consumed.
     let mut reader = BufReader::with_capacity(1, stream);
     let mut len = 0;
     loop {

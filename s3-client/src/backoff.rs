@@ -1,6 +1,7 @@
-//! The pause that all background requests to a service share after it has throttled one.
+//! The pause that all background requests to a service share after it has throttled one of them.
 //!
-//! After a pause, requests start one by one, so that a service that is still overloaded gets one and not all.
+//! After a pause, requests start one at a time, so that a service that is still overloaded does not
+//! receive all of them at once.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,9 +13,9 @@ use tokio::time::{Instant, sleep_until};
 
 const RETRY: Backoff = Backoff::from_millis(200, 20_000);
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(900);
-/// Shorter throttling is routine.
+/// Throttling is reported once it lasts this long. Shorter throttling is routine.
 const REPORTED_FROM: Duration = Duration::from_secs(20);
-/// From the end of its pause.
+/// How long a throttling record is kept after the end of its pause.
 const REFUSAL_KEPT_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -25,14 +26,14 @@ struct Throttling {
     /// Doubles with each pause, and shrinks with each accepted request.
     delay: Duration,
     paused_at: Instant,
-    /// By method, because a service may accept every HEAD and no PUT.
+    /// Tracked per method, because a service may accept every HEAD and reject every PUT.
     refusals: HashMap<Method, Refusal>,
 }
 
-/// Throttled requests without an accepted one between them.
+/// A series of throttled requests with no accepted request in between.
 struct Refusal {
     since: Instant,
-    /// The end of the last one's pause.
+    /// The end of the pause after the last throttled request.
     until: Instant,
     cause: String,
 }
@@ -109,7 +110,8 @@ impl SharedPause {
         }
     }
 
-    /// The service's response, if it holds up all requests of one method for long.
+    /// Returns the service's response, if it has been throttling all requests of one method for a
+    /// long time.
     pub(crate) fn lasting_cause(&self) -> Option<String> {
         let state = self.0.lock();
         let refusals = state.as_ref()?.refusals.values();

@@ -1,4 +1,4 @@
-//! Failures, by whether a retry can help.
+//! Request errors, classified by whether a retry can help.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,21 +8,21 @@ use http::{HeaderMap, StatusCode};
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There is no complete response. A write may have happened.
+    /// No complete response was received. A write may still have taken effect.
     #[error("{0}")]
     Connection(String),
-    /// The same after so many seconds without progress.
+    /// Like `Connection`, after this many seconds without progress.
     #[error("no response for {0} s")]
     Stalled(u64),
-    /// The service demands fewer requests.
+    /// The service is throttling requests.
     #[error("it is throttling requests ({cause})")]
     Throttled {
-        /// Its status, code and message.
+        /// The response's status, code and message.
         cause: String,
-        /// The pause that it demands.
+        /// The pause that the service requested.
         retry_after: Option<Duration>,
     },
-    /// Every request fails until the key is renewed.
+    /// The temporary key has expired. Every request fails until it is renewed.
     #[error("the temporary key has expired: give a new one with `holdfast admin link update`")]
     Expired,
     /// The service returned another error.
@@ -43,7 +43,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// A broken connection, described with all causes of `error`.
+    /// Creates a connection error whose message includes all causes of `error`.
     pub fn connection(error: &dyn std::error::Error) -> Self {
         let mut text = error.to_string();
         for cause in std::iter::successors(error.source(), |it| it.source()) {
@@ -65,7 +65,8 @@ impl Error {
         Self::Invalid(error.to_string())
     }
 
-    /// Separates the responses that say nothing about the request itself. AWS sends some of them with 400.
+    /// Converts responses that are unrelated to the request itself (throttling, an expired key, a
+    /// timeout) to their own variants. AWS sends some of them with status 400.
     pub(crate) fn classified(self) -> Self {
         let retry_after = self.retry_after();
         let code = self.header("x-minio-error-code").unwrap_or(self.code());
@@ -73,9 +74,10 @@ impl Error {
             "ExpiredToken" | "TokenRefreshRequired" => return Self::Expired,
             "RequestTimeout" => return Self::Connection(self.to_string()),
             "SlowDown" | "RequestLimitExceeded" => true,
-            // A response without a document, as to a HEAD. A proxy sends the same during an outage.
+            // A response without an error document, such as to a HEAD. A proxy sends the same
+            // during an outage.
             "Service Unavailable" => retry_after.is_some() || !self.may_be_from_proxy(),
-            // At other stores this code can be about a single damaged object, even with `Retry-After`.
+            // Outside AWS, this code can refer to a single damaged object, even with `Retry-After`.
             "ServiceUnavailable" => {
                 matches!(&self, Self::Status { headers, .. } if crate::is_from_aws(headers))
             }
@@ -90,7 +92,7 @@ impl Error {
         }
     }
 
-    /// The header has seconds, or a date by the service's clock.
+    /// Parses `Retry-After`, which holds either seconds or a date on the service's clock.
     fn retry_after(&self) -> Option<Duration> {
         let date = |name| DateTime::from_str(self.header(name)?, Format::HttpDate).ok();
         let seconds = self.header("retry-after")?.parse().ok().or_else(|| {
@@ -127,7 +129,8 @@ impl Error {
         }
     }
 
-    /// Whether the response has no sign of S3. A 404 may then be that of a proxy without a route.
+    /// Returns whether the response lacks S3's request id. A 404 may then come from a proxy without
+    /// a route.
     #[must_use]
     pub fn may_be_from_proxy(&self) -> bool {
         self.header("x-amz-request-id").is_none()

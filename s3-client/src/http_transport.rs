@@ -1,4 +1,4 @@
-//! Signed requests over a pool of connections to a checked address.
+//! Sends signed requests over a pool of connections to a validated address.
 
 mod address;
 mod deadline;
@@ -30,14 +30,15 @@ use crate::{Body, Error, Key, Signing, Transport, UNSIGNED_PAYLOAD, xml};
 
 /// How long a request may make no progress.
 const STALL: Duration = Duration::from_secs(30);
-/// The same for CompleteMultipartUpload, which some services answer only after they have joined the parts.
+/// The stall timeout for CompleteMultipartUpload, to which some services respond only after joining
+/// the parts.
 const STALL_OF_COMPLETION: Duration = Duration::from_secs(600);
-/// How long a large upload may show no progress, while buffers on the way drain.
+/// How long a large upload may show no progress while network buffers drain.
 pub const LONGEST_UPLOAD_STALL: Duration = Duration::from_secs(300);
-/// Below the 20 s after which AWS closes an idle connection.
+/// Idle timeout for pooled connections. AWS closes an idle connection after 20 s.
 const IDLE: Duration = Duration::from_secs(15);
 
-/// Where a service is, and the key for it.
+/// A service's address and credentials.
 pub struct Endpoint<'a> {
     /// `http://HOST:PORT` or `https://HOST:PORT`.
     pub url: &'a str,
@@ -45,18 +46,18 @@ pub struct Endpoint<'a> {
     pub allowance: Allowance,
     /// Certificates to trust instead of the machine's.
     pub ca_pem: Option<&'a str>,
-    /// The region of signatures, until the service names another for a bucket.
+    /// The signing region, used until the service names a different one for a bucket.
     pub region: &'a str,
     /// Whether requests go to `BUCKET.HOST`.
     pub is_virtual_hosted: bool,
-    /// The key.
+    /// The credentials for signing requests.
     pub credentials: Credentials,
 }
 
 /// A permanent or temporary key.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The key.
+    /// The access key and its secret.
     pub key: Key,
     /// The token of a temporary key.
     pub session_token: Option<String>,
@@ -74,7 +75,7 @@ impl Host {
         Arc::new(Self {
             pool: pool()
                 .pool_idle_timeout(IDLE)
-                // 2 KiB of user metadata can be that many headers.
+                // 2 KiB of user metadata can take this many headers.
                 .http1_max_headers(1100)
                 .build(connector),
             origin: origin.trim_end_matches('/').to_owned(),
@@ -87,19 +88,21 @@ impl Host {
 pub struct HttpTransport {
     connector: CheckedConnector,
     configured: Arc<Host>,
-    /// The buckets that have another host or region.
+    /// The buckets whose host or region differs from the configured one.
     by_bucket: Mutex<HashMap<String, Arc<Host>>>,
     is_virtual_hosted: bool,
     credentials: Mutex<Credentials>,
-    /// How far the service's clock was ahead at its last refusal. Signatures expire after 15 minutes.
+    /// How far the service's clock was ahead when it last rejected a request. Signatures expire
+    /// after 15 minutes.
     skew_seconds: AtomicI64,
 }
 
 impl HttpTransport {
-    /// Opens no connection yet. May read the machine's certificates, which blocks.
+    /// Creates the transport without opening a connection. May block to read the system's
+    /// certificates.
     ///
     /// # Errors
-    /// `Invalid` for the URL or the certificates.
+    /// `Invalid` if the URL or the certificates are not valid.
     pub fn new(endpoint: &Endpoint<'_>) -> Result<Self, Error> {
         let invalid = |cause: &dyn std::fmt::Display| {
             Error::Invalid(format!("the address is not valid: {cause}"))
@@ -145,7 +148,8 @@ impl HttpTransport {
         *self.credentials.lock() = credentials;
     }
 
-    /// A name with a dot would not match a wildcard certificate.
+    /// Returns whether the bucket goes into the host name. With TLS, a name with a dot would not
+    /// match a wildcard certificate.
     fn is_in_host(&self, bucket: &str) -> bool {
         self.is_virtual_hosted
             && (is_label(bucket) || !self.connector.url.is_tls() && bucket.split('.').all(is_label))
@@ -160,7 +164,8 @@ impl HttpTransport {
         }
     }
 
-    /// `region` is the one that the service has named.
+    /// Creates and caches the host for a bucket. `region` is the region that the service named, if
+    /// any.
     fn set_host(&self, bucket: &str, region: Option<&str>) -> Result<Arc<Host>, Error> {
         let (url, configured) = (&self.connector.url, self.configured.region.as_str());
         let mut name = match region {
@@ -246,7 +251,8 @@ impl HttpTransport {
         ))
     }
 
-    /// Returns whether the service's clock is more than a minute from where it was assumed to be.
+    /// Updates the clock skew from a response's date. Returns whether it changed by more than a
+    /// minute.
     fn correct_skew(&self, headers: &HeaderMap) -> bool {
         let date = headers
             .get(DATE)

@@ -51,7 +51,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that sends all requests through `transport`.
+    /// Creates a client that sends all requests through `transport`.
     pub fn new(transport: impl Transport + 'static) -> Self {
         Self {
             transport: Arc::new(transport),
@@ -61,7 +61,7 @@ impl Client {
         }
     }
 
-    /// The same service, through a wrapper of its transport.
+    /// Returns a client for the same service that sends through a wrapper of its transport.
     #[must_use]
     pub fn through(&self, wrapper: impl Transport + 'static) -> Self {
         Self {
@@ -70,7 +70,8 @@ impl Client {
         }
     }
 
-    /// The same service, with requests that wait while it throttles. Without this they fail.
+    /// Returns a client for the same service whose requests wait, instead of failing, while the
+    /// service throttles.
     #[must_use]
     pub fn in_background(&self) -> Self {
         Self {
@@ -79,19 +80,20 @@ impl Client {
         }
     }
 
-    /// The service's response, if its throttling holds up background requests for long.
+    /// Returns the service's response, if its throttling has been delaying background requests for
+    /// a long time.
     #[must_use]
     pub fn throttling(&self) -> Option<String> {
         self.backoff.lasting_cause()
     }
 
-    /// Its transport, for a wrapper to send through.
+    /// Returns the transport, for a wrapper to delegate to.
     #[must_use]
     pub fn transport(&self) -> &dyn Transport {
         &*self.transport
     }
 
-    /// The same service, with a header in every request.
+    /// Adds a header to every request.
     #[must_use]
     pub fn with_header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));

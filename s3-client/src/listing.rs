@@ -15,10 +15,10 @@ use crate::{Client, Error};
 /// AWS allows an account a million buckets.
 const MAX_BUCKET_PAGES: usize = 10_000;
 
-/// Where a page begins.
+/// The position at which a page begins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Marker {
-    /// After this key; empty for the first page.
+    /// The page starts after this key. Empty for the first page.
     pub key: String,
     /// The continuation token, or in a listing of versions the version id marker.
     pub token: Option<String>,
@@ -29,30 +29,30 @@ pub struct Marker {
 pub struct ListRequest<'a> {
     /// The bucket.
     pub bucket: &'a str,
-    /// ListObjectVersions instead of ListObjectsV2.
+    /// Whether to use ListObjectVersions instead of ListObjectsV2.
     pub versions: bool,
-    /// Only keys that begin with this.
+    /// Restricts the listing to keys with this prefix.
     pub prefix: &'a str,
     /// Groups keys into common prefixes.
     pub delimiter: Option<&'a str>,
-    /// The most entries of a page.
+    /// Maximum entries per page.
     pub limit: usize,
 }
 
 /// An object, a version or a delete marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// `null` in a listing of objects.
+    /// The version id; `null` in a listing of objects.
     pub version_id: String,
     /// Whether the entry is its key's current version.
     pub is_latest: bool,
     /// Whether the entry is a delete marker.
     pub is_marker: bool,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Without quotes.
+    /// The ETag, without quotes.
     pub etag: String,
-    /// Milliseconds since 1970.
+    /// The modification time, in milliseconds since 1970.
     pub last_modified_ms: u64,
     /// The storage class.
     pub class: Option<String>,
@@ -65,12 +65,12 @@ pub struct Page {
     pub keys: BTreeMap<String, Vec<Listed>>,
     /// The common prefixes.
     pub prefixes: Vec<String>,
-    /// `None` on the last page.
+    /// The start of the next page; `None` on the last page.
     pub next: Option<Marker>,
 }
 
 impl Client {
-    /// The names of all buckets.
+    /// Returns the names of all buckets.
     ///
     /// # Errors
     /// See [`Error`].
@@ -107,7 +107,7 @@ impl Client {
         }
     }
 
-    /// One page of a listing.
+    /// Returns one page of a listing.
     ///
     /// # Errors
     /// See [`Error`].

@@ -1,7 +1,9 @@
-//! Finds the objects whose bytes are weaker than their policy requires, once in a store of an earlier release.
+//! Finds objects whose blobs have less redundancy than their policy requires. The scan runs once,
+//! in a store created by an earlier release.
 //!
-//! Those releases let a copy share such bytes. After its source was deleted, a copy can't be told from an object that is
-//! older than its policy, so both kinds are queued. The scan begins when no gateway can make such a copy any more.
+//! Earlier releases allow a copied object to share such blobs. Once its source is deleted, the copy
+//! can't be distinguished from an object that predates its policy, so both kinds are queued. The
+//! scan starts when no gateway can create such a copy any more.
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::Bucket;
@@ -12,7 +14,7 @@ use super::Reencoder;
 use super::target::Policies;
 use crate::worker::Progress;
 
-/// Blobs of one step.
+/// Number of blobs scanned per step.
 const PAGE: usize = 2000;
 
 impl Reencoder {

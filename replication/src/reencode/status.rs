@@ -1,29 +1,30 @@
-//! What metrics see of the re-encode: counts of this process. How far a job is stands in its row.
+//! Re-encoding counters of this process, for metrics. A job's progress is stored in its database
+//! row.
 
 use holdfast_metadata::reencode::JobProgress;
 
 use crate::status::StatusHandle;
 
-/// What this process has re-encoded.
+/// Re-encoding statistics of this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReencodeStatus {
-    /// Blobs that were moved.
+    /// Number of blobs moved.
     pub moved_blobs: u64,
-    /// Their bytes.
+    /// Total size of the moved blobs, in bytes.
     pub moved_bytes: u64,
-    /// Bytes of the fragments that were written for them.
+    /// Bytes of fragments written for the moved blobs.
     pub written_bytes: u64,
-    /// Blobs that could not be moved.
+    /// Number of blobs that could not be moved.
     pub failed_blobs: u64,
-    /// Whether a job is worked at.
+    /// Whether a job is being processed.
     pub is_active: bool,
-    /// Bytes that the job at hand has still to move; 0 without one.
+    /// Bytes that the current job still has to move; 0 if there is no job.
     pub remaining_bytes: u64,
-    /// Layout checks that wait in this region, counted up to a bound.
+    /// Number of pending layout checks in this region, counted up to a limit.
     pub pending_checks: u64,
 }
 
-/// The re-encode as others see it. Cheap to clone.
+/// A shared handle to the re-encoding status. Cheap to clone.
 pub type ReencodeHandle = StatusHandle<ReencodeStatus>;
 
 impl ReencodeHandle {

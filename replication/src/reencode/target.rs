@@ -1,13 +1,19 @@
-//! Which layout and drive class a blob should have. Jobs, layout checks and region copies all decide here, so none undoes another's work.
+//! Chooses the layout and drive class of a blob. Jobs, layout checks and region copies all use this
+//! module, so they never undo each other's work. A blob's owners are the objects that share it.
 //!
-//! - **No layout survives fewer losses than one of the blob's owners needs**: any client that may read an object can
-//!   become an owner by copying it.
-//! - Among the layouts that do, a hottest owner's is taken (`holdfast_metadata::storage_class`). If several are equally
-//!   hot, a job follows the one that it meets first, and a layout check accepts the layout of any of them.
-//! - If no hottest owner's layout is strong enough, a blob keeps one that is, or gets that of the owner that needs most.
-//! - Clients cause layout checks, so in a bucket with history or object lock only a job lowers a blob's redundancy.
-//! - A move protects the widest failure domain that an owner names, and waits if its layout can't.
-//! - The drive class is that of the owner whose layout is taken. A blob on another class moves even if its layout is right.
+//! - **The layout must survive as many losses as any owner requires**, because any client that may
+//!   read an object can add an owner by copying it.
+//! - Among such layouts, that of the owner with the hottest storage class is chosen
+//!   (`holdfast_metadata::storage_class`). If several owners are equally hot, a job follows the
+//!   first that it encounters, and a layout check accepts the layout of any of them.
+//! - If no hottest owner's layout has enough redundancy, the blob keeps its layout if that
+//!   suffices. Otherwise it gets the layout of the owner that requires the most.
+//! - Clients can trigger layout checks, so in a bucket with history or object lock only a job
+//!   lowers a blob's redundancy.
+//! - A move protects against the widest failure domain that any owner names, and waits if its
+//!   layout can't provide that.
+//! - The drive class comes from the owner whose layout is chosen. A blob on another class is moved
+//!   even if its layout is correct.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +24,17 @@ use holdfast_metadata::storage_class;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, BlobLocation, Drive, Layout, Pool, Region, Scheme};
 
-/// How a policy stores a blob of this key and length in a region.
+/// Returns the scheme that a policy prescribes for a blob of this key and length in a region.
 pub(crate) fn scheme_of(policy: &Policy, key: &[u8], region: &Region, len: u64) -> Scheme {
     policy.clone().for_key(key).scheme_in(region, len)
 }
 
-/// Whether a blob has the layout and lies in the pool of `scheme`.
+/// Returns whether a blob has the layout of `scheme` and is stored in its pool.
 fn is_stored_by(blob: &BlobLocation, scheme: &Scheme, drives: &[Drive]) -> bool {
     blob.placement.layout == scheme.layout && Pool::of(&blob.placement, drives) == scheme.pool
 }
 
-/// `4+2`, or `4+2 on hdd`.
+/// Formats a layout and pool, such as `4+2` or `4+2 on hdd`.
 pub(super) fn describe(layout: Layout, pool: &Pool) -> String {
     match pool.class.is_default() {
         true => layout.to_string(),
@@ -53,20 +59,21 @@ impl Policies {
         self.0.iter().find(|policy| policy.name == name)
     }
 
-    /// The policy of the class or, if the class names none, the bucket's.
+    /// Returns the policy of the storage class, or the bucket's policy if the class has none.
     fn storing(&self, class: Option<&str>, bucket_policy: &str) -> Option<&Policy> {
         let of_class = class.and_then(|class| self.named(&storage_class::policy_name(class)));
         of_class.or_else(|| self.named(bucket_policy))
     }
 
-    /// Whether the policy of an owner's class or bucket sends it to a region.
+    /// Returns whether the policy of an owner's storage class or bucket includes `region`.
     pub(crate) fn sends(&self, owner: &BlobOwner, region: &Region) -> bool {
         let storing = self.storing(owner.storage_class.as_deref(), &owner.bucket_policy);
         let mut policies = storing.into_iter().chain(self.named(&owner.bucket_policy));
         policies.any(|policy| policy.names(region))
     }
 
-    /// What each known owner wants; `None` if the policy of one is missing.
+    /// Returns the scheme that each known owner requires, or `None` if an owner's policy is
+    /// missing.
     fn wishes(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<Wishes> {
         let wish = |owner: &BlobOwner| {
             let class = owner.storage_class.as_deref();
@@ -81,12 +88,14 @@ impl Policies {
         Some(Wishes { all, parity })
     }
 
-    /// How a region that does not have a blob stores it; `None` if no owner says.
+    /// Returns the scheme for a blob's first copy in a region, or `None` if the owners don't
+    /// determine one.
     pub(crate) fn of_new(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<Scheme> {
         self.wishes(region, len, owners)?.best()
     }
 
-    /// The scheme that gives a blob the protection that `owner` needs, without lowering its parity; `None` if it has that.
+    /// Returns the scheme that gives a blob the protection that `owner` needs, without lowering its
+    /// parity. Returns `None` if the blob already has that protection.
     pub(super) fn to_protect(
         &self,
         blob: &BlobLocation,
@@ -105,7 +114,7 @@ impl Policies {
         Some(needed)
     }
 
-    /// Where a layout check moves a blob; `None` if it stays.
+    /// Returns the scheme to which a layout check moves a blob, or `None` if no move is needed.
     pub(super) fn of_owners(
         &self,
         blob: &BlobLocation,
@@ -120,7 +129,7 @@ impl Policies {
         if is_strong_enough && (wanted.is_empty() || suits_one) {
             return None;
         }
-        // An unknown owner may need what the blob has now.
+        // An unknown owner may need the blob's current redundancy.
         let may_weaken = !owners.is_truncated && !owners.is_protected;
         wishes
             .best()
@@ -129,21 +138,21 @@ impl Policies {
     }
 }
 
-/// How one owner wants a blob stored.
+/// The scheme that one owner requires for a blob.
 struct Wish {
     target: Scheme,
     is_hottest: bool,
 }
 
-/// Those of all known owners, the oldest first.
+/// The requirements of all known owners, oldest owner first.
 struct Wishes {
     all: Vec<Wish>,
-    /// The most losses that one of them needs the blob to survive.
+    /// The highest number of losses that any owner needs the blob to survive.
     parity: u8,
 }
 
 impl Wishes {
-    /// The schemes of the hottest owners that are strong enough for all.
+    /// Returns those schemes of the hottest owners that have enough redundancy for all owners.
     fn of_hottest(&self) -> impl Iterator<Item = &Scheme> {
         let hottest = self.all.iter().filter(|wish| wish.is_hottest);
         hottest
@@ -151,7 +160,8 @@ impl Wishes {
             .filter(|target| target.layout.m() == self.parity)
     }
 
-    /// The first that is strong enough for all, of a hottest owner if there is one.
+    /// Returns the first scheme with enough redundancy for all owners, preferring a hottest
+    /// owner's.
     fn best(&self) -> Option<Scheme> {
         let all = self.all.iter();
         let strong = all.filter(|wish| wish.target.layout.m() == self.parity);
@@ -167,13 +177,14 @@ impl Wishes {
     }
 }
 
-/// Where a job moves the blobs of one page.
+/// A job's target schemes for one page of blobs.
 pub(super) struct JobTargets {
     policies: Policies,
     bucket_policy: String,
     job: u64,
     drives: Vec<Drive>,
-    /// Of the blobs that have another layout than the owner wants through which they were met.
+    /// The owners of each blob whose layout differs from that required by the object through which
+    /// the job found it.
     owners: BTreeMap<BlobId, BlobOwners>,
 }
 
@@ -202,8 +213,9 @@ impl JobTargets {
         Ok(targets)
     }
 
-    /// `None` if the blob has that layout and class already, this job has moved it, or it suits an owner that is hotter or needs
-    /// more redundancy.
+    /// Returns the blob's target scheme. Returns `None` if the blob already has that layout and
+    /// class, this job has already moved it, or it suits an owner that is hotter or needs more
+    /// redundancy.
     pub(super) fn of(&self, met: &MetBlob) -> Option<Scheme> {
         let (blob, class) = (&met.blob, met.storage_class.as_deref());
         let (region, now) = (&blob.placement.region, blob.placement.layout);
@@ -216,7 +228,7 @@ impl JobTargets {
             return Some(target);
         };
         let wishes = self.policies.wishes(region, blob.len, owners)?;
-        // An unknown owner may need what the blob has now.
+        // An unknown owner may need the blob's current redundancy.
         let parity = match owners.is_truncated {
             true => wishes.parity.max(now.m()),
             false => wishes.parity,
@@ -228,7 +240,7 @@ impl JobTargets {
         Some(wishes.protecting_all(stronger))
     }
 
-    /// The move of a blob as a job's plan lists it, such as `4+2 on nvme -> 8+3 on hdd`.
+    /// Describes a blob's move for the job's plan, such as `4+2 on nvme -> 8+3 on hdd`.
     pub(super) fn change_of(&self, met: &MetBlob) -> Option<String> {
         let (target, now) = (self.of(met)?, &met.blob.placement);
         let from = describe(now.layout, &Pool::of(now, &self.drives));

@@ -1,5 +1,5 @@
-//! Re-encodes over real metadata and drives in memory: who is moved, who is not, what makes a job
-//! wait, and what is left when it dies anywhere.
+//! Tests re-encoding with real metadata and in-memory drives: which blobs are moved, when a job
+//! waits, and the state after a crash at any point.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn reencoder(world: &World) -> Reencoder {
     Reencoder::new(world.metadata.clone(), world.blobs.clone(), region).0
 }
 
-/// Gives the bucket's policy another layout, with nothing kept otherwise.
+/// Changes the layout of the bucket's policy, with no exception for small objects.
 async fn keep(world: &World, layout: &str, rules: &[(&str, &str)]) {
     let mut policy = world.metadata.policy("default").await.unwrap().unwrap();
     policy.generation += 1;
@@ -56,7 +56,7 @@ async fn start(world: &World, prefix: &str, kind: JobKind) {
     start.await.unwrap();
 }
 
-/// Steps until there is no job.
+/// Runs the worker until no job is left.
 async fn to_its_end(worker: &mut Reencoder) {
     while worker.work().await.unwrap() == Progress::Busy {}
 }
@@ -99,7 +99,8 @@ async fn repair_much_later(world: &World) {
     while repairer.work().await.unwrap() == Progress::Busy {}
 }
 
-/// Lets every grace pass and sweeps; each blob must then have its own fragments and no others.
+/// Lets all grace periods expire and sweeps. Asserts that each blob then has exactly its own
+/// fragments.
 async fn assert_clean(world: &World, blobs: &[BlobId]) {
     repair_much_later(world).await;
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
@@ -183,7 +184,7 @@ async fn what_two_keys_share_is_moved_once_a_job() {
     assert_eq!(ended.remaining_bytes(), 0);
     assert_eq!(layout_of(&world, shared).await, "3+2");
     assert_eq!(layout_of(&world, own).await, "copies:3");
-    // Who asks last has the last word.
+    // The most recent job decides the layout.
     start(&world, "b/", JobKind::Reencode).await;
     to_its_end(&mut worker).await;
     assert_eq!(job(&world).await.progress.moved.blobs, 1);
@@ -280,7 +281,7 @@ async fn a_drive_that_fails_meanwhile_is_owed_its_fragment() {
     keep(&world, "3+3", &[]).await;
     let mut worker = reencoder(&world);
     start(&world, "", JobKind::Reencode).await;
-    // Its fragment is durable, but nobody hears of it.
+    // The drive stores its fragment durably, but the response is lost.
     world.store.fault(world.drive(2), MemoryFault::LostReply);
     to_its_end(&mut worker).await;
     assert_eq!(
@@ -327,7 +328,8 @@ async fn a_deleted_object_is_passed_over_and_leaves_nothing() {
     assert_eq!(world.fragments(blob).await, 0, "nothing was written for it");
 }
 
-/// A drive is removed when the new generation is written and not yet current: the old one is whole.
+/// A drive is removed after the new generation is written but before it is committed. The old
+/// generation stays intact.
 #[tokio::test]
 async fn what_is_refused_at_the_end_leaves_the_old_generation_whole() {
     let world = World::new().await;
@@ -425,7 +427,8 @@ async fn one_read_back_serves_all_old_fragments() {
     assert_eq!(world.store.take_reads().len(), 6);
 }
 
-/// Polls the worker's step so often, and drops it where it is then.
+/// Polls the worker's step `polls` times and then drops it. Returns whether the step was
+/// interrupted.
 async fn cut_after(worker: &mut Reencoder, polls: u32) -> bool {
     let mut step = std::pin::pin!(worker.work());
     for _ in 0..polls {
@@ -440,7 +443,7 @@ async fn cut_after(worker: &mut Reencoder, polls: u32) -> bool {
         if ready.is_some() {
             return false;
         }
-        // What was polled has woken others: the metadata's writer, writes that had to wait.
+        // Let the tasks that the poll woke run: the metadata writer and blocked writes.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     true
@@ -454,7 +457,8 @@ async fn a_worker_that_dies_anywhere_leaves_a_job_that_another_ends() {
         blobs.push(world.put(key).await);
     }
     let mut cuts = 0;
-    // How many steps are cut depends on how much is done between two polls: on a busy machine it takes more rounds.
+    // The number of interrupted steps depends on the progress between two polls, so a busy machine
+    // needs more rounds.
     for (round, polls) in (1..=24).cycle().take(24 * 12).enumerate() {
         if round >= 24 && cuts > 10 {
             println!("{cuts} cuts in {round} rounds");
@@ -468,7 +472,7 @@ async fn a_worker_that_dies_anywhere_leaves_a_job_that_another_ends() {
             if cut_after(&mut dies, polls).await {
                 cuts += 1;
             }
-            // Its lease ends, and somebody else goes on.
+            // The dead worker's lease expires, and another worker continues.
             world.clock.advance_ms(LEASE_MS);
             let mut next = reencoder(&world);
             next.work().await.unwrap();

@@ -1,7 +1,9 @@
-//! Group commit: copies that begin or settle at the same time share a transaction, and small blobs share a read.
+//! Group commit: copies that begin or settle at the same time share a transaction, and small blobs
+//! share a read.
 //!
-//! Thousands of copies are under way while the database is far, and they need few connections. Nobody waits for a batch
-//! to fill: it is what has gathered while the ones before it were committed.
+//! With a remote database, thousands of copies are in flight and still need only a few connections.
+//! No request waits for a batch to fill: a batch contains the requests that arrived while earlier
+//! batches were being committed.
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -13,17 +15,17 @@ use holdfast_types::BlobLocation;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
-/// Copies in one transaction, which keeps their blobs locked for two round trips.
+/// Maximum copies per transaction. A transaction locks their blobs for two round trips.
 const MAX_BATCH: usize = 512;
-/// Small blobs in one request to a drive.
+/// Maximum small blobs per request to a drive.
 const MAX_READ: usize = 64;
-/// Transactions of each kind at once.
+/// Maximum concurrent transactions of each kind.
 const BATCHES_AT_ONCE: usize = 3;
 const SINGLES_AT_ONCE: usize = 8;
 
 type Outcome<T> = Result<T, MetadataError>;
 
-/// All commands of one worker's copies.
+/// Batches and limits the metadata commands of one worker's copies.
 pub(super) struct Batches {
     pub(super) begins: Batcher<BeginCopy, Begun>,
     pub(super) settles: Batcher<SettleCopy, Switched>,
@@ -53,14 +55,14 @@ impl Batches {
             .await
     }
 
-    /// Runs one of the rarer commands, a few at a time.
+    /// Runs an infrequent command without batching, with limited concurrency.
     pub(super) async fn single<T>(&self, command: impl Future<Output = T>) -> T {
         let _permit = self.singles.acquire().await;
         command.await
     }
 }
 
-/// Reads from one region. Single reads would need a connection for each blob in flight.
+/// Batched reads from one region. Unbatched reads would need a connection for each blob in flight.
 pub(super) type SmallReads = Batcher<BlobLocation, Option<Bytes>>;
 
 impl SmallReads {
@@ -91,7 +93,8 @@ impl<R: Clone, T> Batcher<R, T> {
         }
     }
 
-    /// Whoever gets a permit commits the requests that wait, its own or not.
+    /// Queues a request and returns its result. The caller that gets a permit commits the waiting
+    /// requests, including those of other callers.
     async fn submit<F>(&self, request: R, commit: impl Fn(Vec<R>) -> F) -> Outcome<T>
     where
         F: Future<Output = Outcome<Vec<T>>>,
@@ -99,7 +102,7 @@ impl<R: Clone, T> Batcher<R, T> {
         let waiting = || self.waiting.lock();
         let (reply, mut replied) = oneshot::channel();
         waiting().push((request, reply));
-        // Copies that were started together get into one batch.
+        // Yield, so that copies started together end up in one batch.
         tokio::task::yield_now().await;
         let replied = loop {
             let permit = tokio::select! {
@@ -134,7 +137,7 @@ where
 {
     match commit(requests.clone()).await {
         Ok(outcomes) => outcomes.into_iter().map(Ok).collect(),
-        // One damaged row must not fail the others again and again.
+        // Retry individually, so that one corrupt row can't fail the other requests repeatedly.
         Err(error) if error.kind() == ErrorKind::Corrupt && requests.len() > 1 => {
             let mut outcomes = Vec::new();
             for request in requests {
@@ -151,7 +154,7 @@ mod tests {
     use super::*;
 
     impl<R, T> Batcher<R, T> {
-        /// Nothing is committed from now on.
+        /// Blocks all further commits.
         pub(in crate::regions) fn stall(&self) {
             self.committing.forget_permits(BATCHES_AT_ONCE);
         }

@@ -1,7 +1,9 @@
-//! Decides which copies on demand this region has: see [`holdfast_metadata::regions::demand`].
+//! Manages this region's copies on demand, which cache other regions' blobs: see
+//! [`holdfast_metadata::regions::demand`].
 //!
-//! It adds up the gateways' reports, drops the coldest copies to make space, and queues the blobs that were read often
-//! enough or are [pinned](pins). The transfers then copy them like any other blob. A restart loses only the read counts.
+//! It sums the gateways' read reports, evicts the coldest copies to free space, and queues the
+//! blobs that were read often enough or are [pinned](pins). The transfers then copy them like any
+//! other blob. A restart loses only the read counts.
 
 mod heat;
 mod pins;
@@ -23,30 +25,32 @@ use tokio::time::{Instant, timeout_at};
 use self::heat::Heat;
 use self::plan::{Evictable, Plan, Space, Victim, Wanted};
 
-/// Copies that one transaction queues or drops.
+/// Maximum copies that one transaction queues or drops.
 const BATCH_LEN: usize = 256;
-/// Reports of one transaction, each of 320 KiB at most.
+/// Maximum reports per transaction. Each report is at most 320 KiB.
 const REPORTS_AT_ONCE: usize = 64;
 const ENDED_AT_ONCE: usize = 1000;
-/// Of one policy: the blobs that wait in memory to be queued, and the queued ones.
+/// Limits per policy: blobs waiting in memory to be queued, and blobs already queued.
 const MAX_WAITING: usize = 65_536;
 const MAX_PENDING: u64 = 10_000;
-/// Full copies whose drives are asked at once, and how long those of one batch may take.
+/// Number of full copies checked on their drives concurrently, and the timeout for a batch of
+/// checks.
 const CONFIRMED_AT_ONCE: usize = 32;
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// The read counts and waiting blobs from which copies on demand are chosen.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
     ran_at: Option<Instant>,
     has_more: bool,
     heat: Heat,
-    /// By policy, the blobs that were read often enough, each with the time of its first counted read.
+    /// Per policy, the blobs that were read often enough, each with the time of its first counted
+    /// read.
     waiting: BTreeMap<String, VecDeque<(BlobId, u64)>>,
 }
 
 impl Demand {
-    /// Whether the next step has work.
+    /// Returns whether the next step has work.
     pub(super) const fn has_more(&self) -> bool {
         self.has_more
     }
@@ -56,7 +60,8 @@ impl Demand {
         self.ran_at = None;
     }
 
-    /// Handles a batch for each policy. Without rules or copies it costs one round trip in each interval.
+    /// Processes a batch for each policy. Without rules or copies, this costs one round trip per
+    /// interval.
     pub(super) async fn step(
         &mut self,
         metadata: &Metadata,
@@ -73,7 +78,7 @@ impl Demand {
         Ok(())
     }
 
-    /// Returns whether another step should follow at once.
+    /// Applies the read reports. Returns whether another step should follow immediately.
     async fn follow_reads(
         &mut self,
         metadata: &Metadata,
@@ -119,7 +124,8 @@ impl Demand {
         }
     }
 
-    /// Drops and queues a batch of one policy's copies; whether another batch should follow at once.
+    /// Drops and queues a batch of one policy's copies. Returns whether another batch should follow
+    /// immediately.
     async fn enforce(
         &mut self,
         metadata: &Metadata,
@@ -186,7 +192,8 @@ async fn own_budgets(metadata: &Metadata) -> Result<Vec<DemandUsage>, MetadataEr
     Ok(budgets)
 }
 
-/// The blobs of a batch that still need a copy. Reads continue to be counted while a copy is pending.
+/// Returns the blobs of a batch that still need a copy. Reads continue to be counted while a copy
+/// is pending.
 async fn absent(
     metadata: &Metadata,
     batch: BTreeMap<BlobId, u64>,
@@ -208,10 +215,11 @@ async fn absent(
         .collect())
 }
 
-/// The victims whose full copy has all its fragments, each with that copy's region. The drives are asked, because a
-/// region or a fragment may be gone long before that is noticed, and the victim then has the last bytes.
+/// Returns the victims whose full copy has all its fragments, each with that copy's region. This
+/// queries the drives, because the loss of a region or fragment can go unnoticed for a long time,
+/// and the victim is then the last copy.
 ///
-/// The other victims count as just read, so that the next plan chooses different ones.
+/// The other victims are marked as just read, so that the next plan chooses different ones.
 async fn confirmed(
     metadata: &Metadata,
     blobs: &Blobs,
@@ -238,9 +246,10 @@ async fn confirmed(
     Ok(holders)
 }
 
-/// The coldest copies that had a full copy in reach when its drives were last heard of.
+/// Returns the coldest copies that have a reachable full copy, according to the last known state of
+/// its drives.
 ///
-/// The time of a copy's last read is written only here, when the copy comes up for eviction.
+/// The time of a copy's last read is stored only here, when the copy is considered for eviction.
 async fn evictable(
     metadata: &Metadata,
     blobs: &Blobs,
@@ -248,13 +257,13 @@ async fn evictable(
     policy: &str,
 ) -> Result<Evictable, MetadataError> {
     let page = metadata.coldest_copies(policy, BATCH_LEN).await?;
-    // Copies beyond a full page may have been read last at this time.
+    // If the page is full, copies beyond it may have been last read as early as this.
     let page_end_ms = page.get(BATCH_LEN - 1).map(|last| last.read_ms);
     let (mut victims, mut later_reads) = (Vec::new(), BTreeMap::new());
     for copy in page {
         let holder = copy.full_copies.iter().find(|it| blobs.is_in_reach(it));
         let read_ms = match holder {
-            // Copies that must stay would otherwise fill every page.
+            // Copies that can't be evicted would otherwise fill every page.
             None if page_end_ms.is_some() || copy.read_ms == RELEASED_MS => metadata.now_ms(),
             _ if copy.read_ms == RELEASED_MS => RELEASED_MS,
             _ => copy.read_ms.max(heat.last_read_ms(copy.blob)),

@@ -1,8 +1,9 @@
-//! The worker that makes the copies that another process of its region [offers](super::offers).
+//! The worker that runs the copies that another process of its region [offers](super::offers).
 //!
-//! It claims tasks while its own lanes need work, so each worker takes as much as its link carries. Its transactions
-//! run under the lease holder's term. They don't lock the task's row, so that the copies of all tasks share them. If a
-//! task is taken back, two workers may attempt one blob; each has its own generation, and only one can settle.
+//! It claims tasks while its own lanes need work, so each worker takes as much as its bandwidth
+//! allows. Its transactions run under the lease holder's term. They don't lock the task's row, so
+//! the copies of all tasks can share transactions. If a task is withdrawn, two workers may attempt
+//! the same blob. Each writes its own generation, and only one can settle.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +29,8 @@ use crate::moves::Role;
 use crate::runner::{WorkerTable, Workers};
 use crate::worker::{Progress, WorkError, Worker};
 
-/// After a task of which no copy succeeded. A process that is cut off from the nodes would otherwise delay task after task.
+/// Backoff after a task in which every copy failed. Without it, a process that can't reach the
+/// storage nodes would delay one task after another.
 const REST_AFTER_FAILURE: Duration = Duration::from_secs(15);
 
 /// Runs in every worker process of a cluster, without a lease.
@@ -44,7 +46,8 @@ pub struct CopyHelper {
 }
 
 impl CopyHelper {
-    /// Takes tasks of `metadata`'s region, unless one of `workers` holds the lease that offers them.
+    /// Creates a helper that claims tasks of `metadata`'s region, unless one of `workers` holds the
+    /// lease that offers them.
     #[must_use]
     pub fn new(metadata: Metadata, blobs: &Blobs, workers: &Workers) -> Self {
         Self {
@@ -72,7 +75,8 @@ impl CopyHelper {
             self.metadata.under(&task.term),
         );
         self.shared.leased.send_replace(Some(term.clone()));
-        // A task of a newer release that can't be read gets no outcomes, so the holder runs it.
+        // A newer release may write a task that can't be parsed. It gets no outcomes, so the lease
+        // holder runs it.
         let jobs: Jobs = serde_json::from_str(&task.jobs).unwrap_or_default();
         let mut copies = Vec::new();
         for (turn, owed) in jobs {
@@ -100,7 +104,7 @@ impl CopyHelper {
     }
 }
 
-/// Waits for a task's copies and reports their outcomes. The loss of the claim aborts them.
+/// Waits for a task's copies and reports their outcomes. Aborts the copies if the claim is lost.
 async fn finish(
     claim: Metadata,
     copies: Vec<AbortOnDropHandle<Result<Copied, MetadataError>>>,
@@ -137,7 +141,8 @@ impl Worker for CopyHelper {
         100
     }
 
-    /// Without steps, its copies would not notice a new bandwidth limit. Their claims expire.
+    /// Aborts the running copies, because a paused worker would not pick up a new bandwidth limit.
+    /// Their claims expire.
     fn set_paused(&mut self, _paused: bool) {
         self.tasks = JoinSet::new();
     }

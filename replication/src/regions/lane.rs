@@ -1,10 +1,14 @@
-//! How many copies run at once. Each source region has one lane for small blobs and one for large ones.
+//! Limits how many copies run concurrently. Each source region has two lanes (queues with their own
+//! limits): one for small blobs and one for large blobs.
 //!
-//! A copy is *admitted* from its begin to its settle. Most of that time a small one waits for the database and holds no
-//! bytes, so seconds' worth of the [measured rate](DeliveryRate) are admitted. Fewer may *transfer* at once, which bounds
-//! memory and requests to the nodes. The bytes in flight on the link are bounded by [`Blobs`], for all reads together.
+//! A copy is *admitted* from its begin transaction to its settle transaction. A small copy spends
+//! most of that time waiting for the database and holds no data, so a lane admits several seconds
+//! of data at the [measured rate](DeliveryRate). Fewer copies may *transfer* at once, which bounds
+//! memory and requests to the nodes. [`Blobs`] bounds the bytes in flight on the link, for all
+//! reads together.
 //!
-//! One copy of each [`Turn`] runs whatever the others do, so that a backfill of huge blobs holds up no new write.
+//! One copy of each [`Turn`] can always run, so that a backfill of huge blobs never blocks new
+//! writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,43 +24,49 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::batch::SmallReads;
 use super::rate::{DeliveryRate, SampleStart};
 
-/// The longest blob that is small.
+/// Maximum size of a small blob.
 pub(super) const SMALL_BYTES: u64 = 1 << 20;
-/// No blob counts for less, because its rows cross the link too.
+/// Every blob counts as at least this size, because its metadata rows cross the link too.
 const MIN_COUNTED_BYTES: u64 = 4 << 10;
-/// A worker without helpers counts no admitted blob for more, so that it copies many huge ones at once.
+/// Without helpers, an admitted blob counts as at most this size, so that many huge blobs are
+/// copied concurrently.
 const MAX_COUNTED_BYTES: u64 = 16 << 20;
-/// A copy is admitted for almost two seconds if the database is 100 ms away.
+/// Maximum admitted copies. A copy stays admitted for almost two seconds if the database is 100 ms
+/// away.
 const MAX_ADMITTED: u64 = 4096;
-/// Under a bandwidth limit, what it allows in so many seconds is admitted. More would only finish each copy later.
+/// Under a bandwidth limit, a lane admits this many seconds of data. Admitting more would only
+/// delay each copy.
 const ADMITTED_SECONDS: u64 = 2;
-/// Always admitted, so that one huge blob does not stop all buckets.
+/// Number of copies that are always admitted, so that one huge blob does not block all buckets.
 const MIN_ADMITTED: u64 = 2;
-/// A transfer takes a permit for each [`PERMIT_BYTES`] of its blob: 16 to 64 run at once.
+/// A transfer takes one permit per [`PERMIT_BYTES`] of its blob, so 16 to 64 run concurrently.
 const PERMITS: usize = 64;
 const PERMIT_BYTES: u64 = 256 << 10;
-/// The window is the bytes that arrive in [`ADMITTED_SECONDS`] and so many round trips, which cover a copy's transactions.
+/// The window is the bytes that arrive in [`ADMITTED_SECONDS`] plus this many round trips, which
+/// cover a copy's transactions.
 const ADMITTED_ROUND_TRIPS: u32 = 25;
-/// Together they cover the time from a copy's admission to its first bytes, also on a full link.
+/// With `BEGIN_ROUND_TRIPS`, covers the time from a copy's admission to its first bytes, even on a
+/// saturated link.
 const BEGIN_TIME: Duration = Duration::from_secs(1);
 const BEGIN_ROUND_TRIPS: u32 = 10;
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
 const MIN_WINDOW_BYTES: u64 = 2 << 20;
 const MAX_WINDOW_BYTES: u64 = 512 << 20;
-/// Bytes from the region's spool widen the window only this far, because the next copies may have to cross a slow link.
+/// Reads from the region's spool widen the window only up to this size, because the next copies may
+/// have to cross a slow link.
 const MAX_SPOOLED_WINDOW_BYTES: u64 = 64 << 20;
 
-/// Which lane a blob belongs in.
+/// Identifies the lane for a blob.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LaneId {
-    /// It is not needed any more, or no region that has it is in reach.
+    /// The blob is no longer needed, or no region that stores it is reachable.
     NoSource,
     Small(Region),
     Large(Region),
 }
 
 impl LaneId {
-    /// That of the nearest region in reach that has it.
+    /// Returns the lane of the nearest reachable region that stores the blob.
     pub(super) fn of(owed: &OwedCopy, blobs: &Blobs) -> Self {
         let mut places = owed.places.clone();
         blobs.sort_nearest_first(&mut places);
@@ -78,7 +88,7 @@ pub(super) enum Sharing {
     WithHelpers,
 }
 
-/// See the module.
+/// Admission control for the small or the large copies from one source region.
 pub(super) struct Lane {
     id: LaneId,
     load: Mutex<Load>,
@@ -88,11 +98,11 @@ pub(super) struct Lane {
 
 #[derive(Default)]
 struct Load {
-    /// By turn.
+    /// Number of admitted copies per turn.
     admitted: [u64; Turn::ALL.len()],
-    /// Of the admitted copies, each up to [`MAX_COUNTED_BYTES`].
+    /// Total size of the admitted copies, counting each up to [`MAX_COUNTED_BYTES`].
     counted_bytes: u64,
-    /// Of the admitted copies.
+    /// Bytes that the admitted copies have yet to read.
     unread_bytes: u64,
     link_rate: DeliveryRate,
     spool_rate: DeliveryRate,
@@ -144,16 +154,18 @@ impl Lane {
         }
     }
 
-    /// Large copies follow [`Blobs::far_rate`] unless that is 0. They take their blocks later and in bursts, so their own
-    /// rate is late on a fast link and too high on a slow one. The batched reads of small copies have no route.
+    /// Sets the rate that a lane of large copies uses: [`Blobs::far_rate`], unless that is 0. Large
+    /// copies consume their blocks late and in bursts, so their own measured rate lags on a fast
+    /// link and is too high on a slow one. The batched reads of small copies have no route rate.
     pub(super) fn set_route_rate(&self, bytes_per_second: u64) {
         if matches!(self.id, LaneId::Large(_)) {
             self.load.lock().route_rate = bytes_per_second;
         }
     }
 
-    /// Whether the admitted copies end about when one that begins now can start to read. Copies share the link equally,
-    /// so each further one delays those that come after it. Small ones need their whole window for their transactions.
+    /// Returns whether the admitted copies will finish by the time a new copy could start reading.
+    /// Copies share the link equally, so each additional copy delays the later ones. Small copies
+    /// need their entire window to cover their transactions.
     pub(super) fn is_running_out(&self) -> bool {
         let load = self.load.lock();
         let bytes = match self.id {
@@ -163,7 +175,8 @@ impl Lane {
         load.count() < MAX_ADMITTED && load.unread_bytes < bytes
     }
 
-    /// A second condition beside [`Lane::has_room`], for a copy that must leave room for the blobs of safe points.
+    /// An additional check to [`Lane::has_room`], for a copy that must leave capacity for the blobs
+    /// of safe points.
     pub(super) fn has_spare_room(&self, turn: Turn) -> bool {
         let load = self.load.lock();
         let is_guaranteed = load.admitted[turn as usize] == 0 || load.count() < MIN_ADMITTED;
@@ -171,18 +184,18 @@ impl Lane {
         is_guaranteed || self.is_running_out()
     }
 
-    /// How many bytes it admits without a bandwidth limit.
+    /// Returns how many bytes the lane admits without a bandwidth limit.
     pub(super) fn window_bytes(&self) -> u64 {
         self.load.lock().window()
     }
 
-    /// Whether the link would be idle within seconds without further copies.
+    /// Returns whether the link would go idle within seconds without more copies.
     pub(super) fn needs_work(&self) -> bool {
         let load = self.load.lock();
         load.count() < MAX_ADMITTED && load.unread_bytes < load.window()
     }
 
-    /// Whether another copy may be admitted, under a `limit` in bytes per second.
+    /// Returns whether another copy may be admitted. `limit` is in bytes per second.
     pub(super) fn has_room(&self, turn: Turn, limit: Option<u64>, sharing: Sharing) -> bool {
         let load = self.load.lock();
         let window = load.window();
@@ -200,7 +213,7 @@ impl Lane {
             || load.count() < MAX_ADMITTED && fits
     }
 
-    /// `round_trip` is the latest measurement to its source.
+    /// Admits a copy. `round_trip` is the latest round-trip time to its source.
     pub(super) fn admit(self: &Arc<Self>, turn: Turn, len: u64, round_trip: Duration) -> Slot {
         let (mut load, len) = (self.load.lock(), len.max(MIN_COUNTED_BYTES));
         load.round_trip = round_trip.min(MAX_ROUND_TRIP);
@@ -217,19 +230,19 @@ impl Lane {
     }
 }
 
-/// Where one copy's samples of its lane's rates begin.
+/// The starting points of one copy's rate samples.
 pub(super) struct SampleStarts {
     link: SampleStart,
     spool: SampleStart,
 }
 
-/// A copy's place in its lane, until it is dropped.
+/// A copy's admission to its lane. Dropping it frees the capacity.
 pub(super) struct Slot {
     lane: Arc<Lane>,
     len: u64,
     unread_bytes: AtomicU64,
     turn: Turn,
-    /// Whether no other copy of its turn was admitted when it was.
+    /// Whether this was the only copy of its turn at the time of admission.
     is_first: bool,
 }
 
@@ -250,7 +263,7 @@ impl Slot {
         }
     }
 
-    /// Counts a block that has arrived. Its `spooled_bytes` say nothing about the link's rate.
+    /// Records a received block. Its `spooled_bytes` don't count towards the link's rate.
     pub(super) fn record(&self, start: &mut SampleStarts, bytes: u64, spooled_bytes: u64) {
         let mut load = self.lane.load.lock();
         let bytes = bytes
@@ -303,7 +316,7 @@ mod tests {
             .then(|| lane.admit(turn, len, ROUND_TRIP))
     }
 
-    /// Copies blobs over a simulated link. Returns how many were admitted at once, at most.
+    /// Copies blobs over a simulated link. Returns the peak number of admitted copies.
     async fn peak(lane: &Arc<Lane>, bytes_per_second: u32, blobs: usize, len: u64) -> usize {
         let busy_until = &Mutex::new(Instant::now());
         let copy = |slot: Slot| async move {

@@ -1,8 +1,9 @@
-//! The copies that the lease holder has offered to the other workers of its region (ADR 18).
+//! Tracks the copies that the lease holder has offered to the other workers of its region (ADR 18).
 //!
-//! It offers only what its own lanes can't admit, and takes back a task that is not claimed soon. The tasks are posted
-//! and collected in the background, because each transaction with a far database takes half a second. So an unclaimed task
-//! delays its copies by seconds, and a region's only worker offers nothing.
+//! The holder offers only copies that its own lanes can't admit, and withdraws a task that is not
+//! claimed soon. Tasks are posted and collected in the background, because each transaction with a
+//! remote database takes half a second. An unclaimed task therefore delays its copies by seconds,
+//! so a region's only worker offers nothing.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -20,16 +21,16 @@ use tokio::time::{Instant, sleep};
 use super::lane::{Lane, Sharing};
 use super::one::Copied;
 
-/// An idle helper finds a task within two seconds.
+/// How long a task may stay unclaimed. An idle helper finds a task within two seconds.
 const MAX_WAIT: Duration = Duration::from_secs(5);
-/// Nothing is offered for this long after a task has expired and no helper was at work.
+/// Nothing is offered for this long after a task expired while no helper was active.
 const ALONE_FOR: Duration = Duration::from_secs(15);
 const COUNT_WORKERS_EVERY: Duration = Duration::from_secs(10);
 const MAX_WAITING: usize = 64;
-/// Between two exchanges with the database.
+/// Interval between two exchanges with the database.
 pub(super) const POLL: Duration = Duration::from_millis(200);
 
-/// A task's jobs. Its outcome has a [`Copied`] for each.
+/// A task's jobs. Its outcome has one [`Copied`] per job.
 pub(super) type Jobs = Vec<(Turn, OwedCopy)>;
 
 pub(super) struct Offer {
@@ -37,10 +38,10 @@ pub(super) struct Offer {
     pub(super) jobs: Jobs,
 }
 
-/// An offer that has ended, and the helper's outcomes. `None` if it was taken back.
+/// A finished offer and the helper's outcomes, or `None` if the offer was withdrawn.
 pub(super) type Ended = (Offer, Option<Vec<Copied>>);
 
-/// The results of collecting and of posting.
+/// The results of collecting finished tasks and of posting new ones.
 type Exchange = (
     Result<CollectedTasks, MetadataError>,
     Result<Vec<u64>, MetadataError>,
@@ -48,20 +49,21 @@ type Exchange = (
 
 #[derive(Default)]
 pub(super) struct Offers {
-    /// At most one.
+    /// The running exchange. There is at most one.
     exchange: JoinSet<Exchange>,
     posting: Vec<Offer>,
     posted: BTreeMap<u64, (Offer, Instant)>,
     /// The numbers of the unclaimed tasks, in order.
     waiting: Vec<u64>,
-    /// Tasks that helpers had at the last exchange.
+    /// Number of tasks claimed by helpers as of the last exchange.
     claimed: usize,
-    /// The term in which the table was last seen without tasks. Earlier terms and lost replies leave some behind.
+    /// The term in which the task table was last seen empty. Earlier terms and lost responses can
+    /// leave tasks behind.
     clean_in: Option<u64>,
     alone_until: Option<Instant>,
     is_only_worker: bool,
     workers_counted_at: Option<Instant>,
-    /// The highest number of a task that the next exchange takes back, unless it is claimed.
+    /// The next exchange withdraws the unclaimed tasks up to this number.
     recalled: Option<u64>,
 }
 
@@ -75,7 +77,8 @@ impl Offers {
         }
     }
 
-    /// Checks from time to time whether the region has other workers. If the query fails, it assumes so.
+    /// Periodically checks whether the region has other workers. If the query fails, assumes that
+    /// it has.
     pub(super) async fn count_workers(&mut self, metadata: &Metadata) {
         if (self.workers_counted_at).is_some_and(|at| at.elapsed() < COUNT_WORKERS_EVERY) {
             return;
@@ -91,12 +94,12 @@ impl Offers {
         self.workers_counted_at = Some(Instant::now());
     }
 
-    /// Whether helpers had tasks at the last exchange.
+    /// Returns whether helpers held any tasks at the last exchange.
     pub(super) const fn are_claimed(&self) -> bool {
         self.claimed > 0
     }
 
-    /// Takes back the tasks with any of these urgent blobs, unless helpers are at work.
+    /// Withdraws the tasks that contain any of these urgent blobs, unless helpers are active.
     pub(super) fn recall(&mut self, blobs: &HashSet<BlobId>) {
         let is_urgent = |offer: &Offer| offer.jobs.iter().any(|it| blobs.contains(&it.1.blob));
         let last = self.posted.iter().rfind(|(_, task)| is_urgent(&task.0));
@@ -105,7 +108,8 @@ impl Offers {
         }
     }
 
-    /// How many tasks the next [`Offers::exchange`] should post; `None` while the last one is running.
+    /// Returns how many tasks the next [`Offers::exchange`] should post, or `None` while the
+    /// previous exchange is running.
     pub(super) fn wanted(&self, metadata: &Metadata) -> Option<usize> {
         self.exchange
             .is_empty()
@@ -117,7 +121,7 @@ impl Offers {
             })
     }
 
-    /// Starts to post `offers`, and to collect earlier ones.
+    /// Starts posting `offers` and collecting earlier tasks.
     pub(super) fn exchange(&mut self, metadata: &Metadata, offers: Vec<Offer>) {
         let term = metadata.term().ok().flatten();
         if offers.is_empty() && self.posted.is_empty() && self.clean_in == term {
@@ -142,7 +146,8 @@ impl Offers {
         });
     }
 
-    /// The highest number among the tasks that have expired or were recalled, and the first one that its own lane could run now.
+    /// Returns the highest task number to withdraw. The candidates are the expired and recalled
+    /// tasks, and the first task that the holder's own lane could run now.
     fn last_to_take_back(&mut self) -> u64 {
         let mut waiting = self
             .waiting
@@ -164,7 +169,7 @@ impl Offers {
             .unwrap_or(0)
     }
 
-    /// The offers that have ended, if an exchange has finished.
+    /// Returns the finished offers, if an exchange has completed.
     pub(super) fn take_ended(&mut self) -> Vec<Ended> {
         let Some(exchange) = self.exchange.try_join_next() else {
             return Vec::new();

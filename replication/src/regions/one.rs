@@ -1,7 +1,8 @@
-//! One blob comes to this region: choose drives, record them, read it where it is, write, settle.
+//! Copies one blob to this region: chooses drives, records them, reads the source, writes the
+//! fragments and commits the placement.
 //!
-//! Recording the drives takes five round trips to the database, so a large blob is read ahead meanwhile. Nothing is
-//! written before they are recorded.
+//! Recording the drives takes five round trips to the database, so a large blob is read ahead
+//! meanwhile. Nothing is written before the drives are recorded.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -29,25 +30,26 @@ use crate::moves::{Role, Targets};
 use crate::reencode::target::{Policies, scheme_of};
 use crate::rewrite::{Debts, Drives, End, Result, Rewrite};
 
-/// A reservation lasts an hour at least.
+/// Interval between renewals. A reservation lasts at least an hour.
 const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// What came of one blob.
+/// The outcome of one attempt to copy a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Copied {
-    /// It is here now.
+    /// The blob is now stored in this region.
     Whole {
-        /// Its own bytes.
+        /// The blob's size.
         bytes: u64,
     },
-    /// It was here, is gone, or is not to come any more.
+    /// The blob was already here, was deleted, or is no longer wanted in this region.
     Needless,
-    /// Not now, and why.
+    /// The attempt failed for this reason and will be retried.
     Not(String),
-    /// The same after bytes had crossed the link.
+    /// Like `Not`, but bytes had already crossed the link.
     Discarded(String),
-    /// The worker lost its lease or was paused for long, which is no failure of the copy.
+    /// The worker lost its lease or was paused for too long. This does not count as a failure of
+    /// the copy.
     Suspended,
 }
 
@@ -60,7 +62,7 @@ impl Copied {
 /// The state that all copies of one worker share.
 #[derive(Default)]
 pub(super) struct Shared {
-    /// The handle under the lease's current term, if there is one.
+    /// The metadata handle for the lease's current term, if the lease is held.
     pub(super) leased: watch::Sender<Option<Metadata>>,
     pub(super) pause: Pause,
     pub(super) batches: Arc<Batches>,
@@ -78,7 +80,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The bandwidth limit of a lane's source, in bytes per second.
+    /// Returns the bandwidth limit for a lane's source, in bytes per second.
     pub(super) fn limit(&self, lane: &Lane, metadata: &Metadata) -> Option<u64> {
         self.throttles.rate(lane.source()?, metadata.now_ms())
     }
@@ -111,7 +113,8 @@ impl Shared {
 
 pub(super) struct Copying {
     pub(super) metadata: Metadata,
-    /// The same under the present term of the lease, which may be a later one.
+    /// The metadata handle for the lease's current term, which may be later than that of
+    /// `metadata`.
     pub(super) leased: watch::Receiver<Option<Metadata>>,
     pub(super) pause: Pause,
     pub(super) blobs: Blobs,
@@ -121,7 +124,7 @@ pub(super) struct Copying {
     pub(super) slot: Slot,
     pub(super) turn: Turn,
     pub(super) role: Role,
-    /// How many earlier attempts were discarded.
+    /// Number of earlier attempts that were discarded.
     pub(super) failures: u32,
 }
 
@@ -160,7 +163,8 @@ impl Copying {
         }
     }
 
-    /// The handle for commands. Without the lease it is that of an old term, which is refused.
+    /// Returns the handle for commands. Without the lease it belongs to an old term, so its
+    /// commands are rejected.
     fn fenced(&self) -> Metadata {
         self.leased
             .borrow()
@@ -176,8 +180,9 @@ impl Copying {
         Ok(Copied::Needless)
     }
 
-    /// How and on which drives the blob is stored here, or why it can't be. `policy`, by which it is owed, decides for
-    /// a blob that is not shared, or that only overwritten versions have.
+    /// Chooses the blob's layout and drives in this region, or returns why that is impossible.
+    /// `policy` is the policy that queued the copy. It applies if the blob is not shared or belongs
+    /// only to overwritten versions.
     fn plan(
         &self,
         owed: &OwedCopy,
@@ -192,7 +197,8 @@ impl Copying {
             drives.map(|drives| (spec, drives))
         };
         place(of_owners(&owed.owners).unwrap_or_else(of_debt)).or_else(|_| {
-            // An owner that is not sent here must not hold up the copy with a layout that is too wide for this region.
+            // An owner that is not replicated here must not block the copy with a layout that is
+            // too wide for this region.
             let mut sent = owed.owners.clone();
             sent.known
                 .retain(|owner| self.policies.sends(owner, region));
@@ -231,7 +237,8 @@ impl Copying {
         })
     }
 
-    /// Returns when the blob belongs in another lane: it must not wait behind copies that wait for a dead region.
+    /// Returns once the blob belongs in another lane, so that it does not stay queued behind copies
+    /// from an offline region.
     async fn lane_changes(&self, owed: &OwedCopy) {
         while LaneId::of(owed, &self.blobs) == *self.slot.lane() {
             sleep(CHECK_EVERY).await;
@@ -260,10 +267,10 @@ impl Copying {
     }
 }
 
-/// One attempt at a blob.
+/// One attempt to copy a blob.
 struct Attempt<'c> {
     copying: &'c Copying,
-    /// Taken by the write, so that its permit is free while the copy is committed.
+    /// The write takes the source, so that its permit is released before the copy is committed.
     source: Mutex<Option<Source<'c>>>,
 }
 

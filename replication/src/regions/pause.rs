@@ -1,11 +1,13 @@
-//! An operator's pause of the copies. They wait where they are, so no byte crosses the link twice.
+//! Lets an operator pause the copies. Running copies wait at their current offset, so no byte
+//! crosses the link twice.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Copies are abandoned after this. Storage nodes keep their fragments open for an hour.
+/// Paused copies are abandoned after this time. Storage nodes keep their fragments open for an
+/// hour.
 const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
 
 /// Shared by all copies of one worker. Holds the time at which the pause began.
@@ -23,7 +25,7 @@ impl Pause {
         self.0.borrow().is_some()
     }
 
-    /// Waits while there is a pause. Returns `false` once it has lasted [`MAX_WAIT`].
+    /// Waits for the pause to end. Returns `false` once the pause has lasted [`MAX_WAIT`].
     pub(super) async fn ends_in_time(&self) -> bool {
         let Some(began) = *self.0.borrow() else {
             return true;

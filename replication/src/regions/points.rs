@@ -1,7 +1,9 @@
-//! Finds the blobs that the next safe points wait for, in the buckets that have more to copy than their lanes admit.
+//! Finds the blobs that the next safe points need, in buckets whose backlog exceeds what their
+//! lanes admit.
 //!
-//! Oldest first would also copy the versions that were replaced before the cut, and the point would age with the backlog.
-//! Each query takes several round trips, so they run in the background.
+//! Copying oldest first would also copy the versions that were replaced before the cut, so the safe
+//! point would lag as far as the backlog. Each query takes several round trips, so the queries run
+//! in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +14,9 @@ use holdfast_metadata::regions::copying::OwedCopy;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The least time between the starts of two queries for one bucket.
+/// Minimum interval between the starts of two queries for one bucket.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Each takes a connection to the database.
+/// Maximum concurrent queries. Each uses a database connection.
 const QUERIES_AT_ONCE: usize = 2;
 const MAX_BLOBS: usize = 1000;
 
@@ -25,7 +27,7 @@ pub(super) struct PointQueries {
 }
 
 impl PointQueries {
-    /// Starts queries for those of `buckets` whose last one is oldest.
+    /// Starts queries for the least recently queried of `buckets`.
     pub(super) fn start(&mut self, metadata: &Metadata, buckets: &BTreeSet<BucketId>) {
         self.started_at
             .retain(|bucket, at| buckets.contains(bucket) || at.elapsed() < PERIOD);
@@ -46,7 +48,7 @@ impl PointQueries {
         }
     }
 
-    /// The blobs that the finished queries have found.
+    /// Returns the blobs found by the finished queries.
     pub(super) fn take_found(&mut self) -> Vec<OwedCopy> {
         let finished = std::iter::from_fn(|| self.running.try_join_next());
         finished.flat_map(Result::unwrap_or_default).collect()

@@ -1,13 +1,15 @@
-//! What each lane copies next.
+//! Decides which blob each lane copies next.
 //!
-//! Buckets take turns, and of each what a request waits for comes first, then what was written, then older objects: a
-//! list each. Every lane reads every list with cursors of its own and keeps the blobs that are its own, so a full lane
-//! holds up no other. Lanes that are at the same place share the page.
+//! Buckets are served round-robin. Each bucket has three lists, in order of priority: blobs that a
+//! request is waiting for, new writes, and older objects. Every lane reads every list with its own
+//! cursors and keeps only its own blobs, so a full lane blocks no other. Lanes at the same position
+//! share a page.
 //!
 //! Among a bucket's writes, those that its next safe point [waits for](super::points) come first.
 //!
-//! One cursor only moves forward, and finds new debts. A second one goes over what the first has passed, every few
-//! seconds: it finds copies that failed, blobs that have changed lanes, and debts that were committed late.
+//! The head cursor only moves forward and finds new pending copies. Every few seconds a retry
+//! cursor rescans the rows behind the head. It finds failed copies, blobs that have changed lanes,
+//! and rows that were committed late.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::ops::Bound;
@@ -26,13 +28,14 @@ use tokio::time::Instant;
 
 use super::lane::{Lane, LaneId};
 
-/// Blobs that a lane reads ahead, shared out among the lists in pages of 2 to 256, or more while more are in progress.
+/// Number of blobs that a lane reads ahead. They are divided among the lists in pages of 2 to 256
+/// blobs, or more when many copies are in progress.
 const READ_AHEAD: usize = 1024;
 const MIN_PAGE: usize = 2;
 const MAX_PAGE: usize = 256;
-/// Pages in one read.
+/// Maximum pages per read.
 const MAX_PAGES: usize = 64;
-/// The pause between two retry passes grows with their length, within bounds.
+/// The pause between two retry passes grows with the number of pages in a pass, within bounds.
 const RETRY_PAUSE_PER_PAGE: Duration = Duration::from_millis(500);
 const MIN_RETRY_PAUSE: Duration = Duration::from_secs(5);
 const MIN_RETRY_PAUSE_AWAITED: Duration = Duration::from_secs(1);
@@ -45,17 +48,19 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Says which lists there are now. Each is read again from where it had ended.
+    /// Sets the current lists. Reading resumes at the previous end of each list.
     pub(super) fn set_lists(&mut self, lists: Vec<OwedList>) {
         self.lists = lists.into_iter().collect();
-        // It finds the blobs for which the other lanes are opened.
+        // This lane is always open, so that its reads find the blobs for which other lanes are
+        // opened.
         self.open_lane(&LaneId::NoSource);
         for (_, backlog) in self.lanes.values_mut() {
             backlog.set_lists(&self.lists);
         }
     }
 
-    /// Begins all retry passes anew with the next step: what they have passed over may have a source now.
+    /// Restarts all retry passes at the next step, because blobs that they skipped may have a
+    /// source now.
     pub(super) fn retry_now(&mut self) {
         for reader in self
             .lanes
@@ -74,7 +79,8 @@ impl Queue {
         self.lanes.get_mut(lane).map(|it| &mut it.1)
     }
 
-    /// The buckets with writes that wait for a lane, unless blobs of their next point are still queued.
+    /// Returns the buckets with writes waiting for a lane, except those that still have blobs
+    /// queued for their next safe point.
     pub(super) fn backlogged_buckets(&self) -> BTreeSet<BucketId> {
         let lanes = self.lanes.values().filter(|it| it.0.source().is_some());
         let readers = lanes.flat_map(|it| &it.1.readers);
@@ -89,7 +95,7 @@ impl Queue {
         &backlogged - &known
     }
 
-    /// Queues blobs that next safe points wait for before the other writes of their buckets.
+    /// Queues the blobs that the next safe points need ahead of their buckets' other writes.
     pub(super) fn prefer(
         &mut self,
         copies: Vec<OwedCopy>,
@@ -113,7 +119,8 @@ impl Queue {
         }
     }
 
-    /// Reads the pages that lanes have room for, and queues the blobs that are due; whether there was any to read.
+    /// Reads the pages that the lanes have capacity for, and queues the blobs that are due. Returns
+    /// whether any page was read.
     pub(super) async fn read(
         &mut self,
         metadata: &Metadata,
@@ -132,7 +139,7 @@ impl Queue {
             let lanes: Vec<LaneId> = rows.iter().map(|it| LaneId::of(it, blobs)).collect();
             lanes.iter().for_each(|lane| self.open_lane(lane));
             for (id, (_, backlog)) in &mut self.lanes {
-                // Room for two pages: those of both cursors may come together.
+                // Allow two pages, because the pages of both cursors may arrive together.
                 if let Some(reader) = backlog.readers.get_mut(&page.list)
                     && reader.wanted(2 * page_len).any(|after| after == page.after)
                 {
@@ -149,7 +156,7 @@ impl Queue {
         Ok(true)
     }
 
-    /// Those first that have waited longest.
+    /// Returns the pages to read, least recently read lists first.
     fn wanted_pages(&self, page_len: usize) -> Vec<OwedPage> {
         let mut wanted = Vec::new();
         for (&list, reader) in self.lanes.values().flat_map(|it| &it.1.readers) {
@@ -178,21 +185,22 @@ impl Queue {
     }
 }
 
-/// What one lane has read ahead.
+/// The pending copies that one lane has read ahead.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     readers: BTreeMap<OwedList, ListReader>,
-    /// The bucket that had its turn last.
+    /// The bucket that was served last.
     last: Option<BucketId>,
-    /// Copies that have failed before, which are not offered to other workers.
+    /// Copies that have failed before. They are not offered to other workers.
     pub(super) unshared: VecDeque<(Turn, OwedCopy)>,
 }
 
 impl Backlog {
-    /// The most urgent blob of the next bucket that has one in a turn for which there is room. Parts of open uploads
-    /// come after all buckets.
+    /// Takes the most urgent blob of the next bucket, considering only the turns that `has_room`
+    /// accepts. Parts of open uploads come after all buckets.
     ///
-    /// Once a safe point has waited for this lane, its bucket's other writes and all older objects need `has_spare_room` too.
+    /// Once a safe point has waited for this lane, its bucket's other writes and all older objects
+    /// also require `has_spare_room`.
     pub(super) fn take(
         &mut self,
         has_room: impl Fn(Turn) -> bool,
@@ -210,7 +218,8 @@ impl Backlog {
         })
     }
 
-    /// A copy that may wait for seconds: it is one of a next safe point only if its list has no other.
+    /// Takes a copy that can be delayed by seconds. A blob for a next safe point is taken only if
+    /// its list has no other.
     pub(super) fn take_least_urgent(
         &mut self,
         has_room: impl Fn(Turn) -> bool,
@@ -265,12 +274,12 @@ impl Backlog {
     }
 }
 
-/// How far one lane has read one list.
+/// One lane's position in one list, and the rows that it has queued.
 #[derive(Debug)]
 struct ListReader {
-    /// The blobs that the bucket's next safe point waited for when any were last found.
+    /// The blobs that the bucket's next safe point needed, as of the last query that found any.
     point: HashSet<BlobId>,
-    /// Those of them that are not under way. They may be beyond the head.
+    /// The blobs of `point` that are not in progress. They may lie beyond the head cursor.
     for_point: VecDeque<OwedCopy>,
     queued: VecDeque<OwedCopy>,
     head: Option<OwedCursor>,
@@ -325,7 +334,7 @@ impl ListReader {
         }
     }
 
-    /// After which positions it wants pages now.
+    /// Returns the cursor positions after which this reader needs a page now.
     fn wanted(&self, max_queued: usize) -> impl Iterator<Item = Option<OwedCursor>> + use<> {
         let has_room = self.queued.len() < max_queued;
         let head = (has_room && !self.is_at_end).then_some(self.head);
@@ -361,7 +370,8 @@ impl ListReader {
         }
     }
 
-    /// Rows beyond the head, which a retry has read, are left for the head.
+    /// Queues rows. Rows that a retry pass read beyond the head cursor are left for the head
+    /// cursor.
     fn enqueue<'r>(&mut self, rows: impl Iterator<Item = &'r OwedCopy>) {
         let queued = self.for_point.iter().chain(&self.queued);
         let queued: HashSet<BlobId> = queued.map(|it| it.blob).collect();

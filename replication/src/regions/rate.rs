@@ -1,7 +1,8 @@
 //! Measures the rate at which a lane's bytes arrive, as TCP BBR does.
 //!
-//! A sample is the bytes that all copies received during about the last second of one of them, divided by that time.
-//! So the estimate keeps up with a link that gains speed, and the time between two copies does not lower it.
+//! Each copy takes samples over roughly its last second: the bytes that all copies received in that
+//! time, divided by the time. The estimate therefore keeps up when the link gets faster, and idle
+//! time between copies does not lower it.
 
 use std::time::Duration;
 
@@ -9,18 +10,19 @@ use tokio::time::Instant;
 
 /// The estimate is the highest sample of this period and the one before it.
 const PERIOD: Duration = Duration::from_secs(5);
-/// A shorter sample may consist of blocks that were read ahead before it began.
+/// Minimum duration of a sample. A shorter one may consist of blocks that were read ahead before it
+/// began.
 const MIN_SAMPLE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct DeliveryRate {
     total_bytes: u64,
     period_began: Option<Instant>,
-    /// In bytes per second, the current period first.
+    /// The highest samples of the current and the previous period, in bytes per second.
     highest: [f64; 2],
 }
 
-/// Where one copy's samples begin, and where they will begin next.
+/// The start of a copy's current sample and of its next sample.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SampleStart([(Instant, u64); 2]);
 
@@ -43,7 +45,7 @@ impl DeliveryRate {
         }
     }
 
-    /// The bytes that are expected to arrive in `time`.
+    /// Returns the bytes that are expected to arrive in `time`.
     pub(super) fn bytes_in(&self, time: Duration) -> u64 {
         (self.highest[0].max(self.highest[1]) * time.as_secs_f64()) as u64
     }

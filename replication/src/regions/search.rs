@@ -1,4 +1,5 @@
-//! Looks for what was stored before a policy named this region: nobody owes it yet.
+//! Backfill: finds the objects that were stored before a policy named this region, and queues their
+//! copies.
 
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use tokio::time::Instant;
 
 use crate::worker::WorkError;
 
-/// See the module.
+/// The state of the backfill.
 #[derive(Debug)]
 pub(super) struct Search {
     looked: Option<Instant>,
     bucket: Option<BucketId>,
-    /// Versions of one transaction. Each may have thousands of parts.
+    /// Number of versions per transaction. Each may have thousands of parts.
     at_once: usize,
 }
 
@@ -28,12 +29,12 @@ impl Default for Search {
 }
 
 impl Search {
-    /// Whether there may be more to search now.
+    /// Returns whether the backfill may have more work now.
     pub(super) const fn goes_on(&self) -> bool {
         self.bucket.is_some()
     }
 
-    /// Searches a bit, if there is something to search.
+    /// Runs one step of the backfill, if any is pending.
     pub(super) async fn step(&mut self, metadata: &Metadata) -> Result<(), WorkError> {
         if self.looked.is_none_or(|at| at.elapsed() >= LOOK_EVERY) {
             self.looked = Some(Instant::now());
@@ -50,7 +51,7 @@ impl Search {
             match metadata.search_on(self.at_once).await {
                 Ok(bucket) => self.bucket = bucket,
                 Err(error) => {
-                    // It may have taken too long.
+                    // The transaction may have timed out, so use smaller batches.
                     self.at_once = (self.at_once / 4).max(1);
                     return Err(error.into());
                 }
@@ -66,11 +67,12 @@ impl Search {
     }
 }
 
-/// How soon a change of the policies is noticed.
+/// Interval between checks for changed policies.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// A transaction takes a second if the database is 100 ms away, so it grows until it is [`SLOW`].
+/// Initial batch size. A transaction takes a second if the database is 100 ms away, so batches grow
+/// until one takes [`SLOW`].
 const FIRST: usize = 100;
 const MOST: usize = 1600;
 const SLOW: Duration = Duration::from_secs(3);
-/// Of a step. Copies go on beside it.
+/// Duration of a step. Copies continue concurrently.
 const STEP: Duration = Duration::from_millis(200);

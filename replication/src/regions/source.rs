@@ -1,8 +1,9 @@
-//! The bytes of one copy, read from the nearest region that has them.
+//! Reads the bytes of one copy from the nearest region that stores the blob.
 //!
-//! When a read fails it goes on from its offset, in another region or in the same one once that is back. The fragments
-//! that are being written stay open meanwhile. Every block is verified on its drive and on the wire; the whole is
-//! compared with the checksum from its upload before the stream ends, and so before any fragment is committed.
+//! A failed read resumes at its offset, either in another region or in the same region once that is
+//! reachable again. The fragments being written stay open meanwhile. Every block is verified on its
+//! drive and on the wire. The complete blob is compared with its upload checksum before the stream
+//! ends, and thus before any fragment is committed.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -24,22 +25,25 @@ use super::one::Copying;
 use crate::moves::Role;
 use crate::verify::content::base64;
 
-/// How long a copy that is partly done waits for a source. Storage nodes keep its fragments open for an hour.
+/// How long a partly finished copy waits for a source. Storage nodes keep its fragments open for an
+/// hour.
 const PATIENCE: Duration = Duration::from_secs(30 * 60);
-/// The same for a helper, which may be the only worker that is cut off.
+/// A shorter timeout for a helper, which may be the only worker that can't reach the source.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Failures in a row at a region that is in reach, after which its fragments are taken for damaged.
+/// Number of consecutive failures after which a reachable region's fragments are considered
+/// damaged.
 const MAX_FAILURES: usize = 4;
-/// These blobs wait outside the memory budget: 64 MiB in a full lane.
+/// Maximum size of a prefetched blob. These blobs are held outside the memory budget: 64 MiB in a
+/// full lane.
 const MAX_PREFETCH_BYTES: u64 = 16 << 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Why the bytes can't be had, in words for an operator.
+/// The reason why the blob can't be read, as a message for an operator.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct SourceError(String);
 
-/// See the module.
+/// A resumable, verified read of one blob from other regions.
 pub(super) struct Source<'c> {
     copying: &'c Copying,
     owed: &'c OwedCopy,
@@ -47,7 +51,7 @@ pub(super) struct Source<'c> {
     blobs: Blobs,
     places: Vec<BlobLocation>,
     may_transfer: bool,
-    /// The first copy of a turn may transfer without one.
+    /// The transfer permit. The first copy of a turn may transfer without one.
     permit: Option<SemaphorePermit<'c>>,
     reading: Option<(Region, Peekable<BlobStream>)>,
     start: SampleStarts,
@@ -60,7 +64,8 @@ pub(super) struct Source<'c> {
 
 impl<'c> Source<'c> {
     pub(super) fn new(copying: &'c Copying, owed: &'c OwedCopy) -> Self {
-        // No client is likely to read a backfill's bytes just now. A retry must not meet the same wrong bytes again.
+        // Bypass the spool: clients are unlikely to read a backfill's bytes soon, and a retry must
+        // not get the same corrupt bytes again.
         let is_backfill = copying.turn == Turn::Older && owed.bucket > DEMAND_QUEUE;
         Self {
             copying,
@@ -96,7 +101,8 @@ impl<'c> Source<'c> {
     /// Starts the read-ahead of a large blob, if this is its first attempt. Can be cancelled without losing a block.
     pub(super) async fn read_ahead(&mut self) {
         let copying = self.copying;
-        // The blob may have been deleted, and a bandwidth limit counts only the bytes that a copy takes.
+        // Skip the read-ahead under a bandwidth limit: the blob may have been deleted, and the
+        // limit counts only bytes that a copy consumes.
         let now_ms = copying.metadata.now_ms();
         let mut sources = self.places.iter().map(|it| &it.placement.region);
         let is_limited = sources.any(|it| copying.throttles.rate(it, now_ms).is_some());
@@ -113,7 +119,7 @@ impl<'c> Source<'c> {
         }
     }
 
-    /// Reads a blob of one short block together with others, if this is its first attempt.
+    /// On the first attempt, reads a blob of one short block in a batch with others.
     pub(super) async fn prefetch(&mut self) {
         let Copying { blobs, slot, .. } = self.copying;
         blobs.sort_nearest_first(&mut self.places);
@@ -129,12 +135,12 @@ impl<'c> Source<'c> {
         }
     }
 
-    /// Whether any bytes may have crossed the link.
+    /// Returns whether any bytes may have crossed the link.
     pub(super) const fn has_begun(&self) -> bool {
         self.has_begun
     }
 
-    /// Whether the last read failed because of a long pause or a lost lease.
+    /// Returns whether the last read failed because of a long pause or a lost lease.
     pub(super) const fn was_suspended(&self) -> bool {
         self.was_suspended
     }
@@ -182,13 +188,13 @@ impl<'c> Source<'c> {
         Ok(Some(bytes))
     }
 
-    /// The next block, and the region that it came from.
+    /// Returns the next block and the region that it came from.
     async fn read(&mut self) -> Result<(Region, Bytes), SourceError> {
         if !self.copying.pause.ends_in_time().await {
             self.was_suspended = true;
             return Err(SourceError("the worker is paused".to_owned()));
         }
-        // Starting over costs little until then, and frees the slot.
+        // Below this offset, starting over is cheap and frees the slot.
         let may_wait = self.offset >= SMALL_BYTES;
         let timeout = match self.copying.role {
             Role::Holder => PATIENCE,
@@ -228,7 +234,8 @@ impl<'c> Source<'c> {
                 ));
             }
             sleep(RETRY_PAUSE).await;
-            // It may have been moved, deleted, or copied to a third region. The database may be behind the broken link.
+            // The blob may have been moved, deleted, or copied to a third region. Ignore errors,
+            // because the broken link may also cut off the database.
             if let Ok(places) = self.copying.metadata.everywhere(self.owed.blob).await {
                 let own = self.copying.metadata.region();
                 if places.iter().any(|it| it.placement.region == *own) {
@@ -239,11 +246,13 @@ impl<'c> Source<'c> {
         }
     }
 
-    /// Starts to read at the offset: of the regions in reach that have failed least, in the nearest.
+    /// Starts reading at the offset, from the nearest of the reachable regions with the fewest
+    /// failures.
     fn open(&mut self, failed: &[Region], max_failures: usize) {
         let blobs = &self.blobs;
         blobs.sort_nearest_first(&mut self.places);
-        // After a discarded attempt another region comes first: the nearest may have wrong bytes.
+        // After a discarded attempt, try another region first, because the nearest may have corrupt
+        // bytes.
         let skipped = self.copying.failures as usize % self.places.len().max(1);
         self.places.rotate_left(skipped);
         let usable = self
@@ -287,7 +296,7 @@ fn failures(failed: &[Region], place: &BlobLocation) -> usize {
         .count()
 }
 
-/// Says that no region that has a blob can be read.
+/// Returns the error message for a blob whose source regions are all unreachable.
 pub(super) fn out_of_reach(owed: &OwedCopy) -> String {
     let regions: Vec<&str> = owed
         .places

@@ -1,4 +1,4 @@
-//! Copies between two regions over real metadata and drives in memory.
+//! Tests copies between two regions, with real metadata and in-memory drives.
 
 mod demand;
 mod transfers;
@@ -38,7 +38,7 @@ fn repairer(world: &World) -> Repairer {
     Repairer::new(world.metadata.clone(), world.blobs.clone(), store, clock).0
 }
 
-/// Has the bucket's policy copy to the regions `names`, as `layout` says where it is given.
+/// Makes the bucket's policy copy to the regions `names`, with `layout` if it is given.
 async fn copy_to(world: &World, names: &[&str], layout: Option<&str>) {
     let mut policy = world.metadata.policy("default").await.unwrap().unwrap();
     policy.generation += 1;
@@ -67,7 +67,7 @@ async fn assert_reads(world: &World, placed: BlobLocation) {
     assert!(read.concat() == vec![7; 100_000]);
 }
 
-/// What the drives of a region hold of a blob.
+/// Counts a blob's fragments on the drives of a region.
 async fn fragments_in(world: &World, region: &Region, blob: BlobId) -> usize {
     let mut count = 0;
     for drive in world.store.drives() {
@@ -98,7 +98,7 @@ async fn what_is_written_elsewhere_comes_here_as_the_policy_says() {
         assert_eq!(here.placement.region, west());
         assert_eq!(here.placement.layout.to_string(), "2+1");
         assert_eq!(places.pop().unwrap().placement.layout.to_string(), "4+2");
-        // What reads it there asks no other region.
+        // Reading the copy needs no other region.
         for drive in &world.store.drives()[..6] {
             world.store.set_state(drive.id, DriveState::Missing, "away");
         }
@@ -121,7 +121,7 @@ async fn a_copy_of_an_object_is_owed_where_its_source_was_not() {
     assert_eq!(owed_blobs(&world).await, 1);
     rounds(&mut copier(&world)).await;
     assert_eq!(places(&world, blob).await.len(), 2);
-    // It is there: the next copy owes nothing.
+    // The blob is already there, so another CopyObject queues nothing.
     world.copy("film", "and again").await;
     assert_eq!(owed_blobs(&world).await, 0);
 }
@@ -131,7 +131,7 @@ async fn a_copy_that_is_made_meanwhile_neither_weakens_nor_holds_up_its_source()
     let world = World::from_west().await;
     copy_to(&world, &[WEST], None).await;
     let default = world.metadata.policy("default").await.unwrap().unwrap();
-    // The second does not name this region, and needs more drives than it has.
+    // The second policy does not name this region, and needs more drives than the region has.
     for (name, layout, regions) in [("weak", "5+1", 1), ("wide", "8+3", 0)] {
         let mut policy = default.clone();
         (policy.name, policy.rule.layout) = (name.to_owned(), layout.parse().unwrap());
@@ -199,7 +199,7 @@ async fn what_an_attempt_leaves_that_dies_is_removed_and_the_next_one_is_whole()
     copy_to(&world, &[WEST], None).await;
     let blob = world.put("film").await;
     let drives = world.store.drives();
-    // One that has begun, has written a fragment, and is never heard of again.
+    // A worker begins a copy, writes one fragment and then dies.
     let target = (FragmentIndex(0), drives[6].id);
     let begin = || BeginCopy {
         blob,
@@ -215,7 +215,7 @@ async fn what_an_attempt_leaves_that_dies_is_removed_and_the_next_one_is_whole()
     rounds(&mut copier(&world)).await;
     let here = places(&world, blob).await.pop().unwrap();
     assert_eq!(here.placement.generation, Generation(3));
-    // Whoever begins now is told that it is there.
+    // A later attempt is told that no copy is needed.
     assert_eq!(
         world.metadata.begin_copies(vec![begin()]).await.unwrap()[0],
         Begun::Gone
@@ -254,7 +254,7 @@ async fn what_was_deleted_is_not_copied_and_is_swept_in_each_region() {
     rounds(&mut sweeper(west())).await;
     assert_eq!(fragments_in(&world, &west(), copied).await, 0);
     assert_eq!(fragments_in(&world, &world.region, copied).await, 6);
-    // The handle answers for one region: what is in the other alone is not its garbage.
+    // The handle covers one region, so a blob stored only in the other region is not its garbage.
     let due = world.metadata.due_garbage(None, 10).await.unwrap();
     assert!(due.is_empty(), "{due:?}");
 }
@@ -270,7 +270,8 @@ async fn what_a_policy_wants_no_more_is_not_copied() {
     assert_eq!(owed_blobs(&world).await, 0);
 }
 
-/// Two more than the layout can lose: the others of this region are not enough to make them anew.
+/// Two more fragments are lost than the layout tolerates, so this region can't rebuild them on its
+/// own.
 #[tokio::test]
 async fn what_too_few_fragments_are_left_of_is_made_anew_from_the_other_region() {
     let world = World::from_west().await;
@@ -358,7 +359,7 @@ async fn a_copy_may_take_hours() {
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
 }
 
-/// None of these is ever copied.
+/// The test only takes blobs from the queue and never copies them.
 #[tokio::test]
 async fn each_is_tried_before_any_is_tried_again() {
     let world = World::from_west().await;
@@ -367,7 +368,7 @@ async fn each_is_tried_before_any_is_tried_again() {
     for number in 0..50 {
         wanted.push(world.put(&format!("film {number}")).await);
     }
-    // Empty lists beside it make the pages short.
+    // Additional empty lists make the pages short.
     let mut lists = world.metadata.owed_lists().await.unwrap();
     lists.extend((100..200).map(|bucket| (BucketId(bucket), Turn::Older)));
     let (mut queue, mut taken) = (queue::Queue::default(), Vec::new());
@@ -391,7 +392,8 @@ async fn each_is_tried_before_any_is_tried_again() {
     }
 }
 
-/// An overwrite whose bytes are in the first region alone, and which version is kept for the other.
+/// Overwrites an object. Returns the old blob, which was copied to the other region, and the new
+/// blob, which was not.
 async fn overwritten(world: &World) -> (BlobId, BlobId) {
     copy_to(world, &[WEST], None).await;
     let old = world.put("film").await;
@@ -399,7 +401,7 @@ async fn overwritten(world: &World) -> (BlobId, BlobId) {
     (old, world.put("film").await)
 }
 
-/// Whatever nobody needs any more is removed, some hours later.
+/// Advances the clock by some hours and removes all data that is no longer needed.
 async fn clean_up(world: &World) {
     world.clock.advance_ms(HOUR_MS);
     rounds(&mut Chore::review_fallbacks(world.metadata.clone())).await;
@@ -428,7 +430,7 @@ async fn what_was_kept_of_a_key_goes_when_it_is_deleted() {
     let world = World::from_west().await;
     let (old, _) = overwritten(&world).await;
     world.delete("film").await;
-    // It has nothing to do with those before the deletion.
+    // The new object is unrelated to the versions before the deletion.
     world.put("film").await;
     clean_up(&world).await;
     assert_eq!(fragments_in(&world, &west(), old).await, 0);
@@ -439,7 +441,7 @@ async fn a_lost_object_can_have_the_version_before_again() {
     let world = World::from_west().await;
     let (old, _) = overwritten(&world).await;
     let metadata = &world.metadata;
-    // As before a region is given up: no policy wants anything there, and nothing is owed.
+    // The state before a region is forgotten: no policy names it, and no copies are pending.
     copy_to(&world, &[], None).await;
     metadata.forget_unwanted("default", &west()).await.unwrap();
     assert_eq!(owed_blobs(&world).await, 0);
@@ -500,7 +502,8 @@ async fn a_bucket_s_bytes_stay_in_its_regions() {
     assert_matches!(refused, MetadataError::Confined);
 }
 
-/// A key that is written again and again, each time before the last version has reached the other region.
+/// A key is overwritten repeatedly, each time before the previous version has reached the other
+/// region.
 #[tokio::test]
 async fn of_many_replaced_versions_the_last_whole_one_stays() {
     let world = World::from_west().await;

@@ -1,6 +1,8 @@
-//! Holds the copies from each region to its [bandwidth limit](holdfast_metadata::regions::bandwidth), with a token bucket.
+//! Enforces the [bandwidth limit](holdfast_metadata::regions::bandwidth) on the copies from each
+//! region, with a token bucket.
 //!
-//! Blocks are paid for when they have arrived. Reads run a few MiB ahead of that, so the limit holds on average.
+//! Tokens are taken after a block has arrived. Reads run a few MiB ahead of that, so the limit
+//! holds only on average.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,12 +14,12 @@ use holdfast_types::Region;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// Unused bandwidth is saved up for this long, which makes up for the gaps between copies.
+/// Unused bandwidth accumulates for this long, which compensates for the gaps between copies.
 const BURST: Duration = Duration::from_secs(1);
-/// How soon a waiting copy notices another limit.
+/// Interval at which a waiting copy checks for a changed limit.
 const RECHECK: Duration = Duration::from_millis(250);
 
-/// By source region.
+/// One throttle per source region.
 #[derive(Default)]
 pub(super) struct Throttles(Mutex<HashMap<Region, Throttle>>);
 
@@ -29,7 +31,7 @@ struct Throttle {
 }
 
 impl Throttles {
-    /// Takes those of `limits` that are for copies to region `to`.
+    /// Applies the `limits` for copies to region `to` and ignores the others.
     pub(super) fn set_limits(&self, to: &Region, limits: Vec<BandwidthLimit>) {
         let mut all = self.0.lock();
         all.values_mut()
@@ -42,7 +44,7 @@ impl Throttles {
         }
     }
 
-    /// The limit in bytes per second, if there is one at that time.
+    /// Returns the limit in bytes per second, if one is in force at `at_ms`.
     pub(super) fn rate(&self, from: &Region, at_ms: u64) -> Option<u64> {
         let all = self.0.lock();
         BandwidthLimit::in_force(&all.get(from)?.limits, at_ms).map(|it| it.bytes_per_second.max(1))
@@ -76,7 +78,7 @@ mod tests {
 
     use super::*;
 
-    /// In simulated time, which begins at midnight.
+    /// Runs in simulated time, which begins at midnight.
     #[tokio::test(start_paused = true)]
     async fn copies_share_the_limit_of_their_direction_and_time_of_day() {
         let [east, west, north] = ["east", "west", "north"].map(|it| Region::parse(it).unwrap());

@@ -1,4 +1,4 @@
-//! The copies that are under way: started as their lanes have room, and collected as they end.
+//! Runs the copies: starts them as their lanes have capacity, and collects their results.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -22,17 +22,19 @@ use super::points::PointQueries;
 use super::queue::{Backlog, Queue};
 use crate::worker::{Progress, WorkError};
 
-/// How long a step lasts while there is work, and so how often new debts, policies and limits are read.
+/// Duration of a step while there is work. Pending copies, policies and limits are read once per
+/// step.
 const STEP: Duration = Duration::from_millis(500);
-/// For copies that fail after their bytes have crossed the link. A blob that always fails must not keep the link full.
+/// Backoff for copies that fail after their bytes have crossed the link. A blob that always fails
+/// must not saturate the link.
 const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);
-/// A task for another worker has at most so many copies, and about a third of a lane's window.
+/// A task for another worker has at most this many copies, and about a third of a lane's window.
 const MAX_TASK_LEN: usize = 512;
 const TASKS_PER_WINDOW: u64 = 3;
 
 type Ended = (BlobId, Result<Copied, MetadataError>);
 
-/// See the module. Dropping it aborts all copies.
+/// The queued, running and offered copies of one worker. Dropping it aborts all copies.
 #[derive(Default)]
 pub(super) struct Transfers {
     shared: Shared,
@@ -43,7 +45,7 @@ pub(super) struct Transfers {
     /// The blobs of `tasks` and `offers`.
     under_way: HashSet<BlobId>,
     backoff: Cooldowns<BlobId>,
-    /// As of the last step.
+    /// Number of reachable drives as of the last step.
     drives_in_reach: usize,
 }
 
@@ -52,7 +54,7 @@ impl Transfers {
         self.under_way.len()
     }
 
-    /// How many of them are offered to other workers.
+    /// Returns how many of the copies in progress are offered to other workers.
     pub(super) fn offered(&self) -> usize {
         self.under_way.len() - self.tasks.len()
     }
@@ -71,15 +73,16 @@ impl Transfers {
         &self.shared.pause
     }
 
-    /// After a lost lease, nothing is read until the next step. Large copies are kept, because a broken link may cut
-    /// off the database too. That is safe whatever another worker does meanwhile: no two attempts share a generation.
+    /// Stops all reads until the next step, after the lease was lost. Large copies are kept,
+    /// because a broken link may also cut off the database. This is safe even if another worker
+    /// copies the same blob, because no two attempts share a generation.
     pub(super) fn suspend(&self) {
         self.shared.leased.send_replace(None);
         // Paused copies could not renew their reservations.
         self.shared.pause.set(false);
     }
 
-    /// Starts and collects copies for a while. They go on between steps.
+    /// Starts and collects copies for the duration of one step. Copies keep running between steps.
     pub(super) async fn step(
         &mut self,
         metadata: &Metadata,
@@ -114,7 +117,7 @@ impl Transfers {
             }
             let mut ended = self.tasks.try_join_next();
             if ended.is_none() && !has_read {
-                // Lanes also gain room while their copies read.
+                // Wake up periodically, because lanes also gain capacity as their copies read.
                 ended = tokio::select! {
                     Some(next) = self.tasks.join_next() => Some(next),
                     () = sleep(POLL / 2) => None,
@@ -136,7 +139,8 @@ impl Transfers {
             self.queue.set_lists(lists);
             return Ok(());
         }
-        // One query while there is nothing to copy. The first pages share a round trip with the settings.
+        // An idle worker needs only one query. The first pages share a round trip with the
+        // settings.
         let lists = metadata.owed_lists().await?;
         let has_work = !lists.is_empty();
         self.queue.set_lists(lists);
@@ -181,8 +185,9 @@ impl Transfers {
         }
     }
 
-    /// Offers the next copies of full lanes. Only this worker copies under a bandwidth limit, so that it holds for the
-    /// region, and for a waiting request, which a claim would delay.
+    /// Offers the next copies of full lanes to other workers. Copies under a bandwidth limit are
+    /// not offered, so that the limit holds for the entire region. Neither are copies that a
+    /// request is waiting for, because a claim would delay them.
     fn offer(&mut self, metadata: &Metadata) {
         let Some(wanted) = self.offers.wanted(metadata) else {
             return;
@@ -227,7 +232,7 @@ impl Transfers {
         self.offers.exchange(metadata, offers);
     }
 
-    /// Counts the copies that helpers have made, and queues the others again, the oldest in front.
+    /// Counts the copies that helpers completed and requeues the others, oldest first.
     fn conclude_offers(&mut self, done: &mut Done) {
         for (Offer { lane, jobs }, outcomes) in self.offers.take_ended().into_iter().rev() {
             let backlog = self
@@ -245,7 +250,8 @@ impl Transfers {
         }
     }
 
-    /// All at once: a failed batch is one failure of the worker, not one for each of its copies.
+    /// Processes all finished copies together, so that a failed batch counts as one worker failure
+    /// instead of one per copy.
     fn conclude_all(
         &mut self,
         mut ended: Option<Result<Ended, JoinError>>,
@@ -264,7 +270,7 @@ impl Transfers {
         done: &mut Done,
     ) -> Result<(), WorkError> {
         let (blob, copied) = ended.map_err(|panic| {
-            // Which blob it was is not known, so all begin again.
+            // The blob of a panicked task is unknown, so restart all copies.
             *self = Self::default();
             WorkError::Panicked(panic.to_string())
         })?;
@@ -276,7 +282,7 @@ impl Transfers {
             self.queue.retry_now();
         }
         let copied = match copied {
-            // It may be from an earlier term. If not, the next renewal finds out.
+            // The error may stem from an earlier term. If not, the next renewal detects the loss.
             Err(error @ MetadataError::LeaseLost(_)) => Copied::Not(error.to_string()),
             copied => copied?,
         };

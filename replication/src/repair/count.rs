@@ -1,4 +1,4 @@
-//! Counts the backlog of the repair from the placement sets with debts, a page at a time.
+//! Counts the repair backlog from the placement sets with debts, one page at a time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use holdfast_types::DriveId;
 
 use super::status::Owed;
 
-/// A count that is under way.
+/// A count in progress.
 pub(super) struct Count {
     walk: SetWalk,
     began: Instant,
@@ -27,7 +27,7 @@ impl Count {
         }
     }
 
-    /// Reads a page; whether it was the last.
+    /// Reads a page. Returns whether it was the last.
     pub(super) async fn step(
         &mut self,
         metadata: &Metadata,
@@ -49,7 +49,8 @@ impl Count {
         Ok(self.walk.is_at_end())
     }
 
-    /// How long to wait before the next count. A single page costs nothing, however long the database was offline.
+    /// Returns how long to wait before the next count. A single page needs no pause, even if a
+    /// database outage made it slow.
     pub(super) fn pause(&self) -> Duration {
         match self.pages {
             0 | 1 => Duration::ZERO,

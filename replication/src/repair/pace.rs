@@ -1,4 +1,5 @@
-//! The default pace of the repair: it rests for clients, unless there are none or an object has no redundancy left.
+//! Detects idle clients, for the default pace of the repair. Repair rests to leave capacity for
+//! clients, unless they are idle or an object has no redundancy left.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use holdfast_metadata::cluster::GatewayReads;
 use crate::moves::Mover;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// A gateway that has not reported for so long is offline, and loads no drive.
+/// A gateway that has not reported for this long counts as offline and puts no load on the drives.
 const OFFLINE_AFTER_MS: u64 = 60_000;
 
 /// Whether the store's clients were idle at the last check.
@@ -23,7 +24,7 @@ impl Clients {
         self.are_idle
     }
 
-    /// Checks this process and the reports of all gateways, unless that was just done.
+    /// Checks the load of this process and the reports of all gateways, at most once per interval.
     pub(super) async fn check(&mut self, mover: &Mover) -> Result<(), MetadataError> {
         if self.checked.is_some_and(|at| at.elapsed() < CHECK_EVERY) {
             return Ok(());

@@ -1,7 +1,8 @@
-//! Lets old copies leave a drive that is low on space before their grace period ends.
+//! Allows old copies on a drive that is low on space to be deleted before their grace period ends.
 //!
-//! They wait for the short reads that began before their move, as deleted objects do. A long download needs no such
-//! protection: it looks up the placement again and continues on the new fragments.
+//! Like deleted objects, they are kept until the short reads that began before their move have
+//! ended. A long download needs no such protection: it looks up the placement again and continues
+//! with the new fragments.
 
 use std::collections::HashMap;
 
@@ -11,9 +12,11 @@ use holdfast_types::DriveId;
 use crate::moves::Mover;
 use crate::sweep::{Cutoff, Haste};
 
-/// Less than a tenth free: the point at which the status calls a drive nearly full.
+/// A drive is low on space if less than a tenth is free. The status reports it as nearly full at
+/// the same point.
 const LOW_SPACE_DIVISOR: u64 = 10;
-/// The first deletes lift a drive just above the limit, so the early deletion must not end with them.
+/// How long a drive still counts as low on space. The first deletes bring it only just above the
+/// limit, so early deletion must continue.
 const STAYS_LOW_MS: u64 = 10 * 60_000;
 
 pub(super) struct SpacePressure {
@@ -30,7 +33,7 @@ impl SpacePressure {
         }
     }
 
-    /// Which old copies may leave `drive` now.
+    /// Returns the cutoff that determines which old copies may be deleted from `drive` now.
     pub(super) async fn cutoff(
         &self,
         mover: &Mover,
@@ -42,7 +45,8 @@ impl SpacePressure {
         }
     }
 
-    /// Must be called often: a drive whose reserve exceeds the limit is full only for a second after a refused write.
+    /// Records the drives that are low on space. Must be called often: a drive whose reserve
+    /// exceeds the limit is reported as full for only a second after a rejected write.
     pub(super) fn check(&mut self, mover: &Mover) {
         let (drives, now_ms) = (mover.store.known_drives(), mover.metadata.now_ms());
         self.low_ms

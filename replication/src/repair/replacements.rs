@@ -1,4 +1,5 @@
-//! The rule for deleting a stray of a live blob: every block of its replacement was read back first.
+//! Enforces the rule for deleting a stray (a leftover fragment) of a live blob: every block of its
+//! replacement must be read back first.
 //!
 //! | the stray | its replacement |
 //! |---|---|
@@ -6,7 +7,8 @@
 //! | is of another generation (re-encode, transition) | all fragments of the region's placement |
 //! | is in a region without a placement (a dropped copy) | all fragments of another region's placement |
 //!
-//! A damaged replacement gets a debt and the stray stays, so that the repair can use it (`moves/old_copy.rs`).
+//! If the replacement is damaged, a debt is recorded for it and the stray is kept, so that the
+//! repair can use the stray (`moves/old_copy.rs`).
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -25,7 +27,8 @@ const READS_AT_ONCE: usize = 32;
 /// Reads replacements back during one pass over the strays.
 #[derive(Default)]
 pub(super) struct ReadBack {
-    /// Placements that were intact. Each would otherwise be read once for every drive of the old copy.
+    /// Placements already found intact. Each would otherwise be read once for every drive of the
+    /// old copy.
     intact: BTreeMap<BlobId, Placement>,
 }
 
@@ -33,14 +36,14 @@ pub(super) struct ReadBack {
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
     pub(super) total_bytes: u64,
-    /// A stray that needs more stays for a later pass.
+    /// A stray that needs more bytes than this is left for a later pass.
     pub(super) largest_bytes: u64,
 }
 
 enum Replacement<'a> {
     /// The blob is not live, or the placement names the stray itself. The metadata decides.
     Unneeded,
-    /// It has a debt, or one of its drives is offline.
+    /// The replacement has a debt, or one of its drives is offline.
     Unavailable,
     Fragment(&'a BlobLocation, DriveId),
     Placement(&'a BlobLocation),
@@ -50,7 +53,8 @@ enum Replacement<'a> {
 struct Read {
     /// The position of the stray in its page.
     stray: usize,
-    /// A doomed stray had its read-back before. On a drive that can't delete, it comes up again in every pass.
+    /// Whether checking the header suffices. A doomed stray was already read back, and on a drive
+    /// that can't delete it reappears in every pass.
     is_header_enough: bool,
     location: BlobLocation,
     drive: DriveId,
@@ -58,8 +62,8 @@ struct Read {
 }
 
 impl ReadBack {
-    /// Whether each of the first `strays` of `drive` has an intact replacement, or needs none. The result ends with the
-    /// stray that uses up the `budget`.
+    /// Returns, for each of the first `strays` of `drive`, whether it has an intact replacement or
+    /// needs none. The result ends with the stray that exhausts the `budget`.
     pub(super) async fn check(
         &mut self,
         mover: &Mover,
@@ -162,14 +166,15 @@ impl<'a> Replacement<'a> {
     }
 }
 
-/// Of all regions.
+/// Returns the readable drives of all regions.
 fn readable_drives(mover: &Mover) -> HashSet<DriveId> {
     let drives = mover.blobs.drives().into_iter();
     let readable = drives.filter(|drive| drive.state.readable());
     readable.map(|drive| drive.id).collect()
 }
 
-/// Reports the damaged fragments. Returns the positions of the strays with a failed read.
+/// Reads the fragments and reports the damaged ones. Returns the positions of the strays with a
+/// failed read.
 async fn read_all(mover: &Mover, reads: Vec<Read>) -> Result<Vec<usize>, MetadataError> {
     let mut results = stream::iter(reads)
         .map(|read: Read| async move { (read.run(mover).await, read) })

@@ -1,4 +1,4 @@
-//! What an operator sees of the repair.
+//! The repair status shown to operators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,47 +6,50 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Debts of blobs that can all lose as many more fragments.
+/// The pending repairs of blobs with the same number of spares (further fragment losses they can
+/// survive).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Owed {
-    /// Blobs.
+    /// Number of blobs.
     pub blobs: u64,
-    /// Their owed fragments.
+    /// Number of their fragments that need repair.
     pub fragments: u64,
-    /// Bytes of these.
+    /// Total size of those fragments, in bytes.
     pub bytes: u64,
     /// When the oldest of these debts was recorded.
     pub oldest_ms: u64,
 }
 
-/// The repair as it is now.
+/// The current state of the repair.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RepairStatus {
-    /// When the debts were last counted whole; 0: not yet.
+    /// When the last complete count of the debts finished; 0 before the first.
     pub as_of_ms: u64,
-    /// What was owed then, by how many more fragments the blobs could lose; negative: they can't
-    /// be read.
+    /// The backlog at that count, by how many more fragments the blobs could lose. Negative means
+    /// unreadable.
     pub by_spares: BTreeMap<i16, Owed>,
-    /// Fragments that were made anew since the process began.
+    /// Number of fragments rebuilt since the process started.
     pub repaired_fragments: u64,
-    /// Bytes of these.
+    /// Total size of the rebuilt fragments, in bytes.
     pub repaired_bytes: u64,
-    /// Debts that ended without a copy, because the fragment was found whole.
+    /// Number of debts cleared without a rebuild, because the fragment was found intact.
     pub found_well: u64,
-    /// Attempts at a blob that ended with something in the way, since the process began.
+    /// Number of failed attempts to repair a blob since the process started.
     pub failures: u64,
-    /// Fragments that could not be repaired in the last round, for want of drives or sources.
+    /// Number of fragments that the last round could not repair, for lack of target drives or
+    /// sources.
     pub blocked: u64,
-    /// Bytes a second while there is something to repair, rests included.
+    /// Repair rate in bytes per second while there is a backlog, including rests.
     pub bytes_per_second: u64,
-    /// Bytes owed by the last count that were not repaired since.
+    /// Bytes of the last counted backlog that have not been repaired since.
     pub remaining_bytes: u64,
-    /// What last stood in the way; empty when the last round went well.
+    /// The most recent error; empty if the last round had none.
     pub last_error: String,
 }
 
 impl RepairStatus {
-    /// Seconds until nothing is owed, at the present rate; `None` while nothing is repaired.
+    /// Returns the seconds until the backlog is cleared at the current rate, or `None` if the rate
+    /// is zero.
     #[must_use]
     pub fn eta_seconds(&self) -> Option<u64> {
         if self.remaining_bytes == 0 {
@@ -56,7 +59,7 @@ impl RepairStatus {
     }
 }
 
-/// The repair as others see it. Cheap to clone.
+/// A shared handle to the repair status. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct RepairHandle(Arc<Shared>);
 
@@ -67,14 +70,14 @@ struct Shared {
 }
 
 impl RepairHandle {
-    /// How it is now.
+    /// Returns the current status.
     #[must_use]
     pub fn status(&self) -> RepairStatus {
         let status = self.0.status.lock();
         status.clone()
     }
 
-    /// Tells when what is owed has become more or less, or lies elsewhere.
+    /// Returns a receiver that is notified when the repair backlog changes.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<()> {
         self.0.changes.subscribe()

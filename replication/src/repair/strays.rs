@@ -1,4 +1,5 @@
-//! Deletes the strays that repairs, moves and re-encodes have left, once their replacements were read back.
+//! Deletes strays, the leftover fragments of repairs, moves and re-encodes, once their replacements
+//! have been read back.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,19 +15,21 @@ use crate::moves::Mover;
 use crate::sweep::Cutoff;
 use crate::worker::WorkError;
 
-/// Strays of one step.
+/// Maximum strays per step.
 const STRAYS: usize = 128;
-/// What one step reads back: a few seconds of one disk, and far less while repairs wait.
+/// Bytes that one step reads back: a few seconds of one disk, and far less while repairs are
+/// waiting.
 const READ_BACK_BYTES: u64 = 512 << 20;
 const BESIDE_REPAIRS_BYTES: u64 = 16 << 20;
-/// A pass reads the strays that are not due too. If that takes longer than this, passes become rarer.
+/// A pass also scans the strays that are not yet due. If the scan takes longer than this, passes
+/// run less often.
 const SLOW_SCAN: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// One pass over the strays.
 pub(super) struct StrayPass {
-    /// The unfinished drives, each with its last checked stray. The drive that is furthest behind is next. So all drives
-    /// gain space together, and `read_back` remembers at most a page for each.
+    /// The unfinished drives, each with its last checked stray. The drive that is furthest behind
+    /// goes next, so all drives gain space evenly and `read_back` holds at most one page per drive.
     cursors: BTreeSet<(Option<FragmentId>, DriveId)>,
     read_back: ReadBack,
     scan_took: Duration,
@@ -34,7 +37,7 @@ pub(super) struct StrayPass {
 
 /// The inputs of one step.
 pub(super) struct StrayStep<'a> {
-    /// For the old copies on the [next drive](StrayPass::next_drive).
+    /// The cutoff for old copies on the [next drive](StrayPass::next_drive).
     pub(super) cutoff: Cutoff,
     pub(super) mover: &'a Mover,
     pub(super) marks: Option<&'a Marks>,
@@ -43,7 +46,8 @@ pub(super) struct StrayStep<'a> {
 }
 
 impl StrayStep<'_> {
-    /// A large read-back waits for the repairs, unless they may need its space.
+    /// Returns the read-back budget. A large read-back is postponed until after the repairs, unless
+    /// they may need the space that it frees.
     fn budget(&self) -> Budget {
         let is_space_low = self.cutoff.sooner_ms() > 0;
         let (total_bytes, largest_bytes) = match (self.has_repairs, is_space_low) {
@@ -78,7 +82,7 @@ impl StrayPass {
         self.cursors.first().map(|(_, drive)| *drive)
     }
 
-    /// Checks the next strays of one drive; whether the pass is over.
+    /// Checks the next strays of one drive. Returns whether the pass is over.
     pub(super) async fn step(&mut self, step: &StrayStep<'_>) -> Result<bool, WorkError> {
         let Some((after, drive)) = self.cursors.pop_first() else {
             return Ok(true);
@@ -109,7 +113,7 @@ impl StrayPass {
         Ok(self.cursors.is_empty())
     }
 
-    /// How long to wait before the next pass.
+    /// Returns how long to wait before the next pass.
     pub(super) fn pause(&self) -> Duration {
         match self.scan_took < SLOW_SCAN {
             true => Duration::ZERO,
@@ -117,7 +121,7 @@ impl StrayPass {
         }
     }
 
-    /// [`Self::sweep`], of fewer strays if a blob's rows are damaged.
+    /// Calls [`Self::sweep`], and retries with fewer strays if a blob's rows are corrupt.
     async fn sweep_around_damage(
         &mut self,
         step: &StrayStep<'_>,
@@ -136,8 +140,8 @@ impl StrayPass {
         }
     }
 
-    /// Checks one or more strays from the front of `due`, and deletes those that nothing needs. Returns how many it
-    /// checked, or `None` if the drive's mark can't be read.
+    /// Checks one or more strays from the front of `due`, and deletes those that are no longer
+    /// needed. Returns how many it checked, or `None` if the drive's mark can't be read.
     async fn sweep(
         &mut self,
         step: &StrayStep<'_>,
@@ -149,7 +153,7 @@ impl StrayPass {
         }
         let is_replaced = self.read_back.check(step.mover, drive, due, step.budget());
         let is_replaced = is_replaced.await?;
-        // Again, because the read-back may take long.
+        // Read the mark again, because the read-back may have taken a long time.
         let Ok(mark) = step.mark_of(drive).await else {
             return Ok(None);
         };
@@ -163,7 +167,8 @@ impl StrayPass {
     }
 }
 
-/// Deletes the `surplus` strays that the metadata dooms, and finishes the `interrupted` deletions that block a repair.
+/// Deletes the `surplus` strays that the metadata marks as doomed, and finishes the `interrupted`
+/// deletions that block a repair.
 async fn delete(
     step: &StrayStep<'_>,
     drive: DriveId,
@@ -199,9 +204,9 @@ async fn delete(
     Ok(())
 }
 
-/// Those of the `kept` strays whose deletion was interrupted, and whose fragment has been lost since. The repair can't
-/// use a doomed stray or write to its drive, which may be the only one left. So the deletion is finished, provided that
-/// k other fragments are present.
+/// Returns the `kept` strays whose deletion was interrupted and whose replacement has since been
+/// lost. The repair can neither use a doomed stray nor write to its drive, which may be the only
+/// drive left. The deletion is therefore finished, provided that k other fragments are present.
 async fn blocking_a_repair(
     mover: &Mover,
     drive: DriveId,

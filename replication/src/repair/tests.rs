@@ -1,5 +1,5 @@
-//! Repairs over real metadata and drives in memory: what is made anew, what is only looked at, what
-//! is left behind, and what a crash, a delete or a lost drive does in between.
+//! Tests repair with real metadata and in-memory drives: which fragments are rebuilt, only checked,
+//! or left as strays, and the effect of a crash, a delete or a lost drive during a repair.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::testing::{HOUR_MS, World, rounds};
 
 mod strays;
 
-/// Long enough that what comes before it is over.
+/// How long a drive must be missing before it counts as lost.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
 fn repairer(world: &World) -> (Repairer, RepairHandle) {
@@ -73,7 +73,8 @@ async fn debts(world: &World) -> u64 {
     world.metadata.totals().await.unwrap().debts
 }
 
-/// Every fragment is whole on the drive that the placement names, each on another.
+/// Asserts that every fragment is intact on the drive that the placement names, and that the drives
+/// are distinct.
 async fn assert_whole(world: &World, blob: BlobId) {
     let page = world.metadata.placements_page(None, 100).await.unwrap();
     let location = page.into_iter().find(|placed| placed.blob == blob).unwrap();
@@ -85,7 +86,7 @@ async fn assert_whole(world: &World, blob: BlobId) {
     }
 }
 
-/// Blobs that can't be repaired fill more than a task, and their debts are older.
+/// The unrepairable blobs fill more than one task, and their debts are older.
 #[tokio::test]
 async fn what_can_be_repaired_does_not_wait_for_what_cannot() {
     let world = World::new().await;
@@ -108,7 +109,7 @@ async fn what_can_be_repaired_does_not_wait_for_what_cannot() {
     assert_eq!(debts(&world).await, 3 * beyond_help.len() as u64);
 }
 
-/// The paces that a repair of many blobs chooses between its steps.
+/// Repairs many blobs and returns the paces that the worker chose between steps.
 async fn paces(world: &World, lost: &[u8]) -> BTreeSet<u8> {
     for number in 0..12 {
         let blob = world.put(&format!("film {number}")).await;
@@ -117,7 +118,7 @@ async fn paces(world: &World, lost: &[u8]) -> BTreeSet<u8> {
             world.store.lose(drive, &fragment(world, blob, *index));
         }
     }
-    // The puts above are the load of the first sample.
+    // The first load sample still includes the puts above.
     tokio::time::pause();
     for _ in 0..2 {
         tokio::time::advance(Duration::from_secs(5)).await;
@@ -153,7 +154,8 @@ async fn the_default_pace_is_full_while_all_gateways_are_idle_or_no_redundancy_i
     }
 }
 
-/// Otherwise a throttled repair, or one behind a long queue of the index, starts over before it gets any further.
+/// Otherwise a repair that is throttled, or that must read many pages of the index, would restart
+/// before making progress.
 #[test]
 fn rests_and_pages_without_debts_postpone_the_next_start_of_a_round() {
     let (mut round, second) = (Round::new(), Duration::from_secs(1));
@@ -234,7 +236,7 @@ async fn with_no_other_drive_a_rotten_one_is_replaced_only_if_the_others_are_wel
             .store
             .set_state(others[other], DriveState::Missing, "pulled out");
     }
-    // Only three others can be read: nothing is deleted.
+    // Only three other fragments are readable, so nothing is deleted.
     let (mut repair, handle) = repairer(&world);
     rounds(&mut repair).await;
     assert_eq!(world.store.list(drive, None, 10).await.unwrap(), [id]);
@@ -257,7 +259,8 @@ async fn what_two_lost_drives_held_is_made_anew_and_then_two_others_may_go() {
         world.put("b").await,
         world.put("c").await,
     ];
-    // Chosen first: drives are in the order of their ids, and a new one may come anywhere.
+    // Choose these before adding drives: drives are sorted by id, so a new drive can change the
+    // indexes.
     let gone = [world.drive(1), world.drive(4)];
     add_drive(&world);
     add_drive(&world);
@@ -281,7 +284,7 @@ async fn what_two_lost_drives_held_is_made_anew_and_then_two_others_may_go() {
     for blob in blobs {
         assert_whole(&world, blob).await;
     }
-    // What lies on a lost drive waits for it; when it is back it is surplus, and goes.
+    // Strays on a lost drive stay recorded until it returns. They are then surplus and are deleted.
     world.clock.advance_ms(HOUR_MS);
     rounds(&mut repair).await;
     assert_eq!(world.metadata.stray_count().await.unwrap(), owed);
@@ -304,7 +307,7 @@ async fn a_blob_deleted_during_its_repair_leaves_nothing() {
     let drive = report(&world, blob, 3, DebtKind::Missing).await;
     world.store.set_state(drive, DriveState::Missing, "away");
     let (mut repair, _) = repairer(&world);
-    // The walk has found it; then it is deleted and swept.
+    // The walk finds the blob, which is then deleted and swept.
     assert_eq!(repair.work().await.unwrap(), Progress::Busy);
     world.delete("film").await;
     world.clock.advance_ms(HOUR_MS);
@@ -327,7 +330,7 @@ async fn a_repair_that_died_after_its_write_is_finished_by_the_next() {
     let new = add_drive(&world);
     let drive = report(&world, blob, 3, DebtKind::Missing).await;
     world.store.set_state(drive, DriveState::Missing, "away");
-    // As far as one got: reserved and written, not settled.
+    // Simulate a crashed repair: the target is reserved and written, but not committed.
     let page = world.metadata.owed_page(None, 100).await.unwrap();
     let location = page[0].blob.clone();
     let targets = vec![(FragmentIndex(3), new)];
@@ -381,7 +384,7 @@ async fn what_was_repaired_is_counted_again_soon() {
     rounds(&mut census).await;
     assert_eq!(risk.borrow().as_ref().unwrap().at_risk(), 1);
     rounds(&mut repair).await;
-    // Long before the count grows old.
+    // The census must wake up long before its periodic recount.
     let soon = Duration::from_secs(25);
     tokio::time::timeout(soon, census.wait()).await.unwrap();
     rounds(&mut census).await;

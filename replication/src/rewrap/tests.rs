@@ -1,4 +1,4 @@
-//! A rotation, finished by the worker: every row, whatever comes in between.
+//! Tests that the worker finishes a rotation for every row, despite crashes and concurrent changes.
 
 use std::assert_matches;
 
@@ -71,7 +71,7 @@ async fn a_rotation_reaches_every_row_and_frees_the_old_key() {
         "in use"
     );
     assert_eq!(worker.work().await.unwrap(), Progress::Busy);
-    // The process dies, and the next one goes on.
+    // The process dies, and its successor continues.
     let mut worker = Rewrapper::new(world.metadata.clone(), keyring.clone());
     run_until_idle(&mut worker).await;
 
@@ -79,7 +79,8 @@ async fn a_rotation_reaches_every_row_and_frees_the_old_key() {
         let (by_now, wrapped_now) = seal_of(&world, key).await;
         assert_eq!(by_now, new);
         assert_ne!(wrapped_now, *wrapped);
-        // The data key is the same: what it is under the old wrapping, wrapped again, opens alike.
+        // Only the wrapping has changed: both the new and the old wrapped key can still be
+        // unwrapped.
         assert!(
             keyring
                 .unwrap(&by_now, blob.as_bytes(), &wrapped_now)
@@ -109,7 +110,7 @@ async fn nothing_is_published_under_a_retired_key() {
     let late = keyring.clone();
     let old = keyring.wrapping().unwrap().id().to_string();
     assert!(world.metadata.retire_master_key(&old).await.unwrap());
-    // A gateway that has not heard of it yet.
+    // Simulate a gateway that does not yet know that the key is retired.
     let receipt = world.write(BlobId::generate()).await;
     let (by, wrapped_key) = late
         .wrap(receipt.blob.as_bytes(), &DataKey::random())

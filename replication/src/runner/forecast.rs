@@ -1,4 +1,4 @@
-//! How long a piece of work will take, from how long it took so far.
+//! Estimates a job's remaining time from its progress so far.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use holdfast_runtime::time_left;
 
 use crate::worker::Advance;
 
-/// Watches one worker advance. A piece of work that begins anew begins a new forecast.
+/// Tracks one worker's progress. The estimate is reset when the worker starts a new job.
 #[derive(Debug, Default)]
 pub(super) struct Forecast {
     began: Option<(Instant, u64)>,
@@ -14,7 +14,8 @@ pub(super) struct Forecast {
 }
 
 impl Forecast {
-    /// How long it will take from now on; `None` while nothing is known.
+    /// Records progress and returns the estimated remaining time, or `None` if there is no data
+    /// yet.
     pub(super) fn after(&mut self, advance: Advance) -> Option<Duration> {
         self.at(Instant::now(), advance)
     }
@@ -54,8 +55,8 @@ mod tests {
         assert_eq!(forecast.at(at(60), advance(100)), minutes(2));
         assert_eq!(forecast.at(at(120), advance(200)), minutes(1));
         assert_eq!(forecast.at(at(130), advance(300)), minutes(0));
-        // The next piece of work knows nothing of this one, and one that is taken up in its middle
-        // does not count what was done before.
+        // The next job starts with a fresh estimate. A resumed job does not count its earlier
+        // progress.
         assert_eq!(forecast.at(at(500), advance(150)), None);
         assert_eq!(forecast.at(at(560), advance(200)), minutes(2));
     }

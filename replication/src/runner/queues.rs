@@ -1,7 +1,7 @@
-//! One poll of the database for all idle workers of a process.
+//! Polls the database once for all idle workers of a process.
 //!
-//! A worker that names its [`Queue`] takes no step while that is empty. The poll is only a hint: while it fails
-//! or is late, every worker polls for itself.
+//! A worker that names its [`Queue`] takes no step while that queue is empty. The poll is only a
+//! hint: while it fails or is late, every worker polls for itself.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -14,12 +14,12 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::worker::Worker;
 
-/// The queues that had work at the last poll; `None` if that is not known.
+/// The queues that had work at the last poll, or `None` if unknown.
 pub(super) type Pending = watch::Sender<Option<BTreeSet<Queue>>>;
 
-/// Keeps `pending` up to date until it is dropped.
+/// Keeps `pending` up to date until the future is dropped.
 pub(super) async fn poll(metadata: Metadata, pending: Pending) {
-    // Its queries are function calls.
+    // An embedded database needs no shared poll, because its queries are function calls.
     if metadata.is_embedded() {
         return;
     }
@@ -53,7 +53,8 @@ pub(super) async fn wait_for_work(worker: &mut dyn Worker, pending: &Pending) {
 }
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// Steps also refresh gauges and remove rows that expire after days.
+/// Even an idle worker takes a step this often, because steps also refresh gauges and remove
+/// expired rows.
 const LONGEST_IDLE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! What the workers are at, as an operator sees it, and what an operator told them.
+//! The status of the workers as shown to operators, and the settings that operators gave them.
 //!
-//! Orders (pace, pause) are by name and outlive the workers: one that starts later under that name,
-//! as the scrub of a drive that is added, follows them too.
+//! Orders (pace and pause) are kept by worker name and outlive the workers. They also apply to a
+//! worker that starts later under the same name, such as the scrub of a newly added drive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,25 +14,25 @@ use tokio::sync::Notify;
 
 use crate::worker::{Advance, Worker};
 
-/// What a worker is at.
+/// The state of a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WorkerState {
-    /// It has work.
+    /// The worker has work.
     Busy,
-    /// It waits for work.
+    /// The worker is waiting for work.
     Idle,
-    /// Its last step failed; it will try again.
+    /// The last step failed and will be retried.
     Failing,
-    /// Another process has its lease.
+    /// Another process holds the worker's lease.
     Standby,
-    /// An operator paused it.
+    /// An operator paused the worker.
     Paused,
-    /// It has ended, because the process stops.
+    /// The worker has exited, because the process is stopping.
     Stopped,
 }
 
 impl WorkerState {
-    /// Its name, as people and programs see it.
+    /// Returns the state's name as shown to users and programs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -46,53 +46,53 @@ impl WorkerState {
     }
 }
 
-/// A worker as an operator sees it.
+/// A worker's status, as shown to operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerStatus {
-    /// Its name.
+    /// The worker's name.
     pub name: &'static str,
-    /// What it works on, where there is one for each of several things.
+    /// The item that the worker handles, such as a drive, if there is one worker per item.
     pub subject: Option<String>,
-    /// What it is at.
+    /// The worker's current state.
     pub state: WorkerState,
-    /// What it has done or is doing, in its own words.
+    /// The worker's own description of its progress.
     pub doing: String,
-    /// How far it is, where it knows.
+    /// The progress of the current job, if the worker reports it.
     pub advance: Option<Advance>,
-    /// How long it will take at the present rate.
+    /// Estimated remaining time at the current rate.
     pub eta: Option<Duration>,
-    /// Steps that failed since the process began.
+    /// Number of failed steps since the process started.
     pub errors: u64,
     /// The last failure, if the last step failed.
     pub last_error: Option<String>,
-    /// The share of the time that it works while it has work, in percent.
+    /// The share of the time that the worker runs while it has work, in percent.
     pub pace_percent: u8,
-    /// Who may run it, where only one process at a time may.
+    /// The lease holder, for a worker that may run in only one process at a time.
     pub lease: Option<LeaseStatus>,
 }
 
-/// Whose a worker's lease is.
+/// The holder of a worker's lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseStatus {
-    /// The process that holds it, in its own words.
+    /// The holding process's description of itself.
     pub holder: String,
-    /// Whether that is this one.
+    /// Whether this process is the holder.
     pub is_ours: bool,
-    /// Since when, in milliseconds since 1970.
+    /// When the holder acquired the lease, in milliseconds since 1970.
     pub since_ms: u64,
 }
 
-/// What an operator told all workers of one name.
+/// An operator's settings for all workers with one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Orders {
-    /// The share of the time, in percent; `None`: as by default.
+    /// The share of the time to work, in percent, or `None` for the default.
     pub pace: Option<u8>,
-    /// Whether they rest until told otherwise.
+    /// Whether the workers are paused until an operator resumes them.
     pub paused: bool,
 }
 
 impl Orders {
-    /// The share of the time that holds for a worker with this usual one, in percent.
+    /// Returns the effective pace in percent for a worker whose default is `usual`.
     #[must_use]
     pub fn pace_percent(self, usual: u8) -> u8 {
         self.pace.unwrap_or(usual).clamp(1, 100)
@@ -106,7 +106,7 @@ pub struct WorkerTable(Arc<Mutex<Rows>>);
 #[derive(Debug, Default)]
 struct Rows {
     next: u64,
-    /// In the order they were started.
+    /// The workers, in the order they were started.
     rows: BTreeMap<u64, Row>,
     orders: BTreeMap<String, Orders>,
     saves_begun: u64,
@@ -129,7 +129,7 @@ struct Row {
 }
 
 impl WorkerTable {
-    /// Each worker as it is now, in the order they were started.
+    /// Returns the current status of each worker, in the order they were started.
     #[must_use]
     pub fn list(&self) -> Vec<WorkerStatus> {
         let table = self.0.lock();
@@ -144,8 +144,8 @@ impl WorkerTable {
         statuses.collect()
     }
 
-    /// Tells all workers of a name what to do from their next step on. Returns what holds now;
-    /// `None`: there is no such worker.
+    /// Changes the orders of all workers with this name, effective from their next step. Returns
+    /// the new orders, or `None` if there is no such worker.
     pub fn order(&self, name: &str, change: impl FnOnce(&mut Orders)) -> Option<Orders> {
         let mut table = self.0.lock();
         if !table.rows.values().any(|row| row.status.name == name) {
@@ -161,16 +161,16 @@ impl WorkerTable {
         Some(now)
     }
 
-    /// Gives all workers of a name another share of the time, 1 to 100 percent, from their next
-    /// step on. Returns whether there is such a worker.
+    /// Sets the pace of all workers with this name (1 to 100 percent), effective from their next
+    /// step. Returns whether there is such a worker.
     #[must_use]
     pub fn set_pace(&self, name: &str, percent: u8) -> bool {
         let pace = Some(percent.clamp(1, 100));
         self.order(name, |orders| orders.pace = pace).is_some()
     }
 
-    /// Orders that were given in an earlier life of the process, also for workers that are yet to
-    /// start.
+    /// Restores orders that were given before the process restarted. They also apply to workers
+    /// that have not started yet.
     pub fn remember(&self, name: &str, orders: Orders) {
         self.0.lock().orders.insert(name.to_owned(), orders);
     }
@@ -207,19 +207,19 @@ impl WorkerTable {
         Ok(())
     }
 
-    /// Has all workers of a name look for work now. Returns whether there is such a worker.
+    /// Makes all workers with this name check for work now. Returns whether there is such a worker.
     #[must_use]
     pub fn wake(&self, name: &str) -> bool {
         self.0.lock().nudge(name)
     }
 
-    /// What holds for workers of a name.
+    /// Returns the orders for workers with this name.
     #[must_use]
     pub fn orders(&self, name: &str) -> Orders {
         self.0.lock().orders.get(name).copied().unwrap_or_default()
     }
 
-    /// Whether this process holds the lease of one of these workers.
+    /// Returns whether this process holds the lease of one of these workers.
     pub(crate) fn holds_lease(&self, names: &[&str]) -> bool {
         let mut named = self
             .list()

@@ -1,5 +1,5 @@
-//! A worker's lease, as its runner sees it: asked for before a step, put around what the worker
-//! changes, and renewed meanwhile.
+//! Manages a worker's lease for the runner: acquires it before a step, fences the worker's metadata
+//! changes with it, and renews it in the background.
 
 use std::time::Duration;
 
@@ -12,29 +12,29 @@ use super::table::{LeaseStatus, WorkerState, WorkerTable};
 use crate::lease::{Lease, Leases, Standing};
 use crate::worker::Worker;
 
-/// See the module.
+/// One worker's lease and the term that the worker currently runs under.
 pub(super) struct Tenure {
     leases: Leases,
     lease: Lease,
-    /// The worker's own handle, under no fence.
+    /// The worker's original handle, without a fence.
     metadata: Metadata,
-    /// What the worker is under now.
+    /// The lease generation that the worker currently runs under.
     generation: Option<u64>,
 }
 
-/// Whose turn it is.
+/// The result of trying to acquire the lease.
 pub(super) enum Turn {
-    /// This process's: the worker is under its lease.
+    /// This process holds the lease, and the worker is fenced by it.
     Ours,
-    /// Another's; when to ask again.
+    /// Another process holds the lease. Retry after this time.
     Theirs(Duration),
-    /// The database could not be asked.
+    /// The database query failed.
     Unknown(MetadataError),
 }
 
 impl Tenure {
-    /// For a worker that needs a lease where there are any. It can change nothing before its first
-    /// turn.
+    /// Returns `None` unless leases are in use and the worker needs one. The worker can't change
+    /// any metadata until it first acquires the lease.
     pub(super) fn new(leases: Option<&Leases>, worker: &mut dyn Worker) -> Option<Self> {
         let leases = leases?.clone();
         let name = leases.name(worker.lease(), worker.is_regional());
@@ -49,9 +49,10 @@ impl Tenure {
         })
     }
 
-    /// Asks whose turn it is, and readies the worker for it.
+    /// Tries to acquire the lease, and updates the worker's fence and status accordingly.
     pub(super) async fn turn(&mut self, worker: &mut dyn Worker, seat: &Seat<'_>) -> Turn {
-        // No lease can be taken. The status reports that once for all workers, and none backs off: repair is urgent afterwards.
+        // No lease can be taken while the journal is stopped. The status reports that once for all
+        // workers. They don't back off, because repair is urgent afterwards.
         if self.generation.is_none() && self.is_journal_stopped() {
             show_standby(seat, None);
             return Turn::Theirs(Duration::from_secs(1));
@@ -115,7 +116,7 @@ impl Tenure {
         Turn::Theirs(self.leases.renew_every())
     }
 
-    /// Lets the worker know where its lease was lost meanwhile.
+    /// Notifies the worker if its lease has been lost.
     pub(super) fn notice(&mut self, worker: &mut dyn Worker, seat: &Seat<'_>) {
         if self.lease.generation() != self.generation {
             self.give_up_term(worker);
@@ -123,7 +124,7 @@ impl Tenure {
         }
     }
 
-    /// The lease is lost, whatever it seems.
+    /// Treats the lease as lost, even if it still appears valid locally.
     pub(super) fn give_up(&mut self, worker: &mut dyn Worker) {
         self.lease.lose();
         self.give_up_term(worker);
@@ -146,7 +147,7 @@ fn show_standby(seat: &Seat<'_>, lease: Option<LeaseStatus>) {
     });
 }
 
-/// Returns when the lease is lost; never where there is none.
+/// Returns once the lease is lost. Never returns for a worker without a lease.
 pub(super) async fn lost(tenure: Option<&Tenure>) {
     match tenure {
         Some(tenure) => tenure.lease.lost().await,
@@ -154,7 +155,8 @@ pub(super) async fn lost(tenure: Option<&Tenure>) {
     }
 }
 
-/// Renews the leases of a process for as long as it is let, and sees what operators told another.
+/// Renews the leases of this process until cancelled, and picks up orders that operators gave
+/// through other processes.
 pub(super) async fn keep(leases: Leases, table: WorkerTable) {
     loop {
         tokio::time::sleep(leases.renew_every()).await;

@@ -1,4 +1,5 @@
-//! Every write is read again three times in its time, and damage in between is told and owed.
+//! Tests that a sampled write is read back three times on schedule, and that damage is reported and
+//! queued for repair.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ const RULE: SampleRule = SampleRule {
     after_seconds: [60, 3600, 86_400],
 };
 
-/// Looks until nothing is due.
+/// Runs the worker until no sample is due.
 async fn look_at_all(worker: &mut Sampler) -> SampleReport {
     while worker.work().await.unwrap() == Progress::Busy {}
     *worker.report.borrow()

@@ -1,4 +1,4 @@
-//! Spreading over real metadata and drives in memory.
+//! Tests spreading with real metadata and in-memory drives.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::repair::Repairer;
 use crate::testing::{World, rounds};
 use crate::worker::Worker;
 
-/// A world, and the workers that say where its blobs lie.
+/// A test store with the workers that count and move its blobs.
 struct Field {
     world: World,
     census: Census,
@@ -23,8 +23,9 @@ struct Field {
 }
 
 impl Field {
-    /// Drives by the node of each, whose first letter is its zone, and their sizes. All say that they
-    /// have as much room, so that writes fill them alike, and the rebalance has to move.
+    /// Creates one drive per node name and size. The first letter of the node name is its zone. All
+    /// drives report the same free space, so writes fill them equally and the rebalance has work to
+    /// do.
     async fn new(drives: &[(&str, u64)]) -> Self {
         let template = MemoryStore::with_drives(1, 1).drives().remove(0);
         let drives = drives.iter().map(|(node, size)| Drive {
@@ -77,7 +78,7 @@ impl Field {
         }
     }
 
-    /// A new count of the blobs that lie badly.
+    /// Runs a new count of the misplaced blobs.
     async fn count(&mut self) -> Misplaced {
         ManualClock::advance_ms(&self.world.clock, 1);
         rounds(&mut self.census).await;
@@ -90,7 +91,7 @@ impl Field {
             .misplaced
     }
 
-    /// Counts, and spreads what was found; how many fragments moved.
+    /// Counts and spreads the misplaced blobs. Returns the number of fragments moved.
     async fn spread(&mut self) -> u64 {
         let before = self.handle.status().moved_fragments;
         self.count().await;
@@ -98,8 +99,8 @@ impl Field {
         self.handle.status().moved_fragments - before
     }
 
-    /// Requires that each blob has all its fragments, each whole and on a drive of its own, and gives
-    /// the most that a zone has of any.
+    /// Asserts that all fragments of each blob are intact and on distinct drives. Returns the
+    /// highest number of fragments of one blob in one zone.
     async fn most_in_one_zone(&self) -> usize {
         let drives = self.world.store.drives();
         let zone_of = |id: &DriveId| &drives.iter().find(|drive| drive.id == *id).unwrap().zone;
@@ -188,7 +189,7 @@ async fn what_can_not_move_now_is_tried_again() {
     assert_eq!(field.most_in_one_zone().await, 2);
 }
 
-/// Neither moves what the other would move back, with drives of very different sizes.
+/// Neither worker undoes the other's moves, even with drives of very different sizes.
 #[tokio::test]
 async fn it_and_the_rebalance_come_to_rest() {
     let drives = [
@@ -206,7 +207,8 @@ async fn it_and_the_rebalance_come_to_rest() {
         ("c2", 3),
     ];
     let mut field = Field::new(&drives).await;
-    // The last comes with the rest of its zone, when all is written: the rebalance has to fill it.
+    // The last drive comes online with the rest of its zone after all writes, so the rebalance has
+    // to fill it.
     let late = field.world.store.drives()[11].id;
     let away = DriveState::NotResponding;
     field.world.store.set_state(late, away, "");

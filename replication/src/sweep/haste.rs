@@ -1,12 +1,14 @@
-//! Decides when garbage may be deleted: after its grace period, or within seconds while drives are short of
-//! space, and in neither case while a read in progress needs it.
+//! Decides when garbage may be deleted: after its grace period, or within seconds while drives are
+//! low on space, but never while a running read needs it.
 //!
-//! Each gateway reports the versions of its long reads, and a time that covers all its other reads, including
-//! those that begin after the report ([`GatewayReads`]). A listed version stays. Any other may go if it was removed
-//! before the time of every report, because a read that begins after a removal does not find the version.
+//! Each gateway reports the versions of its long reads, and a time before which none of its other
+//! reads began, including reads that begin after the report ([`GatewayReads`]). A listed version is
+//! kept. Any other version may be deleted if it was removed before the time in every report,
+//! because a read that begins after a removal does not find the version.
 //!
-//! A gateway that stops reporting may be dead, frozen or cut off from the database. Its listed versions stay for
-//! one grace period. Its time holds back the other garbage for [`SILENCE`] at most.
+//! A gateway that stops reporting may be dead, frozen or cut off from the database. Its listed
+//! versions are kept for one grace period. Its reported time delays the other garbage by at most
+//! [`SILENCE`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,13 +20,13 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Drive, DriveState};
 use uuid::Uuid;
 
-/// See the module.
+/// The policy that decides when garbage may be deleted.
 #[derive(Clone)]
 pub struct Haste {
     blobs: Blobs,
     grace: Duration,
     was_short: bool,
-    /// When space was last seen to be short.
+    /// When space was last found to be low.
     short_ms: Option<u64>,
 }
 
@@ -32,15 +34,17 @@ pub struct Haste {
 #[derive(Debug)]
 pub(crate) struct Cutoff {
     taken: Instant,
-    /// How long before the end of its grace period garbage was unneeded at `taken`; negative: how long after.
+    /// How long before the end of its grace period garbage is no longer needed, as of `taken`. A
+    /// negative value means after the end.
     unneeded_ms: i64,
     is_short: bool,
-    /// The versions whose bytes stay.
+    /// The versions that are being read and must be kept.
     pub(super) being_read: Arc<BTreeSet<Uuid>>,
 }
 
 impl Haste {
-    /// For bytes that are kept for `grace`. `blobs` has the drives, and the reads of this process.
+    /// Creates the policy for a grace period of `grace`. `blobs` provides the drives and the reads
+    /// of this process.
     #[must_use]
     pub const fn new(blobs: Blobs, grace: Duration) -> Self {
         Self {
@@ -51,7 +55,7 @@ impl Haste {
         }
     }
 
-    /// Collects the reads of this process and the reports of all gateways.
+    /// Computes the cutoff from the reads of this process and the reports of all gateways.
     pub(super) async fn cutoff(&mut self, metadata: &Metadata) -> Result<Cutoff, MetadataError> {
         self.check_space(metadata);
         let mut cutoff = self.earliest_cutoff(metadata).await?;
@@ -59,7 +63,7 @@ impl Haste {
         Ok(cutoff)
     }
 
-    /// The same for a caller that knows that space is short.
+    /// Computes the cutoff for a caller that already knows that space is low.
     pub(crate) async fn earliest_cutoff(
         &self,
         metadata: &Metadata,
@@ -79,11 +83,11 @@ impl Haste {
         Ok(cutoff)
     }
 
-    /// Must be called often: a drive that refuses a write too large for it is full for a second at most.
-    /// Returns whether space is short.
+    /// Returns whether space is low. Must be called often: a drive that rejects a write as too
+    /// large is reported as full for at most a second.
     pub(super) fn check_space(&mut self, metadata: &Metadata) -> bool {
         let now_ms = metadata.now_ms();
-        // The embedded database often shares a disk with the drives, and has a reserve of its own.
+        // The embedded database often shares a disk with the drives, and has its own reserve.
         let is_database_full = metadata.is_embedded() && metadata.writable().is_err();
         if is_database_full || self.blobs.known_drives().iter().any(is_short) {
             self.short_ms = Some(now_ms);
@@ -107,7 +111,7 @@ impl Haste {
 }
 
 impl Cutoff {
-    /// Garbage goes when its grace period ends.
+    /// Returns a cutoff that allows deletion when the grace period ends.
     pub(crate) fn after_grace() -> Self {
         Self {
             taken: Instant::now(),
@@ -117,8 +121,9 @@ impl Cutoff {
         }
     }
 
-    /// How many milliseconds before the end of its grace period garbage may go now; negative: how many after.
-    /// It falls as time passes, because reads that began after this cutoff was taken are not in it.
+    /// Returns how many milliseconds before the end of its grace period garbage may be deleted now.
+    /// A negative value means after the end. The value decreases over time, because the cutoff does
+    /// not cover reads that began after it was taken.
     pub(crate) fn sooner_ms(&self) -> i64 {
         let sooner_ms = self
             .unneeded_ms
@@ -140,7 +145,7 @@ impl Cutoff {
         if silence >= SILENCE {
             return;
         }
-        // The reads of a 0.4.0 gateway are unknown, and rely on the whole grace period.
+        // A 0.4.0 gateway does not report its reads, which rely on the full grace period.
         let allowed_ms = report.map_or(0, |report| {
             let age = Duration::from_millis(now_ms.saturating_sub(report.others_since_ms));
             unneeded_ms(Duration::from_millis(report.grace_ms), age)
@@ -149,10 +154,11 @@ impl Cutoff {
     }
 }
 
-/// How long before the end of `grace` garbage is older than a read of this age, and than the margin.
+/// Returns how long before the end of `grace` garbage is older than a read of age `oldest_read`
+/// plus a safety margin.
 fn unneeded_ms(grace: Duration, oldest_read: Duration) -> i64 {
     let kept_for = oldest_read + MARGIN.min(grace / 10);
-    // Rounded up.
+    // Subtracting 1 rounds `kept_for` up.
     millis(grace) - millis(kept_for) - 1
 }
 
@@ -160,19 +166,22 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Whether a drive that could take writes has next to no room for them.
+/// Returns whether an otherwise writable drive has almost no free space.
 fn is_short(drive: &Drive) -> bool {
     let is_low = drive.free_bytes < drive.capacity_bytes / SHORT_SHARE;
     drive.is_full() || (drive.state == DriveState::Online && is_low)
 }
 
-/// Below a fiftieth of its capacity a drive is short of room.
+/// A drive is low on space if less than a fiftieth of its capacity is free.
 const SHORT_SHARE: u64 = 50;
-/// The first deletes leave a drive barely above its reserve, so the sweep must not end with them.
+/// How long space still counts as low. The first deletes bring a drive only just above its reserve,
+/// so the early sweep must continue.
 const STAYS_SHORT_MS: u64 = 10 * 60_000;
-/// A removal is dated when its transaction begins, and reads still find the version until it commits.
+/// Safety margin. A removal is timestamped when its transaction begins, but reads still find the
+/// version until it commits.
 const MARGIN: Duration = Duration::from_secs(15);
-/// With the margin, a dead gateway keeps a full store full for less than a minute.
+/// How long a silent gateway delays deletion. Including the margin, a dead gateway keeps a full
+/// store full for less than a minute.
 const SILENCE: Duration = Duration::from_secs(30);
-/// A report counts at least this long, however short the grace period is.
+/// A report stays valid for at least this long, however short the grace period is.
 const THREE_REPORTS: Duration = Duration::from_secs(15);

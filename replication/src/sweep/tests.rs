@@ -1,4 +1,5 @@
-//! Sweeps over real metadata and drives in memory: what goes, what stays, and what a crash leaves.
+//! Tests the sweep with real metadata and in-memory drives: what is deleted, what is kept, and the
+//! state after a crash.
 
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, ReadsReport};
 use holdfast_storage_node::memory::MemoryFault;
@@ -8,7 +9,7 @@ use uuid::Uuid;
 use super::*;
 use crate::testing::{HOUR_MS, World};
 
-/// Steps until there is nothing more to do in this round.
+/// Runs the sweeper until the round is finished.
 async fn round(sweeper: &mut Sweeper) {
     while sweeper.work().await.unwrap() == Progress::Busy {}
 }
@@ -52,7 +53,7 @@ async fn removed_bytes_stay_for_the_grace_and_then_go() {
     );
 }
 
-/// What a read in progress or a backup may need stays though room is short.
+/// Data that a running read or a backup may need is kept even while space is low.
 #[tokio::test]
 async fn while_room_is_short_removed_bytes_go_before_their_grace_is_over() {
     let world = World::new().await;
@@ -98,11 +99,11 @@ async fn early_sweeping_continues_for_some_minutes_after_space_was_short() {
     }
 }
 
-/// A download may take longer than the grace.
+/// A download may take longer than the grace period.
 #[tokio::test]
 async fn what_an_older_read_needs_stays_after_its_grace() {
     let world = World::new().await;
-    // The reads are timed by a real clock, which does not go an hour for a test.
+    // Reads are timed by the real clock, which a test can't advance by an hour.
     let grace = Duration::from_millis(10);
     let mut sweeper = sweeper(&world).with_haste(Haste::new(world.blobs.clone(), grace));
     let blob = world.put("removed").await;
@@ -285,7 +286,7 @@ async fn a_sweep_that_was_cut_is_finished_by_the_next_process() {
     let blob = world.put("key").await;
     world.delete("key").await;
     world.clock.advance_ms(2 * HOUR_MS);
-    // Cut after the blob was declared dead and some fragments were deleted.
+    // Simulate a crash after the blob was declared dead and some fragments were deleted.
     let outcome = world
         .metadata
         .begin_sweep(blob, &world.region)

@@ -1,5 +1,5 @@
-//! An object read back and hashed, to compare with what was stored with it: its ETag where that is
-//! an MD5 (or the MD5 of the parts' MD5s), and its checksum.
+//! Reads an object back and compares its hashes with the stored ones: the checksum, and the ETag if
+//! that is an MD5 or the MD5 of the parts' MD5s.
 
 use std::ops::Range;
 
@@ -12,25 +12,25 @@ use holdfast_metadata::{Metadata, MetadataError};
 use md5::{Digest as _, Md5};
 use uuid::Uuid;
 
-/// What hashing an object said.
+/// The result of hashing an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Hashed {
-    /// Everything that could be compared is as it was stored.
+    /// All comparable hashes match.
     Same {
-        /// Bytes that were read.
+        /// Number of bytes read.
         bytes: u64,
     },
-    /// Something is not.
+    /// At least one hash does not match.
     Other(Vec<String>),
-    /// Its bytes can't be had.
+    /// The object's data can't be read.
     Unreadable(String),
-    /// There is nothing to compare with.
+    /// There is no stored hash to compare with.
     Nothing,
-    /// They are encrypted by a key that is not here.
+    /// The data is encrypted with a key that the verification does not have.
     Encrypted,
 }
 
-/// A version whose bytes are read.
+/// The version to read.
 pub(crate) struct Content {
     uid: Uuid,
     size: u64,
@@ -64,13 +64,13 @@ pub(crate) struct Reader<'r> {
     pub(crate) blobs: &'r Blobs,
 }
 
-/// What stopped it.
+/// The reason why reading an object stopped.
 pub(crate) enum Stopped {
-    /// The metadata could not be asked.
+    /// A metadata query failed.
     Metadata(MetadataError),
-    /// The bytes could not be read.
+    /// The data could not be read.
     Bytes(String),
-    /// They are sealed.
+    /// The data is encrypted.
     Sealed,
 }
 
@@ -87,7 +87,7 @@ impl From<GetError> for Stopped {
 }
 
 impl Reader<'_> {
-    /// Reads a version's bytes, if there is something to compare them with.
+    /// Reads and hashes a version's data, if it has a stored hash to compare with.
     pub(crate) async fn hash(
         &self,
         version: &Content,
@@ -102,9 +102,10 @@ impl Reader<'_> {
                 bytes: version.size,
             }),
             Ok(wrong) => Ok(Hashed::Other(wrong)),
-            // Rows that lead nowhere are this version's trouble, not the verification's.
+            // Corrupt rows are a finding about this version, not a failure of the verification.
             Err(Stopped::Metadata(MetadataError::Corrupt(why))) => Ok(Hashed::Unreadable(why)),
-            // It went with a region that an operator gave up, and is listed as lost.
+            // The version was lost with a region that an operator gave up, and is already listed as
+            // lost.
             Err(Stopped::Metadata(MetadataError::Lost)) => Ok(Hashed::Nothing),
             Err(Stopped::Metadata(error)) => Err(error),
             Err(Stopped::Bytes(why)) => Ok(Hashed::Unreadable(why)),
@@ -170,7 +171,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Feeds a range of the version to both.
+    /// Reads a range of the version and feeds it to both `whole` and `part`.
     async fn read(
         &self,
         version: &Content,
@@ -180,7 +181,7 @@ impl Reader<'_> {
     ) -> Result<(), Stopped> {
         let mut at = range.start;
         while at < range.end {
-            // A window at a time: an object of many small slices has many rows.
+            // Query one window at a time, because an object of many small slices has many rows.
             let window = at..range.end.min(at + WINDOW);
             for slice in self.metadata.slices(version.uid, window.clone()).await? {
                 if slice.seal.is_some() {
@@ -208,22 +209,22 @@ impl Reader<'_> {
     }
 }
 
-/// What there is to compare with.
+/// The stored hashes that can be compared.
 struct Plan<'v> {
-    /// The ETag, where it is the MD5 of the bytes.
+    /// The ETag, if it is the MD5 of the data.
     whole_md5: Option<&'v str>,
-    /// The checksum, where it is over the bytes.
+    /// The checksum, if it covers the entire data.
     whole_checksum: Option<&'v StoredChecksum>,
-    /// The ETag, where it is the MD5 of the parts' MD5s.
+    /// The ETag, if it is the MD5 of the parts' MD5s.
     parts_md5: Option<&'v str>,
-    /// The checksum, where it is over the parts' checksums.
+    /// The checksum, if it is computed from the parts' checksums.
     parts_checksum: Option<&'v StoredChecksum>,
 }
 
 impl<'v> Plan<'v> {
     fn of(version: &'v Content, attributes: &'v Attributes) -> Self {
-        // What a customer's key encrypts has a tag that only that key explains, an empty object
-        // too, which has no bytes that could say so.
+        // The ETag of an object encrypted with a customer key can be checked only with that key.
+        // This includes an empty object, which has no sealed blob that would reveal the encryption.
         let encryption = attributes.encryption.as_ref();
         let is_keyed = matches!(encryption, Some(Encryption::CustomerKey { .. }));
         let is_hex = |text: &str| {
@@ -258,7 +259,7 @@ struct OfParts {
     count: u64,
     md5: Option<Md5>,
     checksum: Option<Hasher>,
-    /// A part had no checksum of its own.
+    /// Whether any part lacked its own checksum.
     is_partial: bool,
 }
 
@@ -309,14 +310,14 @@ impl OfParts {
     }
 }
 
-/// Hashes over one run of bytes.
+/// Running hashes over one range of bytes.
 #[derive(Default)]
 struct Hashes {
     md5: Option<Md5>,
     checksum: Option<Hasher>,
 }
 
-/// The same, ended.
+/// The finished digests of one range of bytes.
 struct Done {
     md5: Option<Vec<u8>>,
     checksum: Option<Vec<u8>>,
@@ -379,7 +380,7 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
 
-/// Bytes of an object whose slices are asked for at once.
+/// Bytes of an object whose slices are fetched in one query.
 const WINDOW: u64 = 256 << 20;
-/// Parts of one question.
+/// Parts per query.
 const PARTS: usize = 1000;

@@ -1,9 +1,10 @@
-//! Blobs beside what the drives hold, a page of ids at a time, both ways.
+//! Compares the blobs in the metadata with the fragments on the drives, in both directions, one
+//! page of ids at a time.
 //!
-//! The page is one state of the metadata; the drives' lists are read after it. On a live store a
-//! write, a repair or a sweep may come in between, so nothing is reported that was seen once: a
-//! suspect is looked at again, its rows and its fragments by name, and only what is still wrong
-//! then is told.
+//! A page is one snapshot of the metadata, and the drives are listed afterwards. On a live store, a
+//! write, repair or sweep may happen in between, so a mismatch is never reported at first sight.
+//! The suspect's rows and fragments are read again individually, and only problems that persist are
+//! reported.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -22,17 +23,17 @@ use super::progress::Phase;
 use super::{OWNERS, Run, VerifyError, concerned, record};
 use crate::file_check::FileCheck;
 
-/// Where the walk over one drive's fragments is.
+/// The position in the listing of one drive's fragments.
 struct Cursor {
     drive: DriveId,
     after: Option<FragmentId>,
 }
 
-/// What a page wants: which fragments on which drives, those of removed blobs included.
+/// The fragments that a page expects on each drive, including those of deleted blobs.
 type Wanted = HashSet<(DriveId, FragmentId)>;
 
 impl Run<'_> {
-    /// Goes through all blobs and all fragments.
+    /// Checks all blobs and all fragments.
     pub(super) async fn fragments(&mut self, total: u64) -> Result<(), VerifyError> {
         self.watch.begin(Phase::Fragments, total);
         let drives = self.of.store.drives();
@@ -82,7 +83,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Lists what each drive has of the page's ids; judges what no placement names.
+    /// Lists each drive's fragments in the page's id range, and checks those that no placement
+    /// names.
     async fn list(
         &mut self,
         cursors: &mut [Cursor],
@@ -109,7 +111,7 @@ impl Run<'_> {
                         break;
                     }
                     cursor.after = Some(fragment.clone());
-                    // Of an earlier page: the drive was away when it was its turn.
+                    // The fragment belongs to an earlier page, during which the drive was offline.
                     if page_after.is_some_and(|after| fragment.blob <= after) {
                         continue;
                     }
@@ -130,7 +132,7 @@ impl Run<'_> {
         Ok(lists)
     }
 
-    /// What is there of a blob's current placement.
+    /// Returns the state of each fragment of a blob's current placement.
     async fn look(&self, blob: &BlobAudit, has: &Lists) -> Vec<Held> {
         let Some((placement, layout)) = judge::current(blob).filter(|_| blob.len > 0) else {
             return Vec::new();
@@ -160,7 +162,8 @@ impl Run<'_> {
                         Listed::No => Seen::Missing,
                         Listed::Unknown(why) => Seen::Unreadable(why),
                     };
-                    // What was found bad before looks good until its blocks are read.
+                    // A fragment that is recorded as damaged appears intact unless its blocks are
+                    // read.
                     let is_owed = blob
                         .debts
                         .iter()
@@ -179,7 +182,7 @@ impl Run<'_> {
             .await
     }
 
-    /// Looks into a fragment.
+    /// Checks a fragment's header, and in a deep verification also its blocks.
     async fn open(&self, location: &BlobLocation, drive: DriveId, id: &FragmentId) -> Seen {
         let header = FragmentHeader {
             id: id.clone(),
@@ -209,7 +212,8 @@ impl Run<'_> {
         }
     }
 
-    /// A blob that seemed wrong: on a live store it is looked at again, as it is now.
+    /// Reports a blob that appears to have a problem. On a live store, rechecks its current state
+    /// first.
     async fn suspect(
         &mut self,
         blob: BlobId,
@@ -288,7 +292,7 @@ impl Run<'_> {
         findings.has_room(judgement.invariant)
     }
 
-    /// A fragment that the page's placements do not name on this drive.
+    /// Checks a fragment that the page's placements do not name on this drive.
     async fn unplaced(&mut self, drive: DriveId, fragment: &FragmentId) -> Result<(), VerifyError> {
         if fragment.region != self.of.region {
             return Ok(());
@@ -405,14 +409,15 @@ fn seen(error: StoreError) -> Seen {
     }
 }
 
-/// What the drives list of a page.
+/// The drives' listings for one page.
 #[derive(Default)]
 struct Lists {
     has: HashSet<(DriveId, FragmentId)>,
-    /// Drives whose list of the page is whole.
+    /// Drives whose listing of the page is complete.
     listed: HashSet<DriveId>,
     unreadable: HashMap<DriveId, String>,
-    /// Drives that are to be asked for each fragment, with why they can't be.
+    /// If set, fragments are looked up individually. Holds each drive, with the reason if it is
+    /// unreadable.
     ask: Option<BTreeMap<DriveId, Result<(), String>>>,
 }
 
@@ -423,7 +428,7 @@ enum Listed {
 }
 
 impl Lists {
-    /// No lists: every fragment is asked for by its name.
+    /// Returns a value without listings, so that every fragment is looked up individually.
     fn ask(drives: &[Drive]) -> Self {
         let state = |drive: &Drive| match drive.state.readable() {
             true => Ok(()),
@@ -454,15 +459,15 @@ impl Lists {
     }
 }
 
-/// Blobs of one page: a few thousand fragments.
+/// Blobs per page, which amounts to a few thousand fragments.
 const PAGE: usize = 500;
-/// Fragments of one list.
+/// Fragments per list request.
 const LIST: usize = 1000;
-/// Fragments that are opened at once.
+/// Number of fragments opened concurrently.
 const AT_ONCE: usize = 8;
-/// The widest placement that can be.
+/// The maximum number of fragments in a placement.
 const MAX_WIDTH: usize = Layout::MAX_K as usize + Layout::MAX_M as usize;
-/// Pauses between the looks at a suspect.
+/// Pauses between the rechecks of a suspected problem.
 const RECHECKS: [Duration; 4] = [
     Duration::from_millis(100),
     Duration::from_millis(500),

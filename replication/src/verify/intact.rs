@@ -1,4 +1,5 @@
-//! The proof that one version has its full redundancy, for a caller that is about to delete another copy of it.
+//! Verifies that one version has its full redundancy, for a caller that is about to delete another
+//! copy of it.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_erasure::{Blobs, FragmentCheck, ParityCheck};
@@ -7,11 +8,12 @@ use holdfast_metadata::model::{Debt, DebtKind, Version};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobLocation;
 
-/// Reads every fragment of a version, and compares the parity with the data. `None` if all are intact. Queues the
-/// repair of those that are missing or damaged.
+/// Reads every fragment of a version and compares the parity with the data. Returns the first
+/// damage found, or `None` if all fragments are intact. Queues missing and damaged fragments for
+/// repair.
 ///
 /// # Errors
-/// Those of the metadata.
+/// A metadata query or command failed.
 #[boxed]
 pub async fn first_damage(
     metadata: &Metadata,
@@ -36,7 +38,8 @@ pub async fn first_damage(
     Ok(first)
 }
 
-/// An unwritten fragment has its debt, and an offline drive is left to `lost-drives`.
+/// Returns debts for a blob's missing and corrupt fragments. An unwritten fragment already has a
+/// debt, and `lost-drives` handles offline drives.
 async fn debts_of(blobs: &Blobs, location: &BlobLocation) -> Vec<Debt> {
     let mut debts = Vec::new();
     for (drive, fragment) in location.fragments().collect::<Vec<_>>() {

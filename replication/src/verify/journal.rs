@@ -1,4 +1,4 @@
-//! What the drives have of the metadata's journal: read to the last byte.
+//! Verifies the metadata journal on the drives by reading all of it.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use super::judge::Severity;
 use super::{Run, VerifyError};
 
 impl Run<'_> {
-    /// A damaged file is thin redundancy while another drive has a whole image.
+    /// Checks each drive's journal. A damaged file counts only as degraded while another drive has
+    /// an intact image.
     pub(super) async fn journal(&mut self) -> Result<(), VerifyError> {
         if self.report.depth == Depth::Quick {
             return Ok(());
@@ -18,7 +19,7 @@ impl Run<'_> {
         let mut found: Vec<(DriveId, JournalCheck)> = Vec::new();
         for shelf in (self.of.journal)() {
             let drive = shelf.drive();
-            // A drive that can't be read is among the drives.
+            // An unreadable drive is already reported in the list of drives.
             if let Some(check) = self.read(shelf).await {
                 found.push((drive, check));
             }

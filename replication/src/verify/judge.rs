@@ -1,4 +1,4 @@
-//! The judgement of one blob: from its rows and from what the drives have, without asking anyone.
+//! Validates one blob, given its rows and the observed state of its fragments. Does no I/O.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -8,22 +8,22 @@ use holdfast_metadata::model::DebtKind;
 use holdfast_model::verification::Invariant;
 use holdfast_types::{DriveId, FragmentId, FragmentIndex, Generation, Layout};
 
-/// What was seen of a fragment where its placement wants it.
+/// The observed state of a fragment on the drive that its placement names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Seen {
-    /// It is there, and right as far as it was looked at.
+    /// The fragment is present and passed the checks of this depth.
     Good,
-    /// It is not there.
+    /// The fragment is absent.
     Missing,
-    /// It is there and is not right.
+    /// The fragment is present but damaged.
     Bad(String),
-    /// Another fragment lies in its place.
+    /// A different fragment is stored in its place.
     Another(FragmentId),
-    /// Nobody knows: the drive can't be read.
+    /// The state is unknown, because the drive can't be read.
     Unreadable(String),
 }
 
-/// A fragment of the newest placement, and what was seen of it.
+/// A fragment of the newest placement, and its observed state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Held {
     pub(super) index: FragmentIndex,
@@ -31,15 +31,15 @@ pub(super) struct Held {
     pub(super) seen: Seen,
 }
 
-/// How bad it is.
+/// The severity of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Severity {
     Broken,
-    /// It can be read, and has less redundancy than it should.
+    /// The blob is readable but has less redundancy than it should.
     Degraded,
 }
 
-/// One thing that is wrong with a blob.
+/// One problem of a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Judgement {
     pub(super) invariant: Invariant,
@@ -59,7 +59,8 @@ fn broken(invariant: Invariant, what: impl Into<String>) -> Judgement {
     }
 }
 
-/// The placement that reads and repairs use: that of the highest generation, if the blob is live.
+/// Returns the placement that reads and repairs use: that of the highest generation, if the blob is
+/// live.
 pub(super) fn current(blob: &BlobAudit) -> Option<(&PlacementAudit, Layout)> {
     let is_live = blob.state.as_deref() == Some("live");
     let newest = blob.placements.last().filter(|_| is_live)?;
@@ -68,7 +69,7 @@ pub(super) fn current(blob: &BlobAudit) -> Option<(&PlacementAudit, Layout)> {
     fits.then_some((newest, layout))
 }
 
-/// All that is wrong with a blob. `held` is what was seen of its current placement.
+/// Returns all problems of a blob. `held` is the observed state of its current placement.
 pub(super) fn judge(blob: &BlobAudit, held: &[Held]) -> Vec<Judgement> {
     let mut found = Vec::new();
     match blob.state.as_deref() {
@@ -133,7 +134,8 @@ fn live(blob: &BlobAudit, held: &[Held], found: &mut Vec<Judgement>) {
     if blob.len > 0
         && let Some((placement, layout)) = current(blob)
     {
-        // A backup still lists the deleted data that was due for the sweeper when it was taken.
+        // Restored metadata can still list deleted data that was due for sweeping when the backup
+        // was taken.
         let missing = held.iter().filter(|it| it.seen == Seen::Missing).count();
         let is_swept = !blob.is_referenced && blob.is_garbage && missing > usize::from(layout.m());
         if !is_swept {

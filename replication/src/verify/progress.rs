@@ -1,4 +1,4 @@
-//! How far a verification is, for those who wait for it.
+//! Progress reporting for a running verification.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,28 +7,28 @@ pub use holdfast_model::verification::Phase;
 use holdfast_runtime::time_left;
 use parking_lot::Mutex;
 
-/// How far it is.
+/// The progress of a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// What it is at.
+    /// The current phase.
     pub phase: Phase,
-    /// How much of the phase is done.
+    /// Number of items done in this phase.
     pub done: u64,
-    /// How much there was when it began; more may have come since.
+    /// Number of items when the phase began. More may have been added since.
     pub total: u64,
     /// Whether `total` is an estimate, as it is in a large store.
     pub is_total_estimated: bool,
-    /// What is broken so far.
+    /// Number of broken items found so far.
     pub broken: u64,
-    /// What is thin so far.
+    /// Number of degraded items found so far.
     pub degraded: u64,
     /// When the phase began.
     pub since: Instant,
 }
 
 impl Progress {
-    /// How many seconds the phase will still take, if it goes on as it did; `None` while nothing
-    /// can be said.
+    /// Returns the seconds left in this phase at the rate so far, or `None` if there is no estimate
+    /// yet.
     #[must_use]
     pub fn left_seconds(&self) -> Option<u64> {
         let elapsed = self.since.elapsed();
@@ -37,12 +37,12 @@ impl Progress {
     }
 }
 
-/// A live view of how far it is, cheap to clone.
+/// A live view of a verification's progress. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Watch(Arc<Mutex<Progress>>);
 
 impl Watch {
-    /// Of a verification that has not begun.
+    /// Creates the view for a verification that has not started.
     #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Mutex::new(Progress {
@@ -56,7 +56,7 @@ impl Watch {
         })))
     }
 
-    /// How far it is now.
+    /// Returns the current progress.
     #[must_use]
     pub fn read(&self) -> Progress {
         let mut progress = *self.0.lock();

@@ -15,14 +15,14 @@ use super::{Depth, Invariant, Run};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inconsistencies {
-    /// How many there were.
+    /// Number of broken items.
     pub count: u64,
-    /// The verification's depth. Only one that is at least as deep replaces its result.
+    /// The verification's depth. Only a verification that is at least as deep replaces the result.
     pub depth: Depth,
 }
 
 impl Inconsistencies {
-    /// The recorded result.
+    /// Reads the recorded result.
     ///
     /// # Errors
     /// The metadata can't be read.
@@ -54,7 +54,8 @@ fn setting(metadata: &Metadata) -> String {
 }
 
 impl Run<'_> {
-    /// Queues repairs. A database that takes no writes does not stop the verification, whose report then says so.
+    /// Queues repairs. If the database rejects writes, the verification continues and its report
+    /// mentions the failure.
     pub(super) async fn record_debts(&mut self, debts: Vec<Debt>) {
         if !debts.is_empty()
             && let Err(error) = self.of.metadata.report_debts(ReportDebts { debts }).await
@@ -81,7 +82,8 @@ impl Run<'_> {
     }
 }
 
-/// The debts that a blob lacks for its missing and damaged fragments. An offline drive is left to `lost-drives`.
+/// Returns debts for the blob's missing and damaged fragments that have none yet. `lost-drives`
+/// handles offline drives.
 pub(super) fn new_debts(blob: &BlobAudit, held: &[Held], region: &Region) -> Vec<Debt> {
     let Some((placement, _)) = judge::current(blob) else {
         return Vec::new();
@@ -109,7 +111,8 @@ pub(super) fn new_debts(blob: &BlobAudit, held: &[Held], region: &Region) -> Vec
     held.iter().filter_map(debt).collect()
 }
 
-/// The invariants of rows. Bad fragments and a damaged journal have their own findings, which end with their repair.
+/// The invariants on rows. Bad fragments and a damaged journal have their own findings, which clear
+/// once they are repaired.
 const OF_ROWS: [Invariant; 5] = [
     Invariant::I5,
     Invariant::I6,

@@ -1,5 +1,5 @@
-//! Rows that stand for themselves: what belongs to no version, totals, the change log, queues. Each
-//! page is one state of the metadata, so nothing needs a second look.
+//! Checks the rows that are not part of a version: orphaned rows, usage totals, the change log and
+//! queues. Each page is one snapshot of the metadata, so no recheck is needed.
 
 use holdfast_erasure::MemoryUse;
 use holdfast_metadata::audit::{ChangeAudit, OwnerName, Totals, UsageAudit};
@@ -10,11 +10,11 @@ use super::progress::Phase;
 use super::{Run, VerifyError, concerned};
 use crate::change_log::CHANGE_LOG_BOUNDS;
 
-/// Versions that one statement adds up in a large bucket.
+/// Number of versions that one statement sums in a large bucket.
 const SUMMED_AT_ONCE: usize = 10_000;
 
 impl Run<'_> {
-    /// Looks at all of them.
+    /// Runs all row checks.
     pub(super) async fn rows(&mut self) -> Result<(), VerifyError> {
         self.watch.begin(Phase::Rows, 0);
         self.ownerless_slices().await?;
@@ -84,7 +84,8 @@ impl Run<'_> {
         }
     }
 
-    /// What quotas go by, against what there is: exact, because both are of one state.
+    /// Compares the usage counters, on which quotas rely, with the actual contents. Both come from
+    /// one snapshot, so they must match exactly.
     async fn totals(&mut self) -> Result<(), VerifyError> {
         let mut after = BucketId(i64::MIN);
         loop {
@@ -112,8 +113,8 @@ impl Run<'_> {
         }
     }
 
-    /// Counts a bucket in pages. Returns whether the count can be trusted: the pages are not one state, so a difference
-    /// must come out twice while the counters stand still.
+    /// Counts a bucket in pages. Returns whether the count can be trusted. The pages are not one
+    /// snapshot, so a mismatch must occur twice while the counters stay unchanged.
     async fn count_large(&mut self, usage: &mut UsageAudit) -> Result<bool, VerifyError> {
         let first = self.count_in_pages(usage).await?;
         usage.counted = first;
@@ -197,7 +198,8 @@ impl Run<'_> {
         }
     }
 
-    /// Queues in the metadata, and the buffers of a process that serves.
+    /// Checks the limits on the queues in the metadata, and on the memory buffers of a live
+    /// process.
     pub(super) async fn limits(&mut self) -> Result<(), VerifyError> {
         let queues = self.of.metadata.audit_limits(CHANGE_LOG_BOUNDS, PAGE);
         for queue in queues.await? {
@@ -237,7 +239,7 @@ fn words(totals: Totals) -> String {
     )
 }
 
-/// What holds more memory than it may.
+/// Returns a message for each memory budget that is exceeded.
 fn too_much_memory(memory: MemoryUse) -> Vec<String> {
     [
         ("writes", memory.writes_bytes),
@@ -254,7 +256,7 @@ fn too_much_memory(memory: MemoryUse) -> Vec<String> {
     .collect()
 }
 
-/// Rows of one page.
+/// Rows per page.
 const PAGE: usize = 1000;
 
 #[cfg(test)]

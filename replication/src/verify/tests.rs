@@ -1,5 +1,5 @@
-//! A sound store is told to be sound; each damage that is planted in its rows or on its drives is
-//! told as the invariant that it breaks, and as no other.
+//! Tests that an intact store passes verification, and that each kind of damage injected into its
+//! rows or drives is reported under exactly the invariant that it breaks.
 
 use std::assert_matches;
 
@@ -19,7 +19,7 @@ mod locks;
 
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// A bucket with a single PUT, a copy of it, an object of three parts, an upload that is open, an
+/// Creates a bucket with a single PUT, a copy of it, an object of three parts, an open upload, an
 /// old version, a delete marker and garbage.
 async fn furnished() -> World {
     let world = World::new().await;
@@ -195,7 +195,7 @@ async fn verify(world: &World, depth: Depth, is_live: bool) -> Report {
     report.unwrap()
 }
 
-/// Changes rows behind the metadata's back.
+/// Changes rows with raw SQL, bypassing the metadata layer.
 async fn damage(world: &World, statements: &[&'static str]) {
     let url = format!("sqlite:{}", world.database().display());
     let mut connection = sqlx::SqliteConnection::connect(&url).await.unwrap();
@@ -225,7 +225,8 @@ async fn a_sound_store_is_told_to_be_whole() {
     }
 }
 
-/// Statements that break one thing, what they break, and words of what is told.
+/// Statements that cause one kind of damage, the invariant that they break, and part of the
+/// expected message.
 const ROWS_BROKEN: &[(&[&str], Invariant, &str)] = &[
     (
         &["DELETE FROM changes WHERE change_number = (SELECT MAX(change_number) FROM changes)"],
@@ -264,7 +265,7 @@ const ROWS_BROKEN: &[(&[&str], Invariant, &str)] = &[
         Invariant::Rows,
         "the usage counters of bucket",
     ),
-    // Such a counter has the bucket counted in pages.
+    // A counter this high makes the verification count the bucket in pages.
     (
         &[
             "INSERT INTO usage (bucket_id, versions, bytes) SELECT MIN(bucket_id), 9000000, 0 FROM buckets",
@@ -428,7 +429,7 @@ async fn a_version_whose_blob_is_dead_or_too_short_has_lost_its_bytes() {
     }
 }
 
-/// A fragment of the object `one`, and its drive.
+/// Returns a fragment of the object `one`, and its drive.
 async fn fragment_of_one(world: &World, index: u8) -> (holdfast_types::DriveId, FragmentId) {
     let version = world.version("one").await;
     let slices = world.metadata.slices(version.uid, 0..1).await.unwrap();
@@ -492,7 +493,7 @@ async fn a_row_that_was_altered_is_told() {
     assert_eq!(told[0].objects[0].key, "one");
 }
 
-/// Takes the checksum out of rows, as if they were from before there was one.
+/// Removes the row checksums, as in rows written before they were introduced.
 pub(super) const UNCHECKED: &str =
     "UPDATE versions SET attributes = REPLACE(attributes, 'row_check', 'row_before')";
 
@@ -524,7 +525,7 @@ async fn bytes_that_hash_to_something_else_are_told() {
     assert_eq!(report.looked.hashed, 4);
 }
 
-/// An empty object has no blob whose seal could say that its ETag is no MD5.
+/// An empty object has no sealed blob that would show that its ETag is not an MD5.
 #[tokio::test]
 async fn an_empty_object_of_a_customers_key_is_whole() {
     let world = furnished().await;
@@ -583,12 +584,12 @@ async fn a_drive_that_is_away_makes_thin_and_three_make_broken() {
 #[tokio::test]
 async fn fragments_that_no_row_explains_are_told_once_they_are_old() {
     let world = furnished().await;
-    // As if a write had died before its commit.
+    // Simulate a write that crashed before its commit.
     let left = world.write(BlobId::generate()).await;
     let report = verify(&world, Depth::Quick, true).await;
     assert!(report.is_whole());
     assert_eq!(report.looked.young_unplaced, 6);
-    // Ids are made by the clock of the machine; the world's goes its own way.
+    // Blob ids use the system clock, which is independent of the test's manual clock.
     let made_ms = left.blob.made_ms().unwrap();
     world
         .clock
@@ -603,7 +604,7 @@ async fn fragments_that_no_row_explains_are_told_once_they_are_old() {
             "{finding:?}"
         );
     }
-    // Noted as strays they are explained.
+    // Once recorded as strays, the fragments are accounted for.
     for (drive, fragment) in left
         .placement
         .drives

@@ -1,10 +1,10 @@
-//! What the rows of a version must agree on with one another.
+//! Checks that the rows of a version are consistent with each other.
 
 use holdfast_metadata::audit::VersionAudit;
 use holdfast_metadata::model::{Bypass, VersionLock};
 use holdfast_model::verification::Invariant;
 
-/// All that is wrong with a version's rows. They are of one snapshot.
+/// Returns all problems in a version's rows, which come from one snapshot.
 pub(super) fn judge(version: &VersionAudit, now_ms: u64) -> Vec<(Invariant, String)> {
     let mut wrong = Vec::new();
     key(version, &mut wrong);
@@ -23,12 +23,12 @@ pub(super) fn judge(version: &VersionAudit, now_ms: u64) -> Vec<(Invariant, Stri
     wrong
 }
 
-/// Whether the version may not go now, whoever asks.
+/// Returns whether the version is locked against deletion now, without a bypass.
 pub(super) fn is_locked(version: &VersionAudit, now_ms: u64) -> bool {
     version.lock.is_locked(now_ms, Bypass::No)
 }
 
-/// What is locked must have its bytes.
+/// Checks that the lock is readable, and that a locked version has all its data.
 fn lock(version: &VersionAudit, now_ms: u64, wrong: &mut Vec<(Invariant, String)>) {
     if version.lock == VersionLock::Unreadable {
         rows(
@@ -47,7 +47,7 @@ fn rows(wrong: &mut Vec<(Invariant, String)>, what: impl Into<String>) {
     wrong.push((Invariant::Rows, what.into()));
 }
 
-/// Its place among the versions of its key.
+/// Checks the version's position among the versions of its key.
 fn key(version: &VersionAudit, wrong: &mut Vec<(Invariant, String)>) {
     let sequence = version.at.sequence;
     match &version.bucket {
@@ -97,7 +97,7 @@ fn key(version: &VersionAudit, wrong: &mut Vec<(Invariant, String)>) {
     }
 }
 
-/// Its bytes and parts.
+/// Checks the version's slices and parts.
 fn bytes(version: &VersionAudit, wrong: &mut Vec<(Invariant, String)>) {
     if version.is_marker {
         if version.size > 0 || version.slices.count > 0 || version.object_parts.count > 0 {

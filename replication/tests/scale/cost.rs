@@ -1,4 +1,4 @@
-//! What a phase cost, how it is printed, and when it counts as growing.
+//! Measures and prints the cost of a phase, and decides whether it grows with the store.
 
 use std::fmt;
 use std::path::Path;
@@ -7,11 +7,12 @@ use std::time::Duration;
 use crate::load::Size;
 use crate::phases::DELETION;
 
-/// Counters that only rise.
+/// Monotonic counters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Counters {
     pub(crate) rows: u64,
-    /// Of `rows`, those of the table with one row for each tuple of drives.
+    /// The part of `rows` that was read from `placement_sets`, which has one row per tuple of
+    /// drives.
     pub(crate) set_rows: u64,
     pub(crate) statements: u64,
     pub(crate) requests: u64,
@@ -36,14 +37,15 @@ pub(crate) struct Cost {
 pub(crate) const HEADING: &str = "phase              units                      rows  of sets statements  requests \
      worker µs postgres µs  memory B   peak MB   seconds";
 
-/// A cost that grows with the store is ten times as high at ten times the size. Batches that are filled
-/// differently explain this much.
+/// Tolerated growth, which differences in batch fill can explain. A cost that grows with the store
+/// would be ten times as high at ten times the size.
 const TOLERATED_FACTOR: f64 = 1.5;
-/// Below this, a count per unit is a few fixed requests.
+/// A count per unit below this is only a few fixed requests.
 const TOLERATED_PER_UNIT: f64 = 0.005;
-/// A phase may read all placement sets a few times: they grow with the drives alone. A drain does it four times.
+/// A phase may read all placement sets a few times, because their number grows only with the
+/// drives. A drain reads them four times.
 const TOLERATED_SET_WALKS: u32 = 8;
-/// Strays are deleted in batches of one drive. In a small store each drive has only one batch, of a few.
+/// Strays are deleted in batches per drive. In a small store, each drive has only one small batch.
 const STATEMENTS_PER_DELETION: usize = 12;
 const MOST_STATEMENTS_PER_FRAGMENT: f64 = 2.0;
 
@@ -56,7 +58,7 @@ impl Cost {
         self.per_unit(|it| it.statements)
     }
 
-    /// The statements per unit that the number of drives explains.
+    /// Returns the statements per unit that are due to the number of drives.
     fn statements_for_drives(&self) -> f64 {
         match self.phase {
             DELETION => (STATEMENTS_PER_DELETION * self.size.drives) as f64 / self.units as f64,
@@ -64,7 +66,7 @@ impl Cost {
         }
     }
 
-    /// A complaint if the phase sent too many statements per fragment.
+    /// Returns a failure message if the phase sent too many statements per fragment.
     pub(crate) fn excess(&self) -> Option<String> {
         let statements = self.statements();
         let most = MOST_STATEMENTS_PER_FRAGMENT + self.statements_for_drives();
@@ -72,7 +74,7 @@ impl Cost {
             .then(|| format!("{}: {statements:.2} statements per fragment", self.phase))
     }
 
-    /// The counts per unit that are higher than in the same phase of a smaller store.
+    /// Returns the counts per unit that are higher than in the same phase of a smaller store.
     pub(crate) fn growth_since(&self, smaller: &Self) -> Vec<String> {
         let set_walks =
             f64::from(TOLERATED_SET_WALKS * self.size.tuple_count()) / self.units as f64;
@@ -123,7 +125,7 @@ impl fmt::Display for Cost {
     }
 }
 
-/// A process's parent, its own CPU time, and that of its children that have ended.
+/// Returns a process's parent, its own CPU time, and the CPU time of its exited children.
 fn stat(folder: &Path) -> Option<(String, Duration, Duration)> {
     let stat = std::fs::read_to_string(folder.join("stat")).ok()?;
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
@@ -135,7 +137,7 @@ fn stat(folder: &Path) -> Option<(String, Duration, Duration)> {
     ))
 }
 
-/// Zero without `/proc`.
+/// Returns the CPU time of this process, or zero without `/proc`.
 pub(crate) fn own_cpu_time() -> Duration {
     stat(Path::new("/proc/self")).unwrap_or_default().1
 }

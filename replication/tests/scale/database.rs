@@ -1,4 +1,4 @@
-//! The PostgreSQL server, and what is measured of one of its databases.
+//! Runs the PostgreSQL server and measures the load on its database.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,11 +16,13 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use crate::load;
 
 const NAME: &str = "scale";
-/// The benchmark's server is larger than that of the tests, is on a disk, and vacuums as a real one does.
+/// The benchmark's server is larger than that of the tests, stores its data on disk, and runs
+/// autovacuum like a production server.
 const BENCHMARK: &str = "-c shared_buffers=2GB -c max_wal_size=8GB -c autovacuum=on -c deadlock_timeout=1s \
      -c shared_preload_libraries=pg_stat_statements";
 
-/// An empty store on a server of its own. Another test's open transactions would make scans read deleted rows again.
+/// An empty store on a dedicated server. On a shared server, another test's open transactions would
+/// make scans reread deleted rows.
 pub(crate) struct Database {
     server: Server,
     folder: PathBuf,
@@ -28,7 +30,7 @@ pub(crate) struct Database {
     pub(crate) sent: Arc<Sent>,
 }
 
-/// What all handles of a database have sent to it.
+/// Counts the traffic that all handles have sent to the database.
 #[derive(Default)]
 pub(crate) struct Sent {
     round_trips: AtomicU64,
@@ -40,7 +42,7 @@ impl Sent {
         self.round_trips.load(Ordering::Relaxed)
     }
 
-    /// With `BEGIN` and `COMMIT`, and each one of a message that has several.
+    /// Includes `BEGIN` and `COMMIT`, and counts each statement of a multi-statement message.
     pub(crate) fn statements(&self) -> u64 {
         self.statements.load(Ordering::Relaxed)
     }
@@ -75,7 +77,8 @@ fn start_server() -> Option<(Server, PathBuf)> {
 }
 
 impl Database {
-    /// With these drives and one bucket, `b`. `None` where PostgreSQL is not installed.
+    /// Creates a store with these drives and one bucket, `b`. Returns `None` if PostgreSQL is not
+    /// installed.
     pub(crate) async fn new(drives: Vec<Drive>, protect: FailureDomain) -> Option<Self> {
         let (server, folder) = start_server()?;
         let database = Self {
@@ -132,14 +135,15 @@ impl Database {
         connection.close().await.unwrap();
     }
 
-    /// Does what autovacuum would have done meanwhile to these tables, or to all if none is named.
+    /// Vacuums these tables, or all if none is named, as autovacuum would have done by now.
     pub(crate) async fn vacuum(&self, tables: &str) {
         self.execute_in(NAME, format!("VACUUM ANALYZE {tables}"))
             .await;
     }
 
-    /// The rows and index entries that the server has read, also those that it filtered out: of all tables, and of
-    /// `placement_sets` alone. It waits for all other connections to end, because they report their counts then.
+    /// Returns the rows and index entries that the server has read, including those that it
+    /// filtered out: for all tables, and for `placement_sets` alone. Waits for all other
+    /// connections to close, because they report their counts only then.
     pub(crate) async fn rows_read(&self, meter: &mut PgConnection) -> (u64, u64) {
         const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
              AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
@@ -161,13 +165,14 @@ impl Database {
         panic!("a closed handle still has connections");
     }
 
-    /// The server's first process.
+    /// Returns the process id of the postmaster.
     pub(crate) fn process(&self) -> String {
         let file = std::fs::read_to_string(self.folder.join("data/postmaster.pid")).unwrap();
         file.lines().next().unwrap().to_owned()
     }
 
-    /// The statements that took the most time since the last call. Only the benchmark's server knows them.
+    /// Returns the statements that took the most time since the last call. Only the benchmark's
+    /// server tracks them.
     pub(crate) async fn take_slowest_statements(&self) -> Vec<String> {
         const SLOWEST: &str = "SELECT format('%s ms, %s calls, %s pages: %s', round(total_exec_time), calls, \
              shared_blks_hit + shared_blks_read, left(query, 200)) FROM pg_stat_statements \

@@ -1,5 +1,5 @@
-//! A region far from PostgreSQL's leader waits for round trips, so it frees blobs at least as fast as it copies them
-//! only if freeing takes no more.
+//! Tests that freeing a blob takes no more round trips than copying it. Round trips limit a region
+//! far from PostgreSQL's leader, which would otherwise copy blobs faster than it can free them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::database::Database;
 use crate::load::{layout, region};
 
 const OBJECTS: usize = 150;
-/// The sweeper's round trips come one after the other, and the copier's overlap. So they are also bounded: one step
-/// for all these blobs, and one that finds nothing.
+/// The sweeper's round trips are sequential while the copier's overlap, so they also have an
+/// absolute limit: one step for all these blobs, and one step that finds nothing.
 const MOST_ROUND_TRIPS: u64 = 16;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Where each process's link bounds a repair, more processes shorten it.
+//! Tests that more processes speed up a repair that is limited by each process's network link.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,8 @@ async fn repair_with_one_and_with_four_processes() {
     );
 }
 
-/// The first process holds the lease, and all run their workers as a real one does.
+/// Measures the repair of a node with `count` processes. The first holds the lease, and all run
+/// their workers as in production.
 async fn repair_time(count: usize) -> Option<Duration> {
     let store = Store::load(SIZE).await?;
     let drives = store.drives_of_node(0);

@@ -9,11 +9,11 @@ use rand::seq::index::sample;
 use rand::{RngExt as _, SeedableRng as _};
 use sqlx::{AssertSqlSafe, PgConnection};
 
-/// Fragments of a blob.
+/// Fragments per blob.
 pub(crate) const WIDTH: usize = 6;
-/// Blob `n` was made `n` milliseconds after this.
+/// Blob `n` was created `n` milliseconds after this time.
 const FIRST_MS: u64 = 1_767_225_600_000;
-/// Later than every blob.
+/// A time after the creation of every blob.
 pub(crate) const NOW_MS: u64 = FIRST_MS + (1 << 32);
 const TUPLES_PER_DRIVE: usize = 16;
 /// Scatters the last bytes of the ids.
@@ -37,8 +37,8 @@ impl Size {
         (self.drives * TUPLES_PER_DRIVE) as u32
     }
 
-    /// The drives of each tuple, on six nodes. Every drive is in equally many, so that a rebalance has only the
-    /// new drives to fill.
+    /// Returns the drives of each tuple, on six distinct nodes. Every drive is in the same number
+    /// of tuples, so that a rebalance only has to fill new drives.
     pub(crate) fn tuples(self) -> Vec<[usize; WIDTH]> {
         let (mut random, per_node) = (StdRng::seed_from_u64(7), self.drives_per_node);
         let mut tuples = Vec::new();
@@ -73,7 +73,7 @@ pub(crate) fn blob_id(number: u32) -> BlobId {
     BlobId::from_bytes(id.to_be_bytes())
 }
 
-/// The number of the blob of this id's millisecond.
+/// Returns a blob's number, derived from the timestamp in its id.
 pub(crate) fn blob_number(blob: BlobId) -> u32 {
     let made_ms = (u128::from_be_bytes(*blob.as_bytes()) >> 80) as u64;
     u32::try_from(made_ms.saturating_sub(FIRST_MS)).unwrap_or(u32::MAX)
@@ -110,7 +110,7 @@ pub(crate) async fn insert_objects(connection: &mut PgConnection, size: Size, dr
     }
 }
 
-/// Fills the temporary table `tuples` with the packed drives of each.
+/// Fills the temporary table `tuples` with each tuple's packed drive numbers.
 async fn insert_tuples(connection: &mut PgConnection, size: Size, drives: &[Drive]) {
     let numbers = sqlx::query_as("SELECT drive_id, drive_number FROM drives");
     let numbers: Vec<(Vec<u8>, i64)> = numbers.fetch_all(&mut *connection).await.unwrap();

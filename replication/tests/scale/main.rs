@@ -1,7 +1,8 @@
-//! Maintenance costs what it touches, whatever the size of the store.
+//! Tests that the cost of maintenance depends on the affected data, not on the size of the store.
 //!
-//! The real workers run over a real PostgreSQL and simulated nodes, at two sizes. The test fails if the rows,
-//! statements or requests per unit of work grow. With `HOLDFAST_SCALE` it is the benchmark that `tests/perf/scale` runs.
+//! The real workers run on a real PostgreSQL and simulated nodes, at two store sizes. The test
+//! fails if the rows, statements or requests per unit of work grow. With `HOLDFAST_SCALE` set, it
+//! is the benchmark that `tests/perf/scale` runs.
 #![allow(clippy::unwrap_used)]
 
 mod cost;
@@ -21,14 +22,15 @@ use store::Store;
 const SIZES: &str = "HOLDFAST_SCALE";
 const TEST_SIZES: &str = "1000:16 10000:160";
 const OBJECTS_PER_DRIVE: usize = 10_000;
-/// One node is lost, and the others must still have a place for each fragment.
+/// After one node is lost, the others must still have a drive for each fragment.
 const FEWEST_NODES: usize = 8;
 
 fn is_benchmark() -> bool {
     std::env::var_os(SIZES).is_some()
 }
 
-/// All sizes have the nodes of the first, so that losing one is comparable work.
+/// Parses the store sizes. All use the node count of the first, so that losing a node is comparable
+/// work.
 fn sizes() -> Vec<Size> {
     let text = std::env::var(SIZES).unwrap_or_else(|_| TEST_SIZES.to_owned());
     let number =

@@ -1,7 +1,8 @@
-//! Simulated storage nodes that store nothing for a loaded fragment.
+//! Simulated storage nodes that need no memory for the bulk-loaded fragments.
 //!
-//! Every object is zeros, whose parity is zeros too. Blob `n` is on tuple `n % tuples`, so the fragments of a drive
-//! follow from its tuples. Only those that were written or deleted since the load are remembered.
+//! Every object consists of zeros, so its parity is zeros too. Blob `n` is on tuple `n % tuples`,
+//! so a drive's fragments can be computed from its tuples. Only fragments written or deleted since
+//! the load are tracked.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,10 +20,10 @@ use tokio::time::Instant;
 
 use crate::load::{self, Size};
 
-/// A fragment by the number of its blob and its index.
+/// Identifies a fragment by its blob's number and its index.
 type Number = (u32, u8);
 
-/// All nodes, as one process reaches them. Cheap to clone.
+/// One process's connection to all nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Nodes {
     shared: Arc<Shared>,
@@ -41,11 +42,11 @@ struct Shared {
 
 struct Contents {
     state: DriveState,
-    /// The tuples that it is in, in order, each with its index there.
+    /// The tuples that contain the drive, in order, each with the drive's index in the tuple.
     tuples: Vec<Number>,
-    /// The fragments that it has although its tuples say otherwise.
+    /// Fragments written since the load that the tuples don't imply.
     added: BTreeSet<Number>,
-    /// The reverse.
+    /// Fragments that the tuples imply but that were deleted.
     removed: BTreeSet<Number>,
 }
 
@@ -56,7 +57,7 @@ struct Link {
 }
 
 impl Nodes {
-    /// Nodes with the fragments of all objects.
+    /// Creates nodes that hold the fragments of all objects.
     pub(crate) fn new(size: Size) -> Self {
         let shared = Shared {
             size,
@@ -83,7 +84,7 @@ impl Nodes {
         nodes
     }
 
-    /// The same nodes for another process, whose link has this bandwidth.
+    /// Returns the same nodes for another process, whose link has this bandwidth.
     pub(crate) fn over_link(&self, bytes_per_second: u64) -> Self {
         let free_at = Mutex::new(Instant::now());
         Self {
@@ -136,7 +137,7 @@ impl Nodes {
         Arc::make_mut(&mut self.shared.drives.lock().unwrap()).retain(|drive| drive.id != id);
     }
 
-    /// The fragments on these drives, whatever their state.
+    /// Counts the fragments on these drives, regardless of the drives' state.
     pub(crate) fn fragments_on(&self, drives: &[DriveId]) -> u64 {
         let contents = self.shared.contents.lock().unwrap();
         let count = |held: &Contents| held.loaded(self.shared.size, 0).count() + held.added.len();
@@ -217,7 +218,8 @@ impl Contents {
             || self.was_loaded(size, number) && !self.removed.contains(&number)
     }
 
-    /// The loaded fragments that it still has, in order from one blob on.
+    /// Returns the bulk-loaded fragments that the drive still has, in order, starting at blob
+    /// `first`.
     fn loaded(&self, size: Size, first: u32) -> impl Iterator<Item = Number> {
         let count = size.tuple_count();
         (first / count..size.objects.div_ceil(count))

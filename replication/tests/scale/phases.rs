@@ -1,5 +1,5 @@
-//! The life of a store: a drive and a node are lost, a drive is drained, a node is added. The simulated nodes know
-//! the truth, and each phase is checked against it.
+//! The measured phases: a drive and a node are lost, a drive is drained, and a node is added. The
+//! result of each phase is checked against the contents of the simulated nodes.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl Store {
         self.remove(drives).await;
     }
 
-    /// What an operator does with empty drives. A rebalance waits for it.
+    /// Removes empty drives, as an operator would. A rebalance waits until they are removed.
     async fn remove(&self, drives: &[DriveId]) {
         let metadata = self.database.open(load::region()).await;
         for &drive in drives {
@@ -154,7 +154,7 @@ impl Store {
         .await;
     }
 
-    /// The fragments that were moved stay on their old drives for the grace period.
+    /// Deletes the old copies of moved fragments, which stay on their drives for the grace period.
     async fn delete_moved(&mut self) {
         self.database.clock.advance_ms(DAY_MS);
         let all: Vec<DriveId> = self.nodes.drives().iter().map(|drive| drive.id).collect();
@@ -204,7 +204,7 @@ impl Store {
                 load::region(),
                 patience,
             );
-            // It changes no placement, so the index needs no update between its steps.
+            // The inventory changes no placement, so the index needs no update between its steps.
             while inventory.work().await.unwrap() == Progress::Busy {}
             let complete = InventoryReport {
                 as_of_ms: clock.now_ms(),

@@ -1,4 +1,4 @@
-//! A pin costs the same for each object, whatever their number.
+//! Tests that a pin's cost per object does not depend on the number of objects.
 
 use holdfast_metadata::regions::demand::DemandRule;
 use holdfast_metadata::regions::pins::{PinKey, PinState};
@@ -23,7 +23,8 @@ impl Store {
         };
         self.move_to_new_region(&key.region).await;
         let (objects, clock) = (u64::from(self.size.objects), self.database.clock.clone());
-        // A new worker does not wait for its next turn, and a queued copy waits for two seconds.
+        // Each round uses a new worker, which does not wait for its interval, and advances the
+        // clock past the two seconds that a queued copy waits.
         let round = async |process: &Process| {
             clock.advance_ms(3000);
             let mut copier = Copier::new(process.metadata.clone(), process.blobs.clone());

@@ -17,7 +17,7 @@ use crate::nodes::Nodes;
 
 pub(crate) struct Store {
     pub(crate) size: Size,
-    /// Where new processes run.
+    /// The region in which new processes run.
     pub(crate) region: Region,
     pub(crate) nodes: Nodes,
     pub(crate) database: Database,
@@ -25,7 +25,7 @@ pub(crate) struct Store {
     meter: PgConnection,
 }
 
-/// What the workers of one process are made of.
+/// The dependencies shared by the workers of one process.
 pub(crate) struct Process {
     pub(crate) metadata: Metadata,
     pub(crate) blobs: Blobs,
@@ -34,7 +34,7 @@ pub(crate) struct Process {
 }
 
 impl Store {
-    /// `None` where PostgreSQL is not installed.
+    /// Creates and bulk-loads a store. Returns `None` if PostgreSQL is not installed.
     pub(crate) async fn load(size: Size) -> Option<Self> {
         let nodes = Nodes::new(size);
         let database = Database::new(nodes.drives(), FailureDomain::Node).await?;
@@ -118,12 +118,12 @@ impl Store {
 }
 
 impl Process {
-    /// What a chore does all the time in a real process.
+    /// Updates the placement index, which a background worker does continuously in production.
     pub(crate) async fn update_index(&self) {
         while self.metadata.update_placement_index().await.unwrap() {}
     }
 
-    /// Steps a worker until it has nothing to do.
+    /// Runs a worker until it is idle.
     pub(crate) async fn run(&self, worker: &mut impl Worker) {
         loop {
             let progress = worker.work().await.unwrap();
@@ -134,7 +134,7 @@ impl Process {
         }
     }
 
-    /// Gives a worker a few rounds to reach a goal.
+    /// Runs a worker for a few rounds, until `is_done` returns true.
     pub(crate) async fn run_until(
         &self,
         worker: &mut impl Worker,

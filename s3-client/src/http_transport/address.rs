@@ -1,6 +1,8 @@
-//! The host that serves a bucket. It is derived from the configured host, and never taken from a response.
+//! Computes the host that serves a bucket. It is derived from the configured host, and never taken
+//! from a response.
 
-/// The host of another region, for services whose names follow AWS's pattern. Others keep their host.
+/// Returns the host for another region, if the service's host names follow AWS's pattern. Other
+/// hosts are returned unchanged.
 pub(super) fn regional_host(host: &str, configured_region: &str, region: &str) -> String {
     let mut labels: Vec<&str> = host.split('.').collect();
     match labels[..] {

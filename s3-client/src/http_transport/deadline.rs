@@ -1,7 +1,8 @@
-//! The timeout of a request, which moves with its progress.
+//! A request timeout that is extended as the request makes progress.
 //!
-//! Sockets and proxies take megabytes of an upload at once, and a slow line then needs minutes in which the sender sees
-//! nothing. So each byte that is handed over earns the time that the slowest supported line needs for it.
+//! Sockets and proxies buffer megabytes of an upload at once. A slow link then needs minutes to
+//! send them, during which the sender sees no progress. Each byte handed to the socket therefore
+//! extends the timeout by the time it takes on the slowest supported link.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const SLOWEST_BYTES_PER_SECOND: f64 = 2048.0;
 
 pub(super) struct Deadline {
     stall: Duration,
-    /// The last progress, and how long the buffers may take to drain from then.
+    /// The time of the last progress, and how long the buffers may take to drain from then.
     progress: Mutex<(Instant, Duration)>,
 }
 

@@ -1,4 +1,4 @@
-//! The stall timeouts, against a server that hangs.
+//! Tests the stall timeouts against a server that hangs.
 
 use std::time::Duration;
 
@@ -58,7 +58,8 @@ async fn begin(request: request::Builder) -> Exchange {
     }
 }
 
-/// The clock is paused only here, because a paused clock also skips the waits for a socket.
+/// Awaits a future with the clock paused. It is paused only here, because a paused clock also skips
+/// waits for a socket.
 async fn fast_forward<T>(wait: impl Future<Output = T>) -> T {
     pause();
     let output = timeout(Duration::from_secs(3600), wait)

@@ -1,4 +1,5 @@
-//! Blobs follow the storage classes of their owners, and jobs agree with that.
+//! Tests that blobs follow the storage classes of their owners, and that jobs choose the same
+//! layouts.
 
 use holdfast_metadata::command::{CopyObject, WriteCondition};
 use holdfast_metadata::lifecycle::{
@@ -26,7 +27,7 @@ async fn define(world: &World, name: &str, layout: &str) {
     created.await.unwrap();
 }
 
-/// Has lifecycle give all keys with this prefix a class.
+/// Transitions all keys with this prefix to `class` through a lifecycle rule.
 async fn transition(world: &World, prefix: &str, class: &str) {
     let rule = LifecycleRule {
         id: "r".to_owned(),

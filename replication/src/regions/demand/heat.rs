@@ -1,14 +1,14 @@
-//! The reads of recently read blobs, in bounded memory.
+//! Counts the reads of recently read blobs, in bounded memory.
 //!
-//! Two tables take turns. A read moves its blob into the newer one. When that is full or a day old, the older one is
-//! discarded, with the blobs that were not read meanwhile.
+//! There are two tables. A read moves its blob into the newer table. When that table is full or a
+//! day old, the older table is discarded, along with the blobs that were not read in the meantime.
 
 use std::collections::HashMap;
 
 use holdfast_metadata::regions::demand::ReadCount;
 use holdfast_types::BlobId;
 
-/// Of each table, at 40 bytes an entry.
+/// Maximum blobs per table, at 40 bytes per entry.
 const MAX_BLOBS: usize = 200_000;
 const MAX_AGE_MS: u64 = 24 * 3_600_000;
 
@@ -47,7 +47,7 @@ impl Heat {
         reads
     }
 
-    /// 0 if no read is remembered.
+    /// Returns the time of the blob's last read, or 0 if none is recorded.
     pub(super) fn last_read_ms(&self, blob: BlobId) -> u64 {
         let reads = self.newer.get(&blob).or_else(|| self.older.get(&blob));
         reads.map_or(0, |reads| reads.last_ms)

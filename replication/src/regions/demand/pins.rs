@@ -1,6 +1,6 @@
-//! Brings pinned prefixes to this region: see [`holdfast_metadata::regions::pins`].
+//! Copies pinned prefixes to this region: see [`holdfast_metadata::regions::pins`].
 //!
-//! A pinned blob displaces any copy that is not pinned, however recently that was read.
+//! A pinned blob can evict any unpinned copy, however recently that copy was read.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use super::plan::Wanted;
 use super::{Demand, MAX_PENDING, own_budgets, place};
 
-/// How long one step lists or releases, for all pins together. Each gets one page at least.
+/// Time that one step spends listing or releasing, for all pins together. Each pin gets at least
+/// one page.
 const STEP: Duration = Duration::from_secs(1);
 
 impl Demand {
-    /// Does a step of each pin. Returns whether another should follow at once.
+    /// Advances each pin by one step. Returns whether another step should follow immediately.
     pub(super) async fn advance_pins(
         &self,
         metadata: &Metadata,
@@ -24,7 +25,7 @@ impl Demand {
         jobs: Vec<PinJob>,
     ) -> Result<bool, MetadataError> {
         let (deadline, mut has_more) = (Instant::now() + STEP, false);
-        // The space of a released pin is free only a few steps later.
+        // The space of a released pin becomes free only a few steps later.
         let is_releasing = jobs.iter().any(|it| it.policy().is_none());
         for job in jobs {
             if job.policy().is_none() {
@@ -87,9 +88,9 @@ impl Demand {
 /// Whether the absent blobs of a pin fit into the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fit {
-    /// As far as is known yet.
+    /// The blobs fit, as far as is known so far.
     Fits,
-    /// Copies were dropped for them, and more may have to be.
+    /// Copies were evicted to free space, and more evictions may be needed.
     Freeing,
     /// The budget is taken by copies that can't be dropped.
     NotNow,
@@ -97,7 +98,7 @@ enum Fit {
     Never,
 }
 
-/// The pin, once its listing has ended.
+/// Continues the pin's listing until `deadline`. Returns the job if the listing has finished.
 async fn listed(
     metadata: &Metadata,
     mut job: PinJob,

@@ -1,7 +1,8 @@
-//! Which copies make way for which blobs. No I/O.
+//! Decides which copies to evict for which new blobs. Does no I/O.
 //!
-//! A blob displaces only copies that were not read at all while it collected its reads. Plain LRU would replace every
-//! copy just before its next read when clients read more data than the budget in a cycle.
+//! A blob evicts only copies that were not read at all since its own first counted read. Plain LRU
+//! would evict every copy just before its next read when clients cycle through more data than the
+//! budget.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use holdfast_metadata::regions::demand::REPORT_INTERVAL;
 use holdfast_metadata::regions::pins::RELEASED_MS;
 use holdfast_types::{BlobId, BlobLocation};
 
-/// Gateways report at different moments, so a read may be dated this much later than a simultaneous one.
+/// Gateways report at different times, so the timestamps of simultaneous reads can differ by this
+/// much.
 const SKEW_MS: u64 = REPORT_INTERVAL.as_millis() as u64;
 
 #[derive(Debug, Clone, Copy)]
@@ -19,7 +21,8 @@ pub(super) struct Space {
 }
 
 impl Space {
-    /// Whether nothing needs to be dropped. Blobs larger than the whole budget are never copied.
+    /// Returns whether all blobs fit without eviction. Blobs larger than the entire budget are
+    /// never copied.
     pub(super) fn holds_all(self, wanted: &[Wanted]) -> bool {
         let lens = wanted.iter().map(|it| it.len);
         self.holds(lens.filter(|len| *len <= self.budget_bytes).sum())
@@ -29,7 +32,8 @@ impl Space {
         self.used_bytes.saturating_add(len) <= self.budget_bytes
     }
 
-    /// Frees the first victims until `len` more bytes fit, or one was read at `before_ms` or later; how many.
+    /// Frees victims in order until `len` more bytes fit, stopping at a victim read at or after
+    /// `before_ms`. Returns the number freed.
     fn free(&mut self, len: u64, victims: &[Victim], before_ms: u64) -> usize {
         let mut count = 0;
         for victim in victims {
@@ -48,7 +52,7 @@ impl Space {
 pub(super) struct Wanted {
     pub(super) blob: BlobId,
     pub(super) len: u64,
-    /// The first of those reads.
+    /// Time of the first counted read.
     pub(super) first_ms: u64,
 }
 
@@ -57,15 +61,15 @@ pub(super) struct Wanted {
 pub(super) struct Victim {
     pub(super) len: u64,
     pub(super) read_ms: u64,
-    /// The blob in another region.
+    /// The location of the blob's full copy in another region.
     pub(super) full_copy: BlobLocation,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Evictable {
-    /// The coldest first.
+    /// Eviction candidates, coldest first.
     pub(super) victims: Vec<Victim>,
-    /// Whether there are more copies than were read.
+    /// Whether more copies exist beyond this page.
     pub(super) is_partial: bool,
 }
 
@@ -113,8 +117,9 @@ mod tests {
 
     use super::*;
 
-    /// How many copies are dropped, queued and retried for one blob of `len` bytes, first read at second 25. Four
-    /// copies of 10 bytes were last read at seconds 10, 20, 30 and 40; the first `known` of them are on the page.
+    /// Returns how many copies are dropped, queued and retried for one blob of `len` bytes, first
+    /// read at second 25. Four copies of 10 bytes were last read at seconds 10, 20, 30 and 40. The
+    /// first `known` of them are on the page.
     fn outcome(budget_bytes: u64, len: u64, known: u64) -> [usize; 3] {
         let full_copy = BlobLocation {
             blob: BlobId::generate(),

@@ -1,10 +1,10 @@
-//! Copies on demand, from the gateways' reports to the drives. Each object has 100,000 bytes.
+//! Tests copies on demand, from the gateways' reports to the drives. Each object has 100,000 bytes.
 
 use holdfast_metadata::regions::demand::{DemandRule, ReadCount, ReadReport};
 
 use super::*;
 
-/// Sets the rule for the west: two reads, and this budget. 0 removes it.
+/// Sets the west's rule to two reads and this budget. A budget of 0 removes the rule.
 async fn set_budget(world: &World, budget_bytes: u64) {
     let mut policy = world.metadata.policy("default").await.unwrap().unwrap();
     policy.generation += 1;
@@ -24,7 +24,8 @@ async fn work(copier: &mut Copier) {
     assert_eq!(copier.done.last_failure, None);
 }
 
-/// A minute later a gateway reports these reads from other regions; 0 is a read in the west.
+/// Advances the clock by a minute and reports these reads from other regions. A count of 0 is a
+/// read of the west's own copy.
 async fn read(world: &World, copier: &mut Copier, reads: &[(BlobId, u32)]) {
     world.clock.advance_ms(60_000);
     let reads = reads.iter().map(|it| (it.0, ReadCount::whole(it.1)));
@@ -45,7 +46,7 @@ async fn in_west<const N: usize>(world: &World, blobs: [BlobId; N]) -> [bool; N]
     found
 }
 
-/// Bytes in use, pending copies and dropped copies.
+/// Returns the bytes in use, the pending copies and the dropped copies.
 async fn usage(world: &World) -> Option<[u64; 3]> {
     let usage = world.metadata.demand_usage().await.unwrap().pop()?;
     Some([usage.bytes, usage.pending, usage.dropped])
@@ -67,7 +68,7 @@ async fn hot_objects_are_copied_and_the_coldest_copy_makes_way() {
     read(&world, copier, &[(a, 1)]).await;
     read(&world, copier, &[(b, 1)]).await;
     assert_eq!(in_west(&world, [a, b, c]).await, [true, true, false]);
-    // A cycle over more than the budget replaces nothing.
+    // Cycling through more data than the budget evicts nothing.
     for _ in 0..4 {
         read(&world, copier, &[(c, 1)]).await;
         read(&world, copier, &[(a, 0), (b, 0)]).await;
@@ -85,7 +86,7 @@ async fn hot_objects_are_copied_and_the_coldest_copy_makes_way() {
     rounds(&mut repairer(&world)).await;
     assert_eq!(fragments_in(&world, &west(), b).await, 0);
 
-    // A late delete of the dropped fragments can't hit the next copy.
+    // A late delete of the dropped fragments can't affect the next copy.
     read(&world, copier, &[(b, 2)]).await;
     assert_eq!(in_west(&world, [a, b, c]).await, [false, true, true]);
     let again = places(&world, b).await.pop().unwrap();
@@ -134,7 +135,7 @@ async fn a_copy_stays_when_its_full_copy_is_gone_and_nobody_has_noticed() {
     read(&world, copier, &[(b, 2)]).await;
     assert_eq!(in_west(&world, [a, b]).await, [true, true]);
 
-    // The colder copy has the last bytes, so the next round drops the other.
+    // The colder copy is the last one of its blob, so the next round drops the other copy.
     world.clock.advance_ms(60_000);
     set_budget(&world, 100_000).await;
     work(copier).await;

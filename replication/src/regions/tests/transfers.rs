@@ -1,4 +1,5 @@
-//! Copies from two regions while links break, hang or are limited, and while the worker dies.
+//! Tests copies from two regions while links break, hang or are throttled, and when the worker
+//! dies.
 
 mod points;
 mod sharing;
@@ -28,7 +29,8 @@ fn region(name: &str) -> Region {
     Region::parse(name).unwrap()
 }
 
-/// The west copies everything. The north is nearer to it than the east, and comes later by name.
+/// Creates a store in which the west copies everything. The north is nearer to the west than the
+/// east is, but sorts later by name.
 async fn world() -> World {
     let world = World::with_north().await;
     copy_to(&world, &[WEST], None).await;
@@ -69,7 +71,7 @@ async fn put(world: &World, regions: &[&str], body: &Bytes) -> BlobId {
     put_damaged(world, regions, body, body).await
 }
 
-/// An object with the checksum of `uploaded` and the fragments of `stored`.
+/// Stores an object with the checksum of `uploaded` and the fragments of `stored`.
 async fn put_damaged(world: &World, regions: &[&str], uploaded: &[u8], stored: &Bytes) -> BlobId {
     let (blob, len, mut copies) = (BlobId::generate(), stored.len() as u64, Vec::new());
     for name in regions {
@@ -129,7 +131,7 @@ async fn in_west(world: &World, blob: BlobId) -> Option<BlobLocation> {
         .filter(|it| it.placement.region == west())
 }
 
-/// Returns which attempt has made the copy.
+/// Asserts that the blob was copied, and returns the number of the successful attempt.
 async fn assert_copied(world: &World, blob: BlobId, body: &[u8]) -> u32 {
     let here = in_west(world, blob).await.unwrap();
     let read = world.blobs.get(here.clone(), 0..here.len);
@@ -137,7 +139,7 @@ async fn assert_copied(world: &World, blob: BlobId, body: &[u8]) -> u32 {
     here.placement.generation.0
 }
 
-/// Runs the copier until something is so.
+/// Runs the copier until `is_so` returns true.
 async fn work_until(copier: &mut Copier, mut is_so: impl AsyncFnMut() -> bool) {
     let work = async {
         while !is_so().await {
@@ -164,7 +166,7 @@ fn served(world: &World, name: &str) -> usize {
         .sum()
 }
 
-/// Copies a few MiB, and then holds the copy by a limit.
+/// Copies a few MiB, and then stalls the copy with a bandwidth limit.
 async fn copy_a_part(world: &World, copier: &mut Copier, from: &str) {
     limit(world, from, 2 << 20).await;
     work_until(copier, async || world.blobs.counters().bytes_got >= 2 << 20).await;
@@ -176,7 +178,7 @@ async fn copy_a_part(world: &World, copier: &mut Copier, from: &str) {
 async fn the_data_crosses_the_link_once_from_the_nearest_region() {
     let (world, body) = (world().await, random(4 * MIB + 4));
     let blob = put(&world, &[EAST, NORTH], &body).await;
-    // A full link: slower than any local read may be.
+    // Simulate a saturated link, which is slower than any local read is allowed to be.
     fault(
         &world,
         NORTH,
@@ -200,7 +202,8 @@ async fn a_copy_resumes_in_another_region_or_when_its_source_is_back() {
         set_state(&world, NORTH, DriveState::NotResponding);
         limit(&world, NORTH, 1 << 40).await;
         if sources.len() == 1 {
-            // Until the read has used up its own retries. The lease goes with the link.
+            // Run until the read has exhausted its own retries. The broken link also costs the
+            // lease.
             work_until(&mut copier, async || {
                 world.blobs.memory_use().reads_bytes == 0
             })
@@ -276,7 +279,7 @@ async fn a_pause_in_the_middle_of_a_copy_keeps_its_bytes() {
     copier.set_paused(true);
     limit(&world, NORTH, 1 << 40).await;
     for _ in 0..4 {
-        // So that the copy learns of the new limit.
+        // Let the copy pick up the new limit.
         copier.work().await.unwrap();
     }
     assert!(served(&world, NORTH) < body.len());
@@ -291,7 +294,7 @@ async fn a_source_that_hangs_or_is_throttled_delays_no_other() {
     let (small, large) = (random(MIB), random(MIB + 1));
     for hangs in [true, false] {
         let world = world().await;
-        // More than transfer at once.
+        // More blobs than can transfer concurrently.
         for body in [&small, &large].repeat(9) {
             put(&world, &[NORTH], body).await;
         }
@@ -404,7 +407,7 @@ async fn a_copier_that_is_killed_at_any_stage_leaves_one_copy() {
     }
 }
 
-/// Holds a copier at a stage, and drops it there.
+/// Stalls a copier at `stage` and drops it there.
 async fn kill_at(world: &World, stage: Killed) {
     let mut copier = copier(world);
     let batches = copier.transfers.batches();

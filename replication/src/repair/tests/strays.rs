@@ -1,4 +1,4 @@
-//! The deletion of strays after crashes and beside damaged rows.
+//! Tests the deletion of strays after crashes and in the presence of corrupt rows.
 
 use holdfast_metadata::repair::{Stray, StrayVerdict};
 
@@ -6,7 +6,7 @@ use super::*;
 
 const LAST: u8 = 5;
 
-/// Puts objects on six drives, and has the repair move the last fragment of each to a seventh.
+/// Puts objects on six drives, and makes the repair move the last fragment of each to a seventh.
 async fn moved(world: &World, objects: usize) -> (Vec<Stray>, DriveId) {
     let mut blobs = Vec::new();
     for number in 0..objects {

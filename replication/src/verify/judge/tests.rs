@@ -1,4 +1,4 @@
-//! Each thing that can be wrong with a blob is told as what it is, and nothing else with it.
+//! Tests that each possible problem of a blob is reported correctly, with no additional findings.
 
 use holdfast_metadata::audit::DebtAudit;
 use holdfast_types::BlobId;
@@ -43,7 +43,7 @@ fn held() -> Vec<Held> {
         .collect()
 }
 
-/// The one thing that is wrong.
+/// Asserts that there is exactly one finding, and returns it.
 fn only(blob: &BlobAudit, held: &[Held]) -> (Invariant, Severity, String) {
     let mut found = judge(blob, held);
     assert_eq!(found.len(), 1, "{found:?}");
@@ -147,7 +147,8 @@ fn another_fragment_in_the_place_of_one_breaks_two_invariants() {
     assert_eq!(found[1].severity, Severity::Degraded);
 }
 
-/// What is done to a sound blob, what it breaks, and words of what is told.
+/// A change that damages an intact blob, the invariant that it breaks, and part of the expected
+/// message.
 type Damage = (fn(&mut BlobAudit), Invariant, &'static str);
 
 #[test]
@@ -255,7 +256,7 @@ fn each_wrong_row_is_told_as_what_it_is() {
     for (damage, invariant, words) in damages {
         let mut damaged = blob();
         damage(&mut damaged);
-        // What an unreadable placement wants is not looked for.
+        // The fragments of an unreadable placement are not checked.
         let held = match current(&damaged) {
             Some(_) => held(),
             None => Vec::new(),

@@ -1,12 +1,14 @@
-//! What is locked is there, can be read, and was removed by nobody who might not: or it is told.
+//! Tests that verification reports a locked version that is missing, unreadable, or was deleted
+//! without permission.
 
 use holdfast_metadata::command::{DeleteObject, PutLegalHold, PutRetention, WriteCondition};
 use holdfast_metadata::model::{Bypass, OpId, Origin, Retention, RetentionMode, Versioning};
 
 use super::*;
 
-/// All that is in other tests, and a bucket `vault`: `held` has a legal hold, `kept` a retention for a year, that of
-/// `past` is over, and what governed `bypassed` was bypassed when it was deleted.
+/// Creates the store of the other tests, plus a bucket `vault`. `held` has a legal hold, `kept` has
+/// a retention of a year, the retention of `past` has expired, and `bypassed` was deleted by
+/// bypassing its governance retention.
 async fn furnished_with_locks() -> World {
     let world = furnished().await;
     let metadata = &world.metadata;
@@ -68,8 +70,8 @@ async fn furnished_with_locks() -> World {
     world
 }
 
-/// Statements that break one thing in the vault; whether that breaks nothing but a lock; and the key
-/// and words of what is told of the lock, if anything is to be.
+/// Statements that cause one kind of damage in the vault; whether only a lock is violated; and the
+/// key and part of the message of the expected lock finding, if any.
 type Breaks = (
     &'static [&'static str],
     bool,
@@ -87,13 +89,13 @@ const LOCKS_BROKEN: &[Breaks] = &[
         false,
         Some(("kept", "some of its data is missing")),
     ),
-    // Its time is over: it has lost its bytes all the same, but no lock is broken.
+    // The retention has expired, so the data is still lost but no lock is violated.
     (
         &["UPDATE blobs SET state = 'dead' WHERE len = 61002"],
         false,
         None,
     ),
-    // As if somebody had removed it past all that asks, and swept up behind.
+    // Simulate a deletion that bypassed all lock checks and left the other rows consistent.
     (
         &[
             "DELETE FROM slices WHERE owner = \
@@ -187,7 +189,7 @@ async fn what_is_locked_can_be_read_or_it_is_told() {
             assert_eq!(finding.objects[0].key, "held");
         }
     }
-    // Bytes that are others than were put under the lock.
+    // The data differs from what was stored under the lock.
     let world = furnished_with_locks().await;
     damage(
         &world,

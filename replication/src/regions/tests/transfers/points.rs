@@ -1,4 +1,4 @@
-//! The order of copies while a safe point waits behind a backlog.
+//! Tests the order of copies while a safe point waits behind a backlog.
 
 use holdfast_metadata::model::Versioning;
 use holdfast_metadata::snapshots::{Arrival, Reach};
@@ -6,7 +6,7 @@ use holdfast_metadata::snapshots::{Arrival, Reach};
 use super::*;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
-/// Two of them fill a new lane.
+/// Blob size. Two such blobs fill a new lane.
 const LEN: usize = MIB + 4;
 
 async fn write_step(world: &World) -> Vec<BlobId> {
@@ -33,7 +33,8 @@ async fn has_arrived(world: &World, bucket: BucketId) -> bool {
     arrival.unwrap() == Arrival::Complete
 }
 
-/// Five steps of a trainer in a bucket with versions, and a cut after the fourth. Returns the blobs of that step.
+/// Writes five training checkpoints to a versioned bucket, with a cut after the fourth. Returns the
+/// blobs of the fourth.
 async fn backlog() -> (World, BucketId, Vec<BlobId>) {
     let world = world().await;
     let metadata = &world.metadata;
@@ -57,7 +58,8 @@ async fn backlog() -> (World, BucketId, Vec<BlobId>) {
     (world, bucket, step)
 }
 
-/// Runs a copier whose first two copies can't begin, until it knows the blobs of the point.
+/// Runs a copier whose first two copies are stalled, until it has found the blobs of the safe
+/// point.
 async fn hold_until_point_is_known(copier: &mut Copier) {
     copier.transfers.batches().begins.stall();
     let work = async {
@@ -74,13 +76,14 @@ async fn hold_until_point_is_known(copier: &mut Copier) {
 #[tokio::test]
 async fn the_objects_of_the_next_point_overtake_older_versions() {
     let (world, bucket, _) = backlog().await;
-    // Drives in memory would otherwise take the whole backlog at once.
+    // Without a limit, in-memory drives would copy the entire backlog at once.
     limit(&world, EAST, MIB as u64).await;
     let mut copier = copier(&world);
     hold_until_point_is_known(&mut copier).await;
     copier.transfers.batches().begins.resume();
     work_until(&mut copier, async || has_arrived(&world, bucket).await).await;
-    // The two that had started, the point's three, and a few beside its last. Oldest first copies twelve.
+    // Expect the two copies that had started, the point's three, and a few concurrent with its
+    // last. Oldest first would copy twelve.
     let copied = 15 - owed_blobs(&world).await;
     assert!((5..=9).contains(&copied), "{copied}");
     limit(&world, EAST, 1 << 40).await;
@@ -96,7 +99,7 @@ async fn the_point_comes_first_and_is_offered_last() {
     while queue.read(metadata, blobs, 0, |_| true).await.unwrap() {}
     assert_eq!(queue.backlogged_buckets(), [bucket].into());
     let awaited = metadata.owed_for_next_point(bucket, 100).await.unwrap();
-    // The first was offered before the point was known.
+    // The first blob was offered before the point was known.
     queue.prefer(awaited.clone(), blobs, |blob| blob != point[0]);
     let backlog = queue.backlog(&lane::LaneId::Large(region(EAST))).unwrap();
     let offered = backlog.take_least_urgent(|_| true).unwrap();

@@ -1,4 +1,4 @@
-//! A lease holder whose lane is full, and a helper.
+//! Tests how a lease holder with a full lane shares copies with a helper.
 
 use std::assert_matches;
 
@@ -7,7 +7,7 @@ use holdfast_metadata::move_tasks::CLAIM_MS;
 use super::*;
 use crate::runner::{Orders, Workers};
 
-/// Two of them fill a new lane.
+/// Blob size. Two such blobs fill a new lane.
 const LEN: usize = MIB + 4;
 
 async fn backlog(count: usize) -> (World, Vec<BlobId>, Copier, CopyHelper) {
@@ -30,7 +30,7 @@ async fn has_tasks(world: &World) -> bool {
         .contains(&Queue::MoveTasks)
 }
 
-/// Lets the holder finish. Returns which attempt has made each copy.
+/// Lets the holder finish. Returns the number of the successful attempt for each blob.
 async fn finish(world: &World, mut holder: Copier, blobs: &[BlobId]) -> Vec<u32> {
     holder.transfers.batches().begins.resume();
     work_until(&mut holder, async || {
