@@ -11,8 +11,8 @@
 //!   byte.
 //! - `capture` records which rows a group changed, and `redo` replays those changes on another
 //!   database.
-//! - `keeper` chooses the holders and announces them in a *notice* on every drive. The notice's
-//!   *term* increases with each change, so a drive that was offline is never mistaken for current.
+//! - `keeper` chooses the holders and announces them in a *notice* on every drive. Each change of
+//!   holders starts a higher *term*, so a drive that was offline is never mistaken for current.
 //! - `quorum` defines how many drives a commit needs, and how that changes with the drives and
 //!   layouts.
 //! - `survey` reads the journal files on the drives, and `recover` decides from them what startup

@@ -1,11 +1,14 @@
-//! Leases of workers: of several processes over one database, one at a time works at a thing.
+//! Worker leases, which let only one of the processes that share a database run a given task at a
+//! time.
 //!
-//! Taking a lease gives it a *generation* that it never had before. Whatever a worker changes it
-//! changes through a handle that is under its [`Fence`](Metadata::under): each command locks the
-//! lease's row and requires the generation in its own transaction, so that one who was frozen, and
-//! finds that another has taken over meanwhile, changes nothing any more. How long a lease lasts is
-//! told by the database's clock; that a process may be wrong about it costs nothing but work. (The
-//! idea is Lamport's and Chubby's: a lock that can expire is safe only with a fencing token.)
+//! Each acquisition gives the lease a new *generation*. A worker makes all its changes through a
+//! handle that is under its [`Fence`](Metadata::under). Each command locks the lease and checks the
+//! generation in its own transaction, so a worker that was frozen and has been replaced can change
+//! nothing any more.
+//!
+//! A lease expires by the database's clock. If a process misjudges the expiry, it only wastes work.
+//! The idea comes from Lamport and from Chubby: a lock that can expire is safe only with a fencing
+//! token.
 
 use std::sync::Arc;
 
@@ -16,61 +19,62 @@ use uuid::Uuid;
 #[cfg(doc)]
 use crate::Metadata;
 
-/// Asks for a lease, or to keep one.
+/// A request to acquire or keep a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TakeLease {
-    /// What is worked at.
+    /// The name of the task that the lease covers.
     pub name: String,
-    /// Who asks: a process's own id, never used by another.
+    /// The requesting process's id, which no other process ever uses.
     pub holder: Uuid,
-    /// Who that is, in words for an operator.
+    /// The requesting process's name, for an operator.
     pub holder_name: String,
-    /// The generation that it had and may have still.
+    /// The generation that the process held earlier and may still hold.
     pub kept: Option<u64>,
-    /// How long it lasts from now on, unless it is renewed.
+    /// How long the lease lasts from now, unless it is renewed.
     pub term_ms: u64,
 }
 
-/// Whose a lease is.
+/// The result of a request for a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseAnswer {
-    /// The asker's.
+    /// The requester holds the lease.
     Ours {
-        /// It is higher than ever before, unless it was kept.
+        /// The generation, which is higher than all earlier ones unless the lease was kept.
         generation: u64,
-        /// Since when, by the database's clock.
+        /// When the lease was acquired, by the database's clock.
         since_ms: u64,
     },
-    /// Another's.
+    /// Another process holds the lease.
     Theirs {
-        /// Who that is, in words for an operator.
+        /// The holder's name, for an operator.
         holder_name: String,
-        /// Since when, by the database's clock.
+        /// When the lease was acquired, by the database's clock.
         since_ms: u64,
-        /// How long it lasts unless it is renewed.
+        /// The remaining time, unless the lease is renewed.
         left_ms: u64,
     },
 }
 
-/// A lease as it stands.
+/// The current state of a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerLease {
-    /// What is worked at.
+    /// The name of the task that the lease covers.
     pub name: String,
-    /// How often it was taken.
+    /// Number of times that the lease was acquired.
     pub generation: u64,
-    /// Who took it last.
+    /// The id of the most recent holder.
     pub holder: Uuid,
-    /// Who that is, in words for an operator.
+    /// That holder's name, for an operator.
     pub holder_name: String,
-    /// Since when, by the database's clock.
+    /// When the lease was acquired, by the database's clock.
     pub since_ms: u64,
-    /// How long it lasts unless it is renewed; 0: it is free.
+    /// The remaining time, unless the lease is renewed. 0 if the lease is free.
     pub left_ms: u64,
 }
 
-/// What commands of a handle are under: one term of a lease, from its taking to its loss. A new term
-/// has a new fence, so that what was begun in an earlier one can't go on in it. All clones are one.
+/// The fencing token for a handle's commands. It stands for one term of a lease, from acquisition
+/// to loss. Each term has a new fence, so work that began in an earlier term cannot continue in a
+/// later one. All clones share one state.
 #[derive(Debug, Clone)]
 pub struct Fence(Arc<State>);
 
@@ -78,7 +82,7 @@ pub struct Fence(Arc<State>);
 struct State {
     name: String,
     held: Mutex<Option<Held>>,
-    /// The claimed task, where the lease is another process's.
+    /// The claimed task, if the lease belongs to another process.
     task: Option<u64>,
 }
 
@@ -89,7 +93,7 @@ struct Held {
 }
 
 impl Fence {
-    /// Of a lease that is not held yet: lets nothing through.
+    /// Creates a fence for a lease that is not held. It rejects every command.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self(Arc::new(State {
@@ -99,7 +103,8 @@ impl Fence {
         }))
     }
 
-    /// Of a task that was posted in a term of another process's lease. It is never [good](Self::is_good).
+    /// Creates a fence for a task that was posted under another process's lease. It is never
+    /// [good](Self::is_good).
     pub(crate) fn of_task(name: String, generation: u64, task: u64) -> Self {
         let held = Held {
             generation,
@@ -116,14 +121,14 @@ impl Fence {
         self.0.task
     }
 
-    /// What is worked at.
+    /// Returns the lease's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// Of a lease that was taken as `generation`. `good_until` is when it ends at the earliest:
-    /// counted from before it was asked for.
+    /// Creates a fence for a lease that was acquired as `generation`. `good_until` is its earliest
+    /// possible expiry, measured from before the request was sent.
     #[must_use]
     pub fn held(name: impl Into<String>, generation: u64, good_until: Instant) -> Self {
         let fence = Self::new(name);
@@ -134,27 +139,29 @@ impl Fence {
         fence
     }
 
-    /// It was renewed: it ends at `good_until` at the earliest. Nothing comes back that was let go.
+    /// Records a renewal, after which the lease lasts at least until `good_until`. Has no effect on
+    /// a released fence.
     pub fn prolong(&self, good_until: Instant) {
         if let Some(held) = self.lock().as_mut() {
             held.good_until = good_until;
         }
     }
 
-    /// From now on nothing is let through.
+    /// Releases the fence, which rejects every command from now on.
     pub fn let_go(&self) {
         *self.lock() = None;
     }
 
-    /// The generation that commands are of.
+    /// Returns the generation under which commands are sent, or `None` if the lease is not held.
     #[must_use]
     pub fn generation(&self) -> Option<u64> {
         self.lock().map(|held| held.generation)
     }
 
-    /// Whether nobody else can have taken the lease yet, as far as this process can tell without
-    /// asking: what can't be fenced, such as a message to others, is begun only while it is so. One
-    /// that was frozen learns here, at once, that its time has passed.
+    /// Returns whether the lease cannot have expired yet, by this process's clock and without a
+    /// query. An action that cannot be fenced, such as a message to another system, may begin only
+    /// while this is true. A process that was frozen learns here immediately that its lease may
+    /// have expired.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.lock()
@@ -180,7 +187,7 @@ mod tests {
         let other = fence.clone();
         tokio::time::advance(Duration::from_millis(19_999)).await;
         assert_eq!((other.generation(), other.is_good()), (Some(3), true));
-        // It may be ours still, but that is for the database to say.
+        // The lease may still be ours, but only the database can confirm that.
         tokio::time::advance(Duration::from_millis(1)).await;
         assert_eq!((other.generation(), other.is_good()), (Some(3), false));
         fence.prolong(Instant::now() + term);

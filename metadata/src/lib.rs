@@ -1,12 +1,13 @@
-//! The truth: buckets, versions, blobs, placements, policies, topology and the change log.
+//! The metadata database: buckets, versions, blobs, placements, policies, topology and the change
+//! log.
 //!
-//! [`Metadata`] is the handle; [`command`] says what it can be told, [`model`] what it knows. One
-//! set of commands and queries runs on two databases, SQLite and PostgreSQL, and passes one
-//! conformance suite on both.
+//! [`Metadata`] is the handle. [`command`] defines the commands that it accepts, and [`model`] the
+//! values that it stores. The same commands and queries run on two databases, SQLite and
+//! PostgreSQL, and pass one conformance suite on both.
 //!
-//! Each layer uses those before it: `model` (values), `sql` (a transaction over either database),
-//! `tables` (the statements on one table), `queries` and `commands` (what is asked and done in one
-//! transaction), `engine` (runs them), `handle`.
+//! Each layer uses the layers before it: `model` (values), `sql` (a transaction on either
+//! database), `tables` (the statements on one table), `queries` and `commands` (the reads and
+//! writes of one transaction), `engine` (runs them), `handle`.
 
 pub mod audit;
 pub mod backup;

@@ -1,11 +1,15 @@
-//! Lifecycle rules: what they say, and what they say of one version at one time.
+//! Lifecycle rules, and their evaluation for one version at one time.
 //!
-//! Everything here is a pure function of rules, a version and a time, so that the same words decide
-//! when a version is dated, when it is looked at again, and what a client is told. A rule acts at
-//! midnight: the days are added to the version's time and the sum is rounded up to the next
-//! midnight UTC, as AWS does. How long a day is comes from outside, so that a test need not wait
-//! for one. A version's own tags may be unknown when it is only dated; then a rule that asks for
-//! tags is taken to fit, and the look at the version decides.
+//! Everything here is a pure function of the rules, a version and a time. The same code therefore
+//! computes a version's due time, decides when it is examined, and produces the expiry date that
+//! clients see.
+//!
+//! Rules act at midnight. As at AWS, the days are added to the version's time and the sum is
+//! rounded up to the next midnight UTC. The length of a day is a parameter, so that a test need not
+//! wait for one.
+//!
+//! A version's tags may be unknown when only its due time is computed. A rule that filters on tags
+//! is then assumed to match, and the later examination of the version decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,20 +28,20 @@ mod tests;
 #[serde(transparent)]
 pub struct LifecycleRules(pub Vec<LifecycleRule>);
 
-/// One rule: which versions, and what becomes of them.
+/// One rule: a filter, and the actions for the versions that match it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleRule {
     /// Its name within the bucket.
     pub id: String,
-    /// Which keys and versions it is about.
+    /// The keys and versions to which the rule applies.
     pub filter: LifecycleFilter,
-    /// What becomes of current versions.
+    /// The expiration of current versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration: Option<Expiration>,
-    /// What becomes of noncurrent versions.
+    /// The expiration of noncurrent versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub noncurrent: Option<NoncurrentExpiration>,
-    /// Uploads that were begun so many days ago are aborted.
+    /// Number of days after which an open upload is aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abort_upload_days: Option<u32>,
     /// When versions get another storage class.
@@ -60,7 +64,7 @@ pub struct Transition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransitionTime {
-    /// For a current version, so many days after it was written.
+    /// For a current version, this many days after it was written.
     Days(u32),
     /// For a current version, from this moment on (milliseconds since 1970).
     AtMs(u64),
@@ -73,19 +77,19 @@ pub enum TransitionTime {
     },
 }
 
-/// What a version must be like for a rule to be about it. All of it must hold.
+/// The conditions under which a rule applies to a version. All of them must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LifecycleFilter {
-    /// Its key begins with this.
+    /// The prefix that the key must have.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub prefix: String,
-    /// It has these tags. A delete marker has none.
+    /// The tags that the version must have. A delete marker has none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// It has more bytes than this. A delete marker has 0.
+    /// The version must have more bytes than this. A delete marker has 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub larger_than: Option<u64>,
-    /// It has fewer bytes than this.
+    /// The version must have fewer bytes than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smaller_than: Option<u64>,
 }
@@ -94,35 +98,36 @@ pub struct LifecycleFilter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expiration {
-    /// So many days after it was written; a delete marker that is alone, too.
+    /// This many days after it was written. Also applies to a delete marker that is its key's only
+    /// version.
     Days(u32),
     /// From this moment on (milliseconds since 1970), whenever it was written.
     AtMs(u64),
-    /// Delete markers that are alone, and nothing else.
+    /// Expires only delete markers that are their key's only version.
     LoneMarker,
 }
 
-/// When a noncurrent version is removed for good.
+/// When a noncurrent version is permanently removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoncurrentExpiration {
-    /// So many days after its successor was written.
+    /// Number of days after its successor was written.
     pub days: u32,
-    /// And only while so many noncurrent versions of its key, markers among them, are newer.
+    /// Number of newer noncurrent versions, including delete markers, that its key must have.
     #[serde(default)]
     pub keep_newer: u32,
 }
 
-/// How long a day is. Midnights are its multiples since 1970.
+/// The length of a day. Midnights are the multiples of this length since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LifecycleDay {
     ms: u64,
 }
 
 impl LifecycleDay {
-    /// A day.
+    /// A day of 24 hours.
     pub const REAL: Self = Self { ms: 24 * 3_600_000 };
 
-    /// A day for tests and for those who try rules out, of 1 second at least.
+    /// Returns a day of `seconds`, but at least 1 second, for tests and for trying out rules.
     #[must_use]
     pub const fn of_seconds(seconds: u64) -> Self {
         let ms = seconds.saturating_mul(1000);
@@ -131,7 +136,7 @@ impl LifecycleDay {
         }
     }
 
-    /// Its length.
+    /// Returns the length in milliseconds.
     #[must_use]
     pub const fn as_ms(self) -> u64 {
         self.ms
@@ -140,60 +145,61 @@ impl LifecycleDay {
     /// The midnight after `days` have passed since `since_ms`.
     #[must_use]
     pub const fn midnight_after(self, since_ms: u64, days: u32) -> u64 {
-        // `as`: widening, which a const fn has no other word for.
+        // This `as` only widens. `From` is not available in a const fn.
         let midnights = (since_ms / self.ms).saturating_add(days as u64 + 1);
         midnights.saturating_mul(self.ms)
     }
 }
 
-/// Where a version stands among those of its key, and since when.
+/// A version's state among the versions of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// The current object, written then.
+    /// The current object.
     Current {
         /// Its Last-Modified.
         written_ms: u64,
     },
-    /// A delete marker with no other version of its key, written then.
+    /// A delete marker that is its key's only version.
     LoneMarker {
         /// Its Last-Modified.
         written_ms: u64,
     },
-    /// A current delete marker above other versions: nothing becomes of it.
+    /// A current delete marker above other versions. No rule acts on it.
     MarkerAbove,
-    /// Noncurrent since its successor was written.
+    /// A noncurrent version.
     Noncurrent {
-        /// When that was.
+        /// When its successor was written.
         since_ms: u64,
     },
 }
 
-/// A version, as far as rules look at it.
+/// The properties of a version that rules evaluate.
 #[derive(Debug, Clone, Copy)]
 pub struct Subject<'s> {
     /// Its key.
     pub key: &'s [u8],
-    /// Its bytes.
+    /// Its size in bytes.
     pub size: u64,
-    /// Its tags; `None`: not known here, so that any may be there.
+    /// Its tags, or `None` if they are unknown, in which case any tag filter matches.
     pub tags: Option<&'s BTreeMap<String, String>>,
-    /// Where it stands.
+    /// Its state among the versions of its key.
     pub standing: Standing,
 }
 
-/// What the rules say of a version now.
+/// The rules' current decision for a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict<'r> {
-    /// It expires now, by this rule.
+    /// The version expires now, by this rule.
     Now(&'r LifecycleRule),
-    /// Not before this time.
+    /// No action is due before this time.
     NotBefore(u64),
-    /// Never, unless something changes: then whoever changes it dates it anew.
+    /// No action will be due unless something changes. The command that makes such a change sets a
+    /// new due time.
     Never,
 }
 
 impl LifecycleRule {
-    /// When this rule expires a version, but for how many newer ones there must be.
+    /// Returns when this rule expires a version, ignoring the required number of newer versions.
     fn due_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
         let due_ms = match (subject.standing, self.expiration, self.noncurrent) {
             (Standing::Current { written_ms }, Some(Expiration::Days(days)), _)
@@ -229,7 +235,8 @@ impl LifecycleRule {
 }
 
 impl Transition {
-    /// When it is due for a version that passes its rule's filter, but for how many newer ones there must be.
+    /// Returns when the transition is due for a version that passes its rule's filter, ignoring the
+    /// required number of newer versions.
     fn due_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
         let due_ms = match (subject.standing, self.time) {
             (Standing::Current { written_ms }, TransitionTime::Days(days)) => {
@@ -272,7 +279,7 @@ impl LifecycleFilter {
 }
 
 impl LifecycleRules {
-    /// When a version is to be looked at: the earliest time at which a rule may act on it.
+    /// Returns a version's due time: the earliest time at which a rule may act on it.
     #[must_use]
     pub fn look_at_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
         let expirations = self.0.iter().filter_map(|rule| rule.due_ms(subject, day));
@@ -282,8 +289,8 @@ impl LifecycleRules {
             .min()
     }
 
-    /// Whether a version expires now, or else when its next expiration or transition is due. `newer` noncurrent
-    /// versions of its key are newer.
+    /// Decides whether a version expires now, or else when its next expiration or transition is
+    /// due. `newer` is the number of newer noncurrent versions of its key.
     #[must_use]
     pub fn decide(
         &self,
@@ -303,17 +310,20 @@ impl LifecycleRules {
                 Some(_) if !is_noncurrent || newer >= rule.keep_newer() => {
                     return Verdict::Now(rule);
                 }
-                // The write that makes it one too many dates it anew.
+                // The write that brings the number of newer versions to the limit sets a new due
+                // time.
                 Some(_) | None => {}
             }
         }
         not_before.map_or(Verdict::Never, Verdict::NotBefore)
     }
 
-    /// The storage class that a version of `class` should have by now, if that is another one.
+    /// Returns the storage class that a version of `class` should have by now, if it differs from
+    /// `class`.
     ///
-    /// The transitions that are due apply in the order of their dates, and none leads to a hotter class. So the result
-    /// is the same whether the worker saw each of them in its time or all at once.
+    /// The transitions that are due apply in the order of their dates, and none leads to a hotter
+    /// class. The result is therefore the same whether the worker saw each of them on time or all
+    /// at once.
     #[must_use]
     pub fn next_class<'r>(
         &'r self,
@@ -347,7 +357,7 @@ impl LifecycleRules {
         dated
     }
 
-    /// When an object that is current and stays so expires, and by which rule.
+    /// Returns when an object expires if it stays current, and by which rule.
     #[must_use]
     pub fn expiry_of(
         &self,
@@ -358,7 +368,7 @@ impl LifecycleRules {
         self.0.iter().filter_map(due).min_by_key(|due| due.0)
     }
 
-    /// When an upload is aborted that is still open then, and by which rule.
+    /// Returns when an upload is aborted if it stays open, and by which rule.
     #[must_use]
     pub fn abort_of(
         &self,
@@ -375,7 +385,8 @@ impl LifecycleRules {
             .min_by_key(|due| due.0)
     }
 
-    /// How many newer noncurrent versions rules about this key ask for, each number once.
+    /// Returns the distinct numbers of newer noncurrent versions that the rules for this key
+    /// require.
     #[must_use]
     pub fn kept_newer(&self, key: &[u8]) -> BTreeSet<u32> {
         self.0
@@ -389,7 +400,7 @@ impl LifecycleRules {
             .collect()
     }
 
-    /// Whether any rule is about versions, and not only about uploads.
+    /// Returns whether any rule applies to versions, and not only to uploads.
     #[must_use]
     pub fn look_at_versions(&self) -> bool {
         self.0.iter().any(LifecycleRule::looks_at_versions)
@@ -407,7 +418,7 @@ impl LifecycleRules {
         self.0.iter().any(|rule| rule.abort_upload_days.is_some())
     }
 
-    /// What all keys begin with whose versions a rule may be about.
+    /// Returns the common prefix of all keys to whose versions a rule may apply.
     #[must_use]
     pub fn common_prefix(&self) -> &str {
         let about = self.0.iter().filter(|rule| rule.looks_at_versions());
@@ -423,26 +434,26 @@ impl LifecycleRules {
         })
     }
 
-    /// Whether any rule looks at tags.
+    /// Returns whether any rule filters on tags.
     #[must_use]
     pub fn look_at_tags(&self) -> bool {
         self.0.iter().any(|rule| !rule.filter.tags.is_empty())
     }
 }
 
-/// Other rules for a bucket.
+/// A bucket's new rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LifecycleChange {
-    /// Those that are enabled.
+    /// The enabled rules.
     pub rules: LifecycleRules,
-    /// All of them, as the edge wants to read them back.
+    /// All rules, in the form in which the S3 layer reads them back.
     pub document: String,
 }
 
-/// Something whose time to be looked at has come.
+/// A version or upload that is due for a lifecycle check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DueLifecycle {
-    /// When that was.
+    /// Its due time.
     pub due_ms: u64,
     /// Its bucket.
     pub bucket: BucketId,
@@ -450,11 +461,11 @@ pub struct DueLifecycle {
     pub key: Vec<u8>,
     /// The version's `uid` or the upload's id.
     pub id: Uuid,
-    /// Which of the two.
+    /// Whether it is a version or an upload.
     pub subject: LifecycleSubject,
 }
 
-/// What can be due.
+/// The kinds of entries that can be due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LifecycleSubject {
     /// A version or delete marker.
@@ -463,28 +474,28 @@ pub enum LifecycleSubject {
     Upload,
 }
 
-/// What a look did.
+/// The result of a lifecycle check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LifecycleTurn {
-    /// Nothing: it is gone, or its time has not come, or no rule is about it any more.
+    /// Nothing was done: the entry was deleted, is not due yet, or no rule applies to it any more.
     Nothing,
-    /// The only version of its key, in a bucket without versions, was removed.
+    /// The object was removed from an unversioned bucket.
     Expired,
-    /// A delete marker was put on it.
+    /// A delete marker was placed on top of the version.
     MarkerPut,
     /// A noncurrent version or marker was removed.
     NoncurrentRemoved,
-    /// A delete marker that was alone was removed.
+    /// A delete marker that was its key's only version was removed.
     MarkerRemoved,
     /// A version got another storage class.
     Transitioned,
     /// An upload was aborted.
     UploadAborted,
-    /// Object lock holds the version: it is looked at again in a day.
+    /// Object lock or pending replication protects the version. It is checked again the next day.
     Locked,
 }
 
-/// A page of a walk.
+/// The result of one page of the walk that sets the due times of existing versions and uploads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LifecycleWalk {
     /// The bucket that was walked.
@@ -493,15 +504,15 @@ pub struct LifecycleWalk {
     pub walked: u64,
 }
 
-/// How much waits.
+/// The amount of pending lifecycle work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LifecycleBacklog {
-    /// Versions and uploads that are due; counted up to a bound.
+    /// Number of versions and uploads that are due, counted up to a limit.
     pub overdue: u64,
-    /// Since when the first of them is.
+    /// The earliest due time among them.
     pub oldest_due_ms: Option<u64>,
-    /// Buckets in which older versions are still to be dated.
+    /// Number of buckets in which older versions still need due times.
     pub buckets_to_walk: u64,
-    /// What has been walked over in those.
+    /// Number of versions and uploads already walked in those buckets.
     pub walked: u64,
 }

@@ -1,4 +1,7 @@
-//! The database's side of the marks (`docs/internals/adr/0014-marks.md`): its epoch, and what it knows of each drive.
+//! The database's side of the marks: its epoch and its record of each drive.
+//!
+//! A mark is an epoch and a counter that both a drive and the database record, to detect that
+//! either was restored or rolled back. See `docs/internals/adr/0014-marks.md`.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +15,15 @@ use crate::restore_points::Hold;
 /// Whether the drives belong to this database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
-    /// They do.
+    /// The drives belong to this database.
     Held,
-    /// It was restored or went back. It gets the drives unless another database is using them.
+    /// This database was restored or rolled back. It gets the drives unless another database is
+    /// using them.
     Waiting,
-    /// An operator has given it the drives, whichever database is using them.
+    /// An operator has assigned the drives to this database, even if another database is using
+    /// them.
     Forced,
-    /// They belong to another database. No process serves from this one.
+    /// The drives belong to another database. No process serves from this one.
     Refused,
 }
 
@@ -27,7 +32,7 @@ pub enum Claim {
 pub struct MarkRecords {
     /// The epoch.
     pub epoch: Epoch,
-    /// Whether the drives belong to it.
+    /// Whether the drives belong to this database.
     pub claim: Claim,
     /// See [`crate::Metadata::reconcile_pending`].
     pub reconcile_pending_since_ms: Option<u64>,
@@ -37,20 +42,23 @@ pub struct MarkRecords {
     pub drives: BTreeMap<DriveId, MarkRecord>,
 }
 
-/// The database's record of one drive's mark. All zeros: it was never marked.
+/// The database's record of one drive's mark. It is all zeros if the drive was never marked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MarkRecord {
-    /// A drive with a higher counter shows that the database went back.
+    /// The last counter issued. A drive with a higher counter shows that the database was rolled
+    /// back.
     pub issued: u64,
-    /// A drive with a lower counter went back itself.
+    /// The last counter known to be durable on the drive. A drive with a lower counter was itself
+    /// rolled back.
     pub acknowledged: u64,
     /// When the last counter was issued.
     pub issued_ms: u64,
-    /// When the drive was found to be behind, until it has been compared with the placements or was removed.
+    /// When the drive was found to be behind. Cleared once it has been compared with the placements
+    /// or was removed.
     pub behind_since_ms: Option<u64>,
 }
 
-/// Asks for a drive's next counter.
+/// A request for a drive's next counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkRequest {
     /// The drive.
@@ -76,7 +84,7 @@ impl MarkRecords {
 }
 
 impl MarkRequest {
-    /// Whether the drive has less than it acknowledged.
+    /// Returns whether the drive's counter is lower than the one that it acknowledged.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.counter < self.record.acknowledged && !mutant::active(Mutant::IgnoreDriveRollback)

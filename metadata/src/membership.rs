@@ -1,6 +1,8 @@
-//! The nodes, drives and processes of a cluster by one statement, which every process sends each second.
+//! Reads the nodes, drives and processes of a cluster with one statement, which every process sends
+//! each second.
 //!
-//! Drives are many and rarely change. So their rows are sent only if their digest differs from the reader's.
+//! There are many drives, and they rarely change. Their rows are therefore returned only if their
+//! digest differs from the reader's.
 
 use crate::cluster::{SeenProcess, StorageNode};
 use crate::drives::DriveRecord;
@@ -8,20 +10,20 @@ use crate::error::Result;
 use crate::queries::duty;
 use crate::sql::{Row, Tx, values};
 
-/// The parts of a cluster at one moment. Empty by default.
+/// The nodes, drives and processes of a cluster at one moment. Empty by default.
 #[derive(Debug, Default)]
 pub struct Membership {
-    /// By name.
+    /// The storage nodes, in name order.
     pub nodes: Vec<StorageNode>,
-    /// By id, removed ones included.
+    /// The drives in id order, including removed ones.
     pub drives: Vec<DriveRecord>,
-    /// Those that were seen within a day.
+    /// The processes that were seen within a day.
     pub processes: Vec<SeenProcess>,
     drives_digest: Vec<u8>,
 }
 
 impl Membership {
-    /// Replaces it with the result of a later [`read`].
+    /// Updates the membership with the result of a later [`read`].
     pub(crate) fn update(&mut self, mut newer: Self) {
         if newer.drives_digest == self.drives_digest {
             newer.drives = std::mem::take(&mut self.drives);
@@ -58,11 +60,12 @@ macro_rules! members {
     };
 }
 
-/// The current membership, without drives if `known` has the same.
+/// Reads the current membership. The drives are left out if `known` already has the same ones.
 pub(crate) async fn read(tx: &mut Tx<'_>, known: &Membership) -> Result<Membership> {
     let sql = tx.dialect().pick(
         members!("randomblob(16)"),
-        // Covers every column that is sent. SHA-256 of whole rows took four times as long.
+        // The digest covers every column that is returned. SHA-256 of whole rows took four times as
+        // long.
         members!(
             "(SELECT numeric_send(COALESCE(SUM(hashtextextended(\
              concat_ws(' ', drive_id, duty, duty_since_ms, class, detail), 0)), 0)) FROM drives)"

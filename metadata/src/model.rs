@@ -1,6 +1,8 @@
-//! What the metadata knows, as values: buckets, versions, uploads, blobs, debts, garbage.
+//! The values that the metadata stores: buckets, versions, uploads, blobs, debts (pending repairs)
+//! and garbage.
 //!
-//! Keys are bytes and names are texts that the edge has already checked; nothing here parses S3.
+//! Keys are bytes, and names are strings that the S3 layer has already validated. Nothing here
+//! parses S3.
 
 mod change;
 mod object_lock;
@@ -33,13 +35,14 @@ use crate::identity::Initiator;
 use crate::regions::Replication;
 use crate::regions::destinations::BucketReplication;
 
-/// Names one attempt of one operation, so that a lost COMMIT reply can be resolved. For a write of
-/// bytes it is the blob's id.
+/// Identifies one attempt of one operation, so that a lost COMMIT reply can be resolved. For a
+/// write of bytes it is the blob's id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct OpId(pub Uuid);
 
 impl OpId {
-    /// A new one. One attempt, one id: a retry after a definite failure takes a new one.
+    /// Generates a new id. Each attempt has its own, so a retry after a definite failure needs a
+    /// new one.
     #[must_use]
     pub fn generate() -> Self {
         Self(Uuid::now_v7())
@@ -55,27 +58,28 @@ impl From<BlobId> for OpId {
 /// A bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket {
-    /// Its number.
+    /// Its id.
     pub id: BucketId,
     /// Its name.
     pub name: String,
-    /// When it was made.
+    /// When it was created.
     pub created_ms: u64,
     /// Whether it keeps old versions.
     pub versioning: Versioning,
     /// The policy that its new objects follow.
     pub policy: String,
-    /// What CreateBucket was given as LocationConstraint, answered by GetBucketLocation.
+    /// The LocationConstraint given to CreateBucket, which GetBucketLocation returns.
     pub location: Option<String>,
     /// Whether its versions can be locked.
     pub object_lock: BucketLock,
-    /// How much it may hold.
+    /// Its quota.
     pub quota: Quota,
-    /// Names its lifecycle rules; 0: it has none.
+    /// The generation of its lifecycle rules, or 0 if it has none.
     pub lifecycle_generation: u64,
-    /// How objects are encrypted whose writer does not say, as the edge wrote it.
+    /// The default encryption for writes that do not specify any, as the S3 layer wrote it.
     pub encryption: Option<String>,
-    /// The regions that its bytes never leave, by name; none: its policy alone says where they are.
+    /// The regions to which its bytes are confined, in name order. If empty, only its policy
+    /// decides where they are.
     pub regions: Vec<Region>,
     /// Its own replication rules, and the regions that its writes do not wait for.
     pub replication: BucketReplication,
@@ -83,19 +87,20 @@ pub struct Bucket {
     pub owner: AccountId,
     /// Whether the bucket has history, an import or links, or is a fork.
     pub mode: crate::bucket_mode::BucketMode,
-    /// Only filled inside the commands that write to it.
+    /// The remaining quota of its account. Set only inside the commands that write to the bucket.
     pub account_room: AccountRoom,
 }
 
 impl Bucket {
-    /// Whether its bytes may be in a region.
+    /// Returns whether the bucket's bytes may be stored in a region.
     #[must_use]
     pub fn admits(&self, region: &Region) -> bool {
         self.regions.is_empty() || self.regions.contains(region)
     }
 
-    /// Whether an object here may have the same bytes as one in `other`. Of two buckets one may be given another
-    /// region, which would take the other's bytes there.
+    /// Returns whether an object in this bucket may share bytes with one in `other`. A confined
+    /// bucket cannot share, because the other bucket may get a new region and take the shared bytes
+    /// there.
     #[must_use]
     pub fn shares_with(&self, other: &Self) -> bool {
         self.id == other.id || self.regions.is_empty() && other.regions.is_empty()
@@ -105,13 +110,14 @@ impl Bucket {
 /// An access key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessKey {
-    /// Its public half.
+    /// The access key id.
     pub access_key: String,
-    /// Its secret half. Empty in a key that was read, if it is stored encrypted: see [`crate::Metadata::key_secret`].
+    /// The secret key. Empty in a key that was read from the database if it is stored encrypted.
+    /// See [`crate::Metadata::key_secret`].
     pub secret_key: String,
-    /// What it is for, in its maker's words.
+    /// Its creator's description of it.
     pub description: String,
-    /// When it was made.
+    /// When it was created.
     pub created_ms: u64,
     /// A disabled key is refused as if it did not exist.
     pub disabled: bool,
@@ -123,7 +129,7 @@ pub struct AccessKey {
     pub account: AccountId,
     /// The id of its user; `None` for a root key of the account.
     pub user: Option<String>,
-    /// From this time on it is refused.
+    /// When it expires. From then on it is refused.
     pub expires_ms: Option<u64>,
 }
 
@@ -167,7 +173,8 @@ impl AccessKey {
         self.account == AccountId::FIRST && self.user.is_none() && self.expires_ms.is_none()
     }
 
-    /// Whether it is as [`AccessKey::root`] makes it, and so has all rights for ever.
+    /// Returns whether the key is like those that [`AccessKey::root`] creates, and so has all
+    /// rights permanently.
     #[must_use]
     pub fn is_unlimited_root(&self) -> bool {
         self.has_root_owner() && !self.disabled && self.policy.is_none()
@@ -183,18 +190,18 @@ impl std::fmt::Debug for AccessKey {
     }
 }
 
-/// A checksum kept with an object or a part, as the edge gave it.
+/// A checksum stored with an object or a part, as the S3 layer provided it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredChecksum {
     /// S3's name of the algorithm, such as `CRC32C`.
     pub algorithm: String,
-    /// Base64, with `-N` behind it when composite.
+    /// The value in Base64, with the suffix `-N` if it is composite.
     pub value: String,
-    /// Over the checksums of the parts rather than over all bytes.
+    /// Whether it covers the checksums of the parts instead of all bytes.
     pub composite: bool,
 }
 
-/// What the edge keeps with an object and gets back unchanged.
+/// The attributes that the S3 layer stores with an object and reads back unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Attributes {
     /// System metadata by lower-case header name (`content-type`, `cache-control`, ...).
@@ -209,22 +216,26 @@ pub struct Attributes {
     /// Its tags.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// The storage class when it is not `STANDARD` (then the name of a policy).
+    /// The storage class if it is not `STANDARD`. It may be the name of a policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_class: Option<String>,
     /// How it is encrypted, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
-    /// Its owner and ACL; `None`: it is private and the bucket's owner owns it. A copy must not take the source's.
+    /// Its owner and ACL. `None` means private and owned by the bucket's owner. A copy must not
+    /// inherit this from its source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<ObjectAccess>,
-    /// Who began the multipart upload; `None`: its owner. The completed object has none.
+    /// The initiator of a multipart upload, or `None` if that is its owner. A completed object has
+    /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<Initiator>,
-    /// The multipart upload began without encryption, and got SSE-S3 from a copied part. No object has this set.
+    /// Whether the multipart upload began without encryption, and got SSE-S3 from a copied part.
+    /// Never set on an object.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_have_plain_parts: bool,
-    /// Its ETag is another store's, and says nothing about its bytes. A copy that shares the ETag must keep this.
+    /// Whether the ETag comes from another store, and so says nothing about the bytes. A copy that
+    /// shares the ETag must keep this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_foreign_etag: bool,
     /// The origin of a version that no client wrote.
@@ -232,12 +243,12 @@ pub struct Attributes {
     pub provenance: Option<crate::foreign::Provenance>,
 }
 
-/// Which version is meant.
+/// Selects a version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionSelector {
-    /// The newest, whatever it is.
+    /// The newest version, even if it is a delete marker.
     Current,
-    /// The one with this id.
+    /// The version with this id.
     Exact(VersionId),
 }
 
@@ -260,7 +271,7 @@ pub struct Version {
     pub bucket: BucketId,
     /// Its key.
     pub key: Vec<u8>,
-    /// Its place among the key's changes.
+    /// Its position in the order of the key's changes.
     pub sequence: u64,
     /// Its id.
     pub version_id: VersionId,
@@ -268,17 +279,17 @@ pub struct Version {
     pub is_current: bool,
     /// Whether it is a delete marker (then it has no bytes and no ETag).
     pub is_delete_marker: bool,
-    /// Bytes.
+    /// Its size in bytes.
     pub size: u64,
-    /// Without quotes.
+    /// Its ETag, without quotes.
     pub etag: String,
-    /// Never goes back within a key.
+    /// Its Last-Modified time, which never decreases within a key.
     pub last_modified_ms: u64,
     /// How many parts it was completed from; `None` for a single PUT.
     pub parts: Option<u32>,
-    /// What the edge keeps with it.
+    /// The attributes that the S3 layer stores with it.
     pub attributes: Attributes,
-    /// What locks it.
+    /// Its object lock.
     pub lock: VersionLock,
     /// Whether it has rows and bytes in this store.
     pub location: crate::foreign::VersionLocation,
@@ -287,39 +298,42 @@ pub struct Version {
 /// A run of an object's bytes: `len` bytes from `blob_offset` of a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocatedSlice {
-    /// Where it begins in the object.
+    /// Its offset in the object.
     pub start: u64,
-    /// Bytes.
+    /// Its length in bytes.
     pub len: u64,
-    /// Where it begins in the blob.
+    /// Its offset in the blob.
     pub blob_offset: u64,
-    /// Where the blob is. Shared blobs are looked up once a page and cloned.
+    /// The blob's location. A shared blob is looked up once per page and cloned.
     pub blob: BlobLocation,
-    /// How it is sealed, if it is: `start`, `len` and `blob_offset` then count its content.
+    /// The blob's encryption, if any. `start`, `len` and `blob_offset` then count plaintext bytes.
     pub seal: Option<Seal>,
 }
 
-/// What a read begins with.
+/// The result of the lookup with which a read begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     /// The bucket.
     pub bucket: Bucket,
-    /// The version that is meant, object or marker.
+    /// The selected version, which may be a delete marker.
     pub version: Version,
-    /// The slice that has the byte that was asked for, if one was and the version goes so far.
+    /// The slice that contains the requested byte, if a byte was requested and lies within the
+    /// version.
     pub first: Option<LocatedSlice>,
-    /// Whether all regions have it that are to get it. `None` if none are, and for a read that does not ask:
-    /// one from the middle, or of bytes without [`Detail::WithRegions`].
+    /// Whether all destination regions have the version. `None` if there are no destinations, or if
+    /// the read does not query this: a read from the middle, or a read of bytes without
+    /// [`Detail::WithRegions`].
     pub replication: Option<Replication>,
-    /// With [`Detail::WithRegions`], the regions that have all its bytes, by name. Empty if it has no bytes, or has
-    /// more than 100 parts and another byte than the first was asked for.
+    /// With [`Detail::WithRegions`], the regions that have all the version's bytes, in name order.
+    /// Empty if the version has no bytes, or if it has more than 100 parts and a byte other than
+    /// the first was requested.
     pub durable_in: Vec<Region>,
 }
 
-/// How much a [`Found`] is to say.
+/// How much information a [`Found`] includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// What every read needs.
+    /// Only the information that every read needs.
     Plain,
     /// Also which regions have the version.
     WithRegions,
@@ -330,26 +344,27 @@ pub enum Detail {
 pub struct ObjectPart {
     /// 1 to 10,000; as numbered at upload.
     pub part_number: u32,
-    /// Where it begins in the object.
+    /// Its offset in the object.
     pub start: u64,
-    /// Bytes.
+    /// Its size in bytes.
     pub size: u64,
     /// Its checksum, if the upload had one.
     pub checksum: Option<StoredChecksum>,
 }
 
-/// How a multipart upload stands.
+/// The state of a multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadState {
-    /// Takes parts.
+    /// The upload accepts parts.
     Open,
-    /// Became this version; remembered for 7 days so that a retried Complete answers the same.
+    /// The upload became this version. This is kept for 7 days, so that a retried Complete returns
+    /// the same response.
     Completed(CompletedUpload),
     /// Aborted or expired.
     Aborted,
 }
 
-/// What a completed upload became.
+/// The version that a completed upload created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompletedUpload {
     /// The version's id; `None` in an unversioned bucket.
@@ -358,7 +373,8 @@ pub struct CompletedUpload {
     pub etag: String,
     /// Its checksum.
     pub checksum: Option<StoredChecksum>,
-    /// The atomic group that it was completed into: the version exists only if that was committed.
+    /// The atomic group into which the upload was completed. The version exists only if that group
+    /// was committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<Uuid>,
 }
@@ -374,13 +390,13 @@ pub struct Upload {
     pub key: Vec<u8>,
     /// When it was begun.
     pub created_ms: u64,
-    /// How it stands.
+    /// Its state.
     pub state: UploadState,
-    /// What its object will have.
+    /// The attributes that its object will have.
     pub attributes: Attributes,
-    /// Checksum algorithm and type that its parts follow, as the edge wrote it.
+    /// The checksum algorithm and type that its parts use, as the S3 layer wrote them.
     pub checksum: Option<UploadChecksum>,
-    /// What its object is to be locked with.
+    /// The object lock that its object will get.
     pub lock: LockState,
 }
 
@@ -398,11 +414,11 @@ pub struct UploadChecksum {
 pub struct Part {
     /// 1 to 10,000.
     pub part_number: u32,
-    /// This upload of it: another upload of the same number has another.
+    /// The id of this upload of the part. Uploading the same part number again creates a new id.
     pub uid: Uuid,
-    /// Bytes.
+    /// Its size in bytes.
     pub size: u64,
-    /// Without quotes.
+    /// Its ETag, without quotes.
     pub etag: String,
     /// When it was committed.
     pub last_modified_ms: u64,
@@ -410,18 +426,18 @@ pub struct Part {
     pub checksum: Option<StoredChecksum>,
 }
 
-/// One thing on a page of a listing.
+/// One entry in a page of a listing.
 // Nearly all entries are of the larger kind.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListEntry {
     /// A key's current version (or, in a versions listing, any version or marker).
     Version(Version),
-    /// All keys that begin with this, which ends with the delimiter.
+    /// A prefix that ends with the delimiter, standing for all keys that begin with it.
     CommonPrefix(Vec<u8>),
 }
 
-/// What a page of a listing is asked for.
+/// The parameters for a page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListQuery {
     /// The bucket.
@@ -430,12 +446,12 @@ pub struct ListQuery {
     pub prefix: Vec<u8>,
     /// Rolls keys up into common prefixes.
     pub delimiter: Option<Vec<u8>>,
-    /// Only what comes after this key or common prefix (a common prefix equal to it counts as
-    /// listed, with all keys below it).
+    /// Only entries after this key or common prefix. A common prefix equal to it counts as already
+    /// listed, with all keys below it.
     pub after: Option<Vec<u8>>,
     /// In a versions listing: within key `after`, only versions older than this one.
     pub after_version: Option<VersionId>,
-    /// The most entries, versions and common prefixes together.
+    /// Maximum number of entries, counting versions and common prefixes together.
     pub limit: usize,
 }
 
@@ -444,13 +460,13 @@ pub struct ListQuery {
 pub struct ListPage {
     /// In key order; within a key newest version first.
     pub entries: Vec<ListEntry>,
-    /// Whether there is more.
+    /// Whether more entries follow.
     pub truncated: bool,
-    /// How many rows the database handed over: its cost, which tests and benchmarks watch.
+    /// Number of rows that the database returned. Tests and benchmarks use this as the page's cost.
     pub rows_visited: u64,
 }
 
-/// What is owed: a fragment that is not (or no longer) where it should be.
+/// A pending repair: a fragment that is missing from, or damaged on, the drive where it should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Debt {
     /// The fragment, of the generation that its placement has.
@@ -461,15 +477,15 @@ pub struct Debt {
     pub kind: DebtKind,
 }
 
-/// Why a fragment is owed.
+/// Why a fragment needs repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DebtKind {
     /// The write was acknowledged without it.
     Unwritten,
-    /// A reader found it gone, or its drive is lost.
+    /// A reader found it missing, or its drive is lost.
     Missing,
-    /// A reader found it rotten.
+    /// A reader found it damaged.
     Corrupt,
 }
 
@@ -478,7 +494,7 @@ pub enum DebtKind {
 pub struct Garbage {
     /// The blob.
     pub blob: BlobId,
-    /// Not before this time.
+    /// The earliest time at which the bytes may be removed.
     pub not_before_ms: u64,
 }
 
@@ -500,16 +516,16 @@ pub struct BucketSpace {
     pub name: String,
     /// Whether versioning is or was on.
     pub has_versioning: bool,
-    /// Of current and noncurrent versions.
+    /// Bytes of current and noncurrent versions.
     pub version_bytes: u64,
-    /// Of open uploads.
+    /// Bytes of the parts of open uploads.
     pub part_bytes: u64,
 }
 
 /// Sizes that have no counter, so that their rows must be read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CountedBytes {
-    /// With the names of the buckets.
+    /// The number of bytes for each bucket, with the bucket's name.
     pub by_bucket: Vec<(String, u64)>,
     /// Whether counting stopped at its limit.
     pub is_partial: bool,
@@ -518,9 +534,9 @@ pub struct CountedBytes {
 /// The result of one step of reclaiming the rows that deleted keys leave behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reclaimed {
-    /// Keys that were examined. While this is not 0 there may be more.
+    /// Number of keys examined. More may remain unless this is 0.
     pub examined: u64,
-    /// Rows that were deleted.
+    /// Number of rows deleted.
     pub heads: u64,
 }
 
@@ -533,9 +549,9 @@ pub enum Accuracy {
     /// Every row was counted.
     #[default]
     Exact,
-    /// It is from a counter that lags, or from a sample.
+    /// The number comes from a counter that lags, or from a sample.
     Estimate,
-    /// Counting stopped there.
+    /// Counting stopped at this number.
     AtLeast,
 }
 
@@ -554,10 +570,10 @@ pub struct Totals {
     pub garbage: Usage,
     /// Open uploads.
     pub open_uploads: u64,
-    /// Of `blobs_at_risk` and `debts`.
+    /// The accuracy of `blobs_at_risk` and `debts`.
     pub debts_accuracy: Accuracy,
-    /// Of `garbage`.
+    /// The accuracy of `garbage`.
     pub garbage_accuracy: Accuracy,
-    /// Of `open_uploads`.
+    /// The accuracy of `open_uploads`.
     pub uploads_accuracy: Accuracy,
 }

@@ -1,7 +1,9 @@
-//! Batches of repairs, moves and copies that the holder of a lease hands to other processes (ADR 18).
+//! Batches of repairs, moves and copies that the holder of a lease hands to other processes (ADR
+//! 18).
 //!
-//! A task is posted, claimed once, and ends when the holder collects it. The claimer works under the holder's term
-//! of the lease and under the task's row: once either is gone, it can change nothing.
+//! A task is posted, is claimed once, and ends when the holder collects it. The claiming process is
+//! fenced by both the holder's term of the lease and the task's row. Once either is gone, it can
+//! change nothing.
 
 use crate::lease::Fence;
 
@@ -14,21 +16,21 @@ pub const COPY_WORKER: &str = "copy";
 /// A task that this process has claimed.
 #[derive(Debug)]
 pub struct ClaimedTask {
-    /// What to do, as the poster wrote it.
+    /// The work to do, in the poster's format.
     pub jobs: String,
-    /// The fence to do it under.
+    /// The fence under which the work must run.
     pub fence: Fence,
-    /// The holder's term alone, for work that stays safe after the task was taken back.
+    /// A fence with only the holder's term, for work that stays safe after the task was taken back.
     pub term: Fence,
 }
 
 /// The state of one worker's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CollectedTasks {
-    /// The numbers and outcomes of the tasks that were finished. They no longer exist.
+    /// The numbers and outcomes of the finished tasks, whose rows were deleted.
     pub finished: Vec<(u64, String)>,
-    /// The numbers of those that a process is working on.
+    /// The numbers of the tasks that a process is working on.
     pub running: Vec<u64>,
-    /// The numbers of those that are not claimed yet.
+    /// The numbers of the tasks that are not claimed yet.
     pub waiting: Vec<u64>,
 }

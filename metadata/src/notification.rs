@@ -1,10 +1,10 @@
-//! Who is told of changes: webhooks, what buckets want to be told of, and how far each reader of the
-//! change log has come.
+//! Change notifications: webhooks, the notification rules of buckets, and the positions of the
+//! change log's consumers.
 //!
-//! What a bucket wants is a row with a number, and each row of the change log carries the number
-//! that held when it was committed: it is read under the lock that the change holds on its bucket,
-//! and given another value only under the exclusive one. So which rules apply to a change is a fact
-//! and no guess, whenever and by whomever the log is read.
+//! A bucket's rules are stored in a numbered row, and each row of the change log carries the number
+//! that was current when it was committed. The number is read under the lock that the change holds
+//! on its bucket, and changed only under the exclusive lock. The rules that apply to a change are
+//! therefore exact, regardless of when and by which process the log is read.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,14 +13,14 @@ use crate::model::{BucketId, ChangeCursor};
 
 pub use holdfast_model::notification::decode_filter;
 
-/// Where events are posted to. Made by an operator.
+/// An HTTP endpoint to which events are posted. An operator creates it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Webhook {
-    /// Its name, in ARNs.
+    /// Its name, as used in ARNs.
     pub name: String,
-    /// Its number: a name may be used again, a number is not. 0 before it is made.
+    /// Its number, which unlike its name is never reused. 0 before the webhook is created.
     pub number: u64,
-    /// What is known of it.
+    /// Its address and settings.
     pub detail: WebhookDetail,
     /// Sent as a bearer token.
     pub token: Option<String>,
@@ -37,52 +37,52 @@ impl std::fmt::Debug for Webhook {
     }
 }
 
-/// See [`Webhook`].
+/// The address and settings of a [`Webhook`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookDetail {
     /// The address.
     pub url: String,
-    /// Whether it may be an address of a private network.
+    /// Whether the address may be in a private network.
     #[serde(default)]
     pub allow_private: bool,
-    /// Whether it may be this machine.
+    /// Whether the address may be a loopback address.
     #[serde(default)]
     pub allow_loopback: bool,
-    /// Whether it may be an address of this link or a cloud's metadata service.
+    /// Whether the address may be link-local, or that of a cloud's metadata service.
     #[serde(default)]
     pub allow_link_local: bool,
-    /// When it was made.
+    /// When the webhook was created.
     pub created_ms: u64,
 }
 
-/// What one rule of a bucket wants to be told, and who is to be.
+/// One notification rule of a bucket: the events to report, and the webhook that receives them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationRule {
-    /// The rule's id, which is in its events.
+    /// The rule's id, which its events carry.
     pub id: String,
     /// The webhook's name.
     pub webhook: String,
-    /// Its number, which is found out when the rule is set.
+    /// The webhook's number, which is looked up when the rule is set.
     #[serde(default)]
     pub webhook_number: u64,
-    /// What kind of target the client took it for; only the edge reads it.
+    /// The kind of target that the client specified. Only the S3 layer reads it.
     pub kind: String,
-    /// The target as the client wrote it; only the edge reads it.
+    /// The target as the client wrote it. Only the S3 layer reads it.
     pub arn: String,
-    /// S3's names of events; one that ends with `:*` stands for all that begin so.
+    /// S3 event names. A name that ends with `:*` matches all events with that prefix.
     pub events: Vec<String>,
-    /// Only keys that begin so.
+    /// The prefix that keys must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
-    /// Only keys that end so.
+    /// The suffix that keys must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suffix: Option<String>,
-    /// `None` if an older release stored the rule.
+    /// The rule's author, or `None` if an older release stored the rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,
 }
 
-/// What a bucket wanted for a while.
+/// A bucket's notification rules during one period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notifications {
     /// The bucket's name.
@@ -91,25 +91,26 @@ pub struct Notifications {
     pub rules: Vec<NotificationRule>,
 }
 
-/// Who reads the change log, and how far it has come: rows up to here are not needed by it.
+/// A consumer of the change log, with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeConsumer {
     /// Its name.
     pub name: String,
-    /// How far.
+    /// Its position. The consumer no longer needs the rows up to here.
     pub cursor: ChangeCursor,
-    /// Changes with rules that it never saw, because the log was cut before it came.
+    /// Number of changes with notification rules that it missed, because the log was trimmed before
+    /// it read them.
     pub skipped: u64,
-    /// When that happened last.
+    /// When it last missed changes.
     pub skipped_ms: Option<u64>,
 }
 
-/// An event that its target refused for so long that it was put aside.
+/// An event that its webhook refused for so long that it was set aside.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// The webhook, as a consumer.
+    /// The webhook's consumer name.
     pub webhook: String,
-    /// The change that it is about.
+    /// The position of the event's change in the log.
     pub cursor: ChangeCursor,
     /// The bucket.
     pub bucket: BucketId,
@@ -119,72 +120,72 @@ pub struct DeadLetter {
     pub key: Vec<u8>,
     /// S3's name of the event.
     pub event: String,
-    /// What would have been posted.
+    /// The body that would have been posted.
     pub body: String,
-    /// What the target said last.
+    /// The webhook's last error.
     pub reason: String,
-    /// When it was put aside.
+    /// When the event was set aside.
     pub at_ms: u64,
-    /// When an operator asked for it to be posted again, while that has no end.
+    /// When an operator requested a retry, while that retry is pending.
     pub asked_ms: Option<u64>,
 }
 
-/// A letter that is to be posted again.
+/// A dead letter that is scheduled for a retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AskedLetter {
     /// The letter.
     pub letter: DeadLetter,
-    /// By which asking: one that comes later has a greater one.
+    /// The time of the retry request, which identifies it. A later request has a greater value.
     pub asked_ms: u64,
 }
 
-/// Which letters of a webhook are meant.
+/// A selection of a webhook's dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Letters {
-    /// These.
+    /// The letters at these positions.
     These(Vec<ChangeCursor>),
-    /// All behind a place.
+    /// All letters after this position.
     After(ChangeCursor),
 }
 
-/// What became of a letter that was posted again.
+/// The result of retrying a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LetterEnd {
-    /// The target acknowledged it.
+    /// The webhook acknowledged the event.
     Taken,
-    /// It is put aside again.
+    /// The webhook refused the event, which is set aside again.
     Refused {
-        /// What the target said.
+        /// The webhook's error.
         reason: String,
     },
 }
 
-/// How many letters a webhook has.
+/// The number of a webhook's dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LetterCount {
-    /// In all.
+    /// The total number.
     pub all: u64,
-    /// Of those: asked for by an operator.
+    /// Number of those for which an operator has requested a retry.
     pub asked: u64,
 }
 
-/// A message that says that a bucket will send events to a webhook.
+/// A test message, which announces that a bucket will send events to a webhook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TestMessage {
     /// Its number.
     pub number: u64,
     /// The bucket's name.
     pub bucket_name: String,
-    /// The request that asked for it.
+    /// The id of the request that set the rules.
     pub request_id: String,
-    /// When.
+    /// When the message was created.
     pub at_ms: u64,
 }
 
-/// What has not been passed yet by a consumer, as far as it was counted.
+/// The changes that a consumer has not processed yet, counted up to a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Backlog {
-    /// Changes in buckets that had rules.
+    /// Number of changes in buckets that had notification rules.
     pub changes: u64,
     /// Whether there are more than were counted.
     pub more: bool,
@@ -192,31 +193,31 @@ pub struct Backlog {
     pub oldest_ms: Option<u64>,
 }
 
-/// How long the change log is kept for a consumer that does not come.
+/// The limits up to which the change log is kept for a consumer that is not reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogBounds {
-    /// Rows may become so old.
+    /// Maximum age of a row.
     pub age_ms: u64,
-    /// There may be so many of them.
+    /// Maximum number of rows.
     pub rows: u64,
 }
 
-/// What a step of trimming did.
+/// The result of one step of trimming the change log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Trimmed {
-    /// Rows that every consumer had passed.
+    /// Number of removed rows that every consumer had passed.
     pub passed: u64,
-    /// Rows that had to go although a consumer had not passed them.
+    /// Number of rows that were removed although a consumer had not passed them.
     pub forced: u64,
-    /// Who had not, as it stands now.
+    /// The consumers that missed rows, in their current state.
     pub late: Vec<ChangeConsumer>,
 }
 
-/// The most letters that are kept for a webhook; the oldest go first.
+/// Maximum number of dead letters per webhook. The oldest are deleted first.
 pub const MAX_DEAD_LETTERS: u64 = 10_000;
 
-/// The name of a webhook among the consumers of the change log, and of what waits for it: it is
-/// never used again, though the webhook's may be.
+/// Returns the name that identifies a webhook as a consumer of the change log and as the owner of
+/// pending events. Unlike the webhook's own name, it is never reused.
 #[must_use]
 pub fn webhook_consumer(name: &str, number: u64) -> String {
     format!("webhook/{number}/{name}")

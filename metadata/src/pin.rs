@@ -1,7 +1,8 @@
 //! Ties commands to the bucket and the version for which a request was authorized.
 //!
-//! Commands name buckets and versions by names, which can be reused: another account may create a
-//! bucket of the same name during a long upload, and every unversioned object has the id `null`.
+//! Commands refer to buckets and versions by names, which can be reused. Another account may create
+//! a bucket with the same name during a long upload, and every unversioned object has the id
+//! `null`.
 
 use uuid::Uuid;
 
@@ -9,7 +10,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::write_order::WritePlace;
 
-/// What the names in a command must resolve to. The default accepts anything.
+/// The ids to which the names in a command must resolve. The default accepts anything.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Pin {
     pub(crate) bucket: Option<BucketId>,
@@ -19,7 +20,8 @@ pub(crate) struct Pin {
 }
 
 impl Pin {
-    /// 0 for a change that has no place among the clients' writes.
+    /// Returns the write's arrival time, or 0 for a change that is not ordered among the clients'
+    /// writes.
     pub(crate) fn arrived_ms(self) -> u64 {
         self.place.map_or(0, |it| it.arrived_ms)
     }

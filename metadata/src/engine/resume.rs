@@ -26,7 +26,8 @@ use crate::journal::{Capture, Position, Record, redo};
 use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, values};
 
-/// How long to wait for readers to close their connections before the file is reopened.
+/// The timeout for readers to close their connections. The file is reopened only after all have
+/// done so.
 const READERS_LEAVE: Duration = Duration::from_secs(10);
 
 /// Why the writer has stopped.

@@ -506,7 +506,7 @@ pub(super) fn open_image(shelf: &dyn Shelf, name: &str) -> Result<ImageReader, I
     open_image_with(shelf, name, &CheckPace::default())
 }
 
-/// Opens an image on a drive, to read it at this pace.
+/// Opens an image on a drive, with reads throttled by `pace`.
 pub(super) fn open_image_with(
     shelf: &dyn Shelf,
     name: &str,
@@ -525,7 +525,7 @@ pub(super) fn open_image_with(
 
 const READ_BYTES: usize = 1 << 20;
 
-/// A file of a shelf, from its beginning to its end.
+/// A sequential reader of a journal file.
 struct Sequential {
     file: Box<dyn ShelfRead>,
     at: u64,

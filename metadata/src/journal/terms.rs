@@ -1,30 +1,31 @@
-//! Terms of the journal rise with every start, whichever drives a start sees.
+//! Makes the journal's terms increase with every start, whichever drives a start sees.
 //!
-//! Two starts need not see a drive in common. If a start took the term after the newest on *its*
-//! drives, the drives that were away could come back with a higher one and older records, and be
-//! taken for the newest. So the database itself counts its starts, in the header field that SQLite
-//! keeps for applications (`user_version`), and each start has a range of terms of its own. The
-//! count is durable before a drive hears of a term from that range.
+//! Two starts need not see any drive in common. If a start took the term after the newest on *its*
+//! drives, drives that were offline could return with a higher term and older records, and be
+//! mistaken for the newest. The database therefore counts its own starts, in SQLite's header field
+//! for applications (`user_version`), and each start has its own range of terms. The count is
+//! durable before any drive gets a term from that range.
 //!
-//! Releases before this count began with term 1 and took the next after those they saw: all of
-//! theirs are below the first range, and may have gone back.
+//! Releases without this count began with term 1 and took the next term after those they saw. All
+//! their terms are below the first range, and may not have increased monotonically.
 
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-/// Terms of one start: a term ends when a holder fails or comes, at most once a second.
+/// The size of one start's range of terms. A term ends when a holder fails or joins, at most once a
+/// second.
 const TERMS_PER_START: u64 = 1 << 20;
 
-/// Starts that are left out after a database was made anew from the drives: drives that were away
-/// may know of starts that nobody here has heard of.
+/// Number of starts that are skipped after a database was rebuilt from the drives. Offline drives
+/// may record starts that the available drives do not.
 const STARTS_UNHEARD_OF: u64 = 1000;
 
-/// The start that began `term`; 0 for terms of releases that did not count starts.
+/// Returns the start that began `term`, or 0 for terms of releases that did not count starts.
 pub(super) const fn start_of(term: u64) -> u64 {
     term / TERMS_PER_START
 }
 
-/// The term before the first of `start`.
+/// Returns the term before the first term of `start`.
 pub(super) const fn before(start: u64) -> u64 {
     start * TERMS_PER_START
 }
@@ -37,8 +38,8 @@ pub(super) async fn starts(connection: &mut SqliteConnection) -> Result<u64, sql
     Ok(u64::try_from(starts).unwrap_or(0))
 }
 
-/// Counts a start of a database whose drives know of `newest` as their newest term, durably, and
-/// returns its number.
+/// Durably counts a start of the database, and returns its number. `newest` is the newest term on
+/// the drives.
 pub(super) async fn count_start(
     connection: &mut SqliteConnection,
     newest: u64,
@@ -52,8 +53,8 @@ pub(super) async fn count_start(
     Ok(start)
 }
 
-/// Lets a database that was made anew begin after all that the drives may know of, `newest` being
-/// the newest term on those that were asked.
+/// Advances a rebuilt database's count past every start that any drive may record. `newest` is the
+/// newest term on the available drives.
 pub(super) async fn begin_after(
     connection: &mut SqliteConnection,
     newest: u64,
@@ -62,7 +63,7 @@ pub(super) async fn begin_after(
 }
 
 async fn set_starts(connection: &mut SqliteConnection, starts: u64) -> Result<(), sqlx::Error> {
-    // SQLite keeps 32 bits of it: two million databases made anew, or a start a second for 68 years.
+    // SQLite stores 32 bits, enough for two million rebuilds, or one start a second for 68 years.
     let starts = i32::try_from(starts).unwrap_or(i32::MAX);
     sqlx::query(AssertSqlSafe(format!("PRAGMA user_version = {starts}")))
         .execute(connection)

@@ -1,4 +1,4 @@
-//! When rules act: tables of days, filters and standings.
+//! Table-driven tests of when rules act, by days, filters and version states.
 
 use super::*;
 

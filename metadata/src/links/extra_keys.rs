@@ -8,7 +8,7 @@ use crate::commands::Apply;
 use crate::error::Result;
 use crate::sql::{Column, ListSql, Tx, list, values};
 
-/// `compare_after` has this byte, which sorts after every key, and then the listing's cursor.
+/// The prefix of the listing's cursor in `compare_after`. This byte sorts after every key.
 pub(super) const LISTING: &[u8] = &[0xff];
 
 pub(crate) async fn cursor(tx: &mut Tx<'_>, route: &Uuid) -> Result<Option<Vec<u8>>> {

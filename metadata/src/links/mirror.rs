@@ -1,4 +1,4 @@
-//! Tells the mirror of an import which objects of the source this store has seen.
+//! Records for an import's mirror which objects of the source this store has seen.
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -61,7 +61,7 @@ pub(crate) async fn note_imported(
     store(tx, bucket, key, &Receipt::SEEN, &seen).await
 }
 
-/// Has no effect on a bucket without a mirror.
+/// A change to a mirror's state. It has no effect on a bucket without a mirror.
 pub(crate) enum MirrorChange {
     /// A client has read the source's object with this ETag.
     Read(BucketId, Vec<u8>, String),

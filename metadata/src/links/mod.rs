@@ -1,8 +1,10 @@
-//! Replication to other buckets, here or at another S3 service. See `docs/internals/adr/0027-links-replicate-state.md`.
+//! Replication to other buckets, in this store or at another S3 service. See
+//! `docs/internals/adr/0027-links-replicate-state.md`.
 //!
-//! A *link* is a service with a key for it. A *route* is a bucket and one destination. The change log only says which
-//! keys to visit. What to send follows from a key's versions and the route's *receipts* for them, so a repeated visit
-//! sends nothing twice.
+//! A *link* is a service with an access key for it. A *route* is a bucket and one destination. The
+//! change log only says which keys to visit. The data to send follows from a key's versions and the
+//! route's *receipts*, which record what the destination has acknowledged. A repeated visit
+//! therefore sends nothing twice.
 
 pub(crate) mod differences;
 pub(crate) mod extra_keys;

@@ -19,7 +19,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// For comparisons that ignore the renewal of a temporary key.
+    /// Returns the link without its temporary key, for comparisons that ignore the renewal of such
+    /// a key.
     #[must_use]
     pub fn without_temporary_key(&self) -> Self {
         let mut link = self.clone();
@@ -36,9 +37,9 @@ impl Link {
 pub struct LinkSettings {
     /// Its address.
     pub url: String,
-    /// The region of signatures.
+    /// The region used to sign requests.
     pub region: String,
-    /// The public half of the key.
+    /// The access key id.
     pub access_key: String,
     /// Certificates to trust instead of the machine's.
     pub ca_pem: Option<String>,
@@ -48,7 +49,7 @@ pub struct LinkSettings {
     pub allow_loopback: bool,
     /// The limit for all background transfers.
     pub bytes_per_second: Option<u64>,
-    /// Keys that are transferred at once.
+    /// Number of keys that are transferred concurrently.
     pub parallel: usize,
     /// Whether requests go to `BUCKET.HOST`.
     #[serde(default)]
@@ -77,7 +78,8 @@ impl Version {
         rules.filter(move |it| !(has_kms && it.skips_kms))
     }
 
-    /// The rule by which a version is sent. A replica is not sent on, so routes can form a cycle.
+    /// Returns the rule by which a version is sent. A replica is not forwarded, so routes can
+    /// safely form a cycle.
     #[must_use]
     pub fn link_rule<'p>(&self, plan: &'p RoutePlan) -> Option<&'p LinkRule> {
         if self.replica_origin().is_some() || self.is_expiry() {
@@ -107,7 +109,7 @@ pub struct Route {
     pub id: Uuid,
     /// The source bucket.
     pub bucket: BucketId,
-    /// Its name.
+    /// The source bucket's name.
     pub name: String,
     /// Its destination and rules.
     pub plan: RoutePlan,
@@ -119,12 +121,12 @@ pub struct Route {
     pub first_compared_ms: Option<u64>,
     /// When its next key is due.
     pub due_ms: Option<u64>,
-    /// Why the destination takes nothing.
+    /// The error with which the destination refuses all writes.
     pub error: Option<String>,
 }
 
 impl Route {
-    /// Its bucket and destination in the record of differences.
+    /// Returns the route's bucket and destination, as the record of differences identifies them.
     #[must_use]
     pub const fn pair(&self) -> Pair {
         Pair {
@@ -167,7 +169,7 @@ pub struct QueuedKey {
 }
 
 impl QueuedKey {
-    /// Names a key whose receipts are only read.
+    /// Creates an entry for a key that is not queued, and whose receipts are only read.
     #[must_use]
     pub const fn unqueued(route: Uuid, key: Vec<u8>) -> Self {
         Self {
@@ -181,7 +183,7 @@ impl QueuedKey {
         }
     }
 
-    /// Whether the change log named it.
+    /// Returns whether the key was queued from the change log.
     #[must_use]
     pub const fn is_changed(&self) -> bool {
         self.changed_ms.is_some()
@@ -192,9 +194,9 @@ impl QueuedKey {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Receipt {
-    /// Its version id there.
+    /// The version's id at the destination.
     pub id: Option<String>,
-    /// Its ETag there.
+    /// The version's ETag at the destination.
     pub etag: String,
     /// Its tags.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -202,22 +204,25 @@ pub struct Receipt {
     /// Its lock.
     #[serde(skip_serializing_if = "LockState::is_empty")]
     pub lock: LockState,
-    /// Its retention there, if that is stronger than in `lock`.
+    /// The retention at the destination, if that is stronger than the one in `lock`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_retention: Option<Retention>,
-    /// It is not there: it would hide a newer version, or an operator has accepted that it is left out.
+    /// The version was not sent, because it would hide a newer version or an operator has accepted
+    /// its omission.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_skipped: bool,
-    /// It was skipped because an operator chose the destination's object.
+    /// The version was skipped because an operator chose the destination's object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_waived: bool,
-    /// Its tags and lock there may be those of `attempted`. Without `attempted` they are unknown.
+    /// The tags and lock at the destination may be those of `attempted`. Without `attempted` they
+    /// are unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_uncertain: bool,
     /// Tags and a lock that were sent without a response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempted: Option<(BTreeMap<String, String>, LockState)>,
-    /// Its `Last-Modified` there. Without a version id, this tells two writes of the same bytes apart.
+    /// The `Last-Modified` at the destination. Without a version id, this distinguishes two writes
+    /// of the same bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub modified_seconds: Option<u64>,
     /// A digest of its metadata as the destination returns it, for the same purpose.
@@ -228,8 +233,8 @@ pub struct Receipt {
 impl Receipt {
     /// The uid of the receipt for a write that may have arrived without a response.
     pub const IN_FLIGHT: Uuid = Uuid::max();
-    /// The uid of the receipt for the destination's current object, as this store last saw or wrote it.
-    /// It outlives the versions here.
+    /// The uid of the receipt for the destination's current object, as this store last saw or wrote
+    /// it. That receipt outlives the local versions.
     pub const SEEN: Uuid = Uuid::from_u128(u128::MAX - 2);
     /// The uid of a mirror's receipt with the ETag of an object that a client has read from the source.
     pub const READ: Uuid = Uuid::from_u128(u128::MAX - 3);
@@ -279,7 +284,7 @@ impl Receipt {
 /// Two concurrent writes to a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// Its place in the list, which is by time.
+    /// An id that orders the conflicts by time.
     pub id: Uuid,
     /// The key.
     pub key: Vec<u8>,

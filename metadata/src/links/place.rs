@@ -1,8 +1,9 @@
-//! The place of a replica among the versions of its key.
+//! The position of a replica among the versions of its key.
 //!
-//! Last-Modified is a hybrid logical clock for each key: in a bucket with routes, a write is dated after every
-//! version that is here. Versions are ordered by it, then by origin, then as their origin sent them. So stores that
-//! have the same versions have them in the same order.
+//! Last-Modified is a hybrid logical clock for each key: in a bucket with routes, a write is dated
+//! after every local version. Versions are ordered by that date, then by origin, then in the order
+//! in which their origin sent them. Stores that have the same versions therefore have them in the
+//! same order.
 
 use holdfast_types::ClusterId;
 use holdfast_types::mutant::{self, Mutant};
@@ -18,15 +19,17 @@ use crate::sql::{Tx, values};
 use crate::versions::write::{self, Writing};
 use crate::versions::{KeyChange, Kind};
 
-/// The free sequences below a version that was moved, for the replicas that follow after a partition.
+/// Number of sequences left free below a moved version, for the replicas that arrive after a
+/// partition.
 const GAP: u64 = 1 << 12;
-/// A replica's date is also that of the key's next writes, so a wrong clock must not move it far.
+/// How far in the future a replica may be dated. The key's next writes inherit its date, so a wrong
+/// clock must not move it far.
 const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
 const ALREADY_HERE: MetadataError = MetadataError::PreconditionFailed {
     condition: "x-amz-holdfast-replica",
 };
 
-/// Names this store and one of its buckets.
+/// Returns the origin name of one of this store's buckets.
 pub(crate) async fn own_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<String> {
     Ok(format!("{}/{}", store_id(tx).await?, bucket.0))
 }
@@ -45,7 +48,8 @@ pub(crate) async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
     Ok(cluster.unwrap_or_default())
 }
 
-/// `PreconditionFailed` if the key already has the version. `own` is the origin of this bucket.
+/// Returns the position of a replica. Fails with `PreconditionFailed` if the key already has the
+/// version. `own` is the origin of this bucket.
 pub(crate) async fn find(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
@@ -97,7 +101,8 @@ pub(crate) async fn find(
         )
         .await?;
     }
-    // A replica that was deleted and is sent again must be above that delete in the change log.
+    // A replica that was deleted and is sent again needs a higher sequence than that delete in the
+    // change log.
     let sql = "SELECT 1 FROM changes WHERE bucket_id = $1 AND key = $2 AND version_id = $3 LIMIT 1";
     let was_deleted = tx
         .exists(sql, values![bucket.0, key, &replica.version_id.0])
@@ -107,7 +112,8 @@ pub(crate) async fn find(
         move_up(tx, writing, floor).await?;
         sequence = writing.head.sequence;
     }
-    // From its arrival, so that lifecycle does not remove the loser of a conflict at once.
+    // The version counts as noncurrent from its arrival, so that lifecycle does not remove the
+    // loser of a conflict at once.
     Ok(Slot::Noncurrent {
         sequence,
         since_ms: tx.now_ms(),
@@ -134,7 +140,8 @@ async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Res
     }
 }
 
-/// Gives the versions above `floor` sequences above the head's. Each is logged again, without a notification.
+/// Moves the versions above `floor` to sequences above the head's. Each is logged again, without a
+/// notification.
 async fn move_up(tx: &mut Tx<'_>, mut writing: Writing<'_>, floor: u64) -> Result<()> {
     let Writing { bucket, key, .. } = writing;
     for version in versions::all_newer(tx, bucket.id, key, floor).await? {

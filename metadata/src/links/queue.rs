@@ -24,13 +24,14 @@ use crate::sql::{Column, ListSql, Row, Tx, list, values};
 /// The reader of the change log for all routes. A webhook's name has no slash.
 pub(crate) const CONSUMER: &str = "links/";
 const ROWS_AT_ONCE: usize = 500;
-/// A key is set aside after so many failures in a row.
+/// Number of consecutive failures after which a key is set aside.
 const ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 3_600_000;
 const RETRY: Backoff = Backoff::from_millis(500, LONGEST_PAUSE_MS);
 /// Differences are rechecked this far apart, so that millions of them do not delay new writes.
 const RECHECK_SPACING_MS: u64 = 1000;
-/// A comparison raises a key's stamp by this much and a change by 1, so the end of a visit can tell which came meanwhile.
+/// A comparison raises a key's stamp by this amount, and a change raises it by 1. The end of a
+/// visit can thus tell which of the two happened meanwhile.
 const COMPARISON_STEP: u64 = 1 << 32;
 
 async fn consumer(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
@@ -43,7 +44,7 @@ async fn consumer(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
         .transpose()
 }
 
-/// `None` if changes may have been missed.
+/// Returns the consumer, or `None` if changes may have been missed.
 async fn consumer_without_gap(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
     Ok(consumer(tx).await?.filter(|it| it.skipped_ms.is_none()))
 }
@@ -104,7 +105,8 @@ async fn enqueue_changes(
     changes: &[Change],
     is_affected: fn(&RoutePlan) -> bool,
 ) -> Result<()> {
-    // Read after the changes, so that it has every route that is older than one of them.
+    // Read the routes after the changes, so that the list has every route that is older than one of
+    // the changes.
     let routes = routes::list(tx, None).await?;
     let now_ms = tx.now_ms();
     for route in routes.iter().filter(|it| is_affected(&it.plan)) {
@@ -120,7 +122,8 @@ async fn enqueue_changes(
     Ok(())
 }
 
-/// The log was trimmed before its changes were read.
+/// Recovers after the log was trimmed before its changes were read, by starting a comparison on
+/// every route.
 async fn resynchronize(tx: &mut Tx<'_>) -> Result<()> {
     notifications::register(tx, CONSUMER).await?;
     tx.execute(
@@ -143,7 +146,8 @@ pub(super) async fn compare_keys(tx: &mut Tx<'_>, route: &Uuid, keys: Vec<Vec<u8
     enqueue(tx, route, keys, Comparison::Own as u64).await
 }
 
-/// Each key comes with the time of its change, or with none to be compared.
+/// Queues keys. Each comes with the time of its change, or with `None` if it is queued for a
+/// comparison.
 async fn enqueue(
     tx: &mut Tx<'_>,
     route: &Uuid,
@@ -226,7 +230,7 @@ impl Apply for QueueCompared {
     }
 }
 
-/// The keys that have waited longest. None once the route's rules have changed.
+/// Returns the keys that have waited longest, or no keys if the route's rules have changed.
 pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<Vec<QueuedKey>> {
     let sql = "SELECT key, changed_ms, comparison, stamp, attempts FROM link_queue \
                WHERE route_id = $1 AND due_ms <= $2 ORDER BY due_ms LIMIT $3";
@@ -259,9 +263,10 @@ pub(crate) async fn key_state(
     bucket: BucketId,
     queued: &QueuedKey,
 ) -> Result<(Vec<Version>, HashMap<Uuid, Receipt>)> {
-    // Versions first: one can be committed together with its receipt.
+    // Read the versions first, because a version can be committed together with its receipt.
     let versions = versions::all_newer(tx, bucket, &queued.key, 0).await?;
-    // Checked after they are read, so that they include no change from after the route's end.
+    // Check the route after reading the versions, so that they include no change from after the
+    // route's end.
     let sql = "SELECT 1 FROM link_routes WHERE route_id = $1 AND bucket_id IS NOT NULL";
     tx.fetch_one(sql, values![&queued.route])
         .await?
@@ -299,7 +304,7 @@ async fn next_recheck_ms(tx: &mut Tx<'_>, route: &Uuid) -> Result<u64> {
 pub(crate) enum Visit {
     /// Stores or removes receipts.
     Receipts(QueuedKey, Vec<(Uuid, Option<Receipt>)>),
-    /// The key, as it was at this time, is at the destination.
+    /// The destination has the key's state as of this time.
     Done(QueuedKey, u64),
     /// The key has a recorded difference, with this reason. It is set aside without counting an attempt.
     Differs(QueuedKey, String),
@@ -352,7 +357,7 @@ impl Apply for Visit {
                 let stamp = queued.stamp + u64::from(mutant::active(Mutant::LinkDropsChange));
                 let sql = "DELETE FROM link_queue WHERE route_id = $1 AND key = $2 AND stamp <= $3";
                 if tx.execute(sql, values![route, key, stamp]).await? == 0 {
-                    // It changed during the visit, and goes to the end of the queue.
+                    // The key changed during the visit, and goes to the end of the queue.
                     let sql = "UPDATE link_queue SET due_ms = $3, attempts = 0, error = NULL, \
                                comparison = CASE WHEN stamp < $5 THEN 0 ELSE comparison END, \
                                changed_ms = CASE WHEN changed_ms < $4 THEN $4 ELSE changed_ms END WHERE route_id = $1 AND key = $2";

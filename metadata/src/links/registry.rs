@@ -12,7 +12,7 @@ use crate::identity::PlainReason;
 use crate::identity::secrets::Secrets;
 use crate::sql::{Row, Tx, values};
 
-/// All links, or the one of a name.
+/// Returns all links, or only the one with the given name.
 pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<&str>) -> Result<Vec<Link>> {
     let sql =
         "SELECT name, detail, sealed_secret FROM links WHERE name BETWEEN $1 AND $2 ORDER BY name";
@@ -57,7 +57,7 @@ pub(crate) fn open_secret(secrets: &Secrets, link: &Link) -> Option<String> {
         .ok()
 }
 
-/// The links whose secrets can be put under `to`, with those secrets.
+/// Returns the links whose secrets can be re-encrypted with `to`, together with those secrets.
 pub(crate) async fn not_sealed_by(
     tx: &mut Tx<'_>,
     secrets: &Secrets,
@@ -72,7 +72,8 @@ pub(crate) async fn not_sealed_by(
         .collect())
 }
 
-/// The caller holds the master key.
+/// Re-encrypts the links' secrets with `to`, and returns their number. The caller holds the master
+/// key's lock.
 pub(crate) async fn reseal(tx: &mut Tx<'_>, secrets: &Secrets, to: &MasterKey) -> Result<u64> {
     let mut done = 0;
     for (secret, link) in not_sealed_by(tx, secrets, to).await? {

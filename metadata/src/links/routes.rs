@@ -41,7 +41,8 @@ pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<
         .collect()
 }
 
-/// Makes `plans` those routes of the bucket that `is_affected` selects. A destination that stays keeps its backlog.
+/// Replaces the bucket's routes that `is_affected` selects with `plans`. A destination that stays
+/// keeps its backlog.
 pub(crate) async fn replace(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
@@ -178,7 +179,7 @@ pub(crate) async fn refuse_if_any(
 pub(crate) enum RouteChange {
     /// Starts a comparison from the first key.
     Compare(Uuid, Comparison),
-    /// Makes the keys that are set aside due.
+    /// Schedules an immediate retry for the keys that were set aside.
     Retry(Uuid),
     SetError(Uuid, Option<String>),
 }

@@ -1,11 +1,12 @@
-//! The times from which rules apply, across edits.
+//! The times from which replication rules apply, preserved across edits.
 //!
-//! An edit must not drop the backlog, send versions that no rule has asked for, or apply earlier deletes to a
-//! destination that has kept their objects.
+//! An edit must not drop the backlog, send versions that no rule has selected, or apply earlier
+//! deletes to a destination that has kept their objects.
 
 use super::LinkRule;
 
-/// Gives `rules` their times. One that continues none of the `old` rules starts at `now_ms`.
+/// Sets the start times of `rules`. A rule that continues none of the `old` rules starts at
+/// `now_ms`.
 pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) {
     rules.retain(|rule| !rule.is_disabled || old.iter().any(|it| has_same_filter(it, rule)));
     let removed: Vec<_> = old
@@ -40,7 +41,8 @@ pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) 
     }
 }
 
-/// The latest start among the old rules that decided on the delete markers that `rule` now decides on.
+/// Returns the latest start among the old rules that governed the delete markers that `rule` now
+/// governs.
 fn start_of_deletes(
     rule: &LinkRule,
     above: &[LinkRule],
@@ -79,7 +81,8 @@ fn has_same_filter(a: &LinkRule, b: &LinkRule) -> bool {
 mod tests {
     use super::*;
 
-    /// Stores the documents at the times 1, 2, ... A rule is `PREFIX:FLAGS`: existing objects, deletes, off.
+    /// Stores the documents at the times 1, 2, ... A rule is `PREFIX:FLAGS`, with the flags `e`
+    /// (existing objects), `d` (deletes) and `o` (off).
     fn after(documents: &[&str]) -> Vec<(Option<u64>, Option<u64>)> {
         let mut stored = Vec::new();
         for (now_ms, document) in (1..).zip(documents) {

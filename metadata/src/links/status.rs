@@ -10,7 +10,8 @@ use crate::queries::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
 
-/// Changes that are still in the log count too. The transaction must see one snapshot.
+/// Returns the status of routes, including the changes that are still in the log. The transaction
+/// must see one snapshot.
 pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
     let mut routes = routes::list(tx, only).await?;
     routes.retain(|it| !it.plan.is_disabled());
@@ -105,7 +106,8 @@ pub(crate) async fn of_version(tx: &mut Tx<'_>, version: &Version) -> Result<Vec
     Ok(states)
 }
 
-/// A key whose difference is accepted has left the queue.
+/// Returns whether the version's key has a recorded difference. This needs its own check, because a
+/// key whose difference was accepted has left the queue.
 async fn differs(tx: &mut Tx<'_>, route: Uuid, version: &Version) -> Result<bool> {
     let pair = Pair {
         bucket: version.bucket,

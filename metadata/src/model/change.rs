@@ -2,7 +2,7 @@
 
 use super::ChangeEvent;
 
-/// What set a command off. With the command it decides the [`ChangeEvent`].
+/// The trigger of a command. Together with the command, it determines the [`ChangeEvent`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ChangeCause {
     /// A request.
@@ -10,27 +10,27 @@ pub enum ChangeCause {
     Request,
     /// A form that a browser sent.
     Form,
-    /// A copy whose bytes are written anew.
+    /// A copy whose bytes are written again.
     Copy,
     /// A lifecycle rule.
     Lifecycle,
 }
 
-/// Who asked for a change, and by what: for the change log.
+/// The request that caused a change, as recorded in the change log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Origin {
-    /// What set it off.
+    /// The trigger of the change.
     pub cause: ChangeCause,
-    /// The access key that asked for it.
+    /// The access key that signed the request.
     pub principal: Option<String>,
-    /// The client's address: behind a trusted proxy the one that the proxy names.
+    /// The client's address. Behind a trusted proxy, this is the address that the proxy reports.
     pub source_address: Option<String>,
     /// The request's id.
     pub request_id: Option<String>,
 }
 
 impl Origin {
-    /// Its change as `event`.
+    /// Returns the change log entry for `event` with this origin.
     pub(crate) fn logs(&self, event: ChangeEvent) -> Logged<'_> {
         Logged {
             event,
@@ -39,10 +39,10 @@ impl Origin {
     }
 }
 
-/// What a write says of itself in the change log.
+/// The event and origin that a write records in the change log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Logged<'o> {
     pub(crate) event: ChangeEvent,
-    /// Who asked for it, if anybody did.
+    /// The request that caused the write, if there was one.
     pub(crate) origin: Option<&'o Origin>,
 }

@@ -1,9 +1,11 @@
-//! Object lock: until when a version may not go, and who may say otherwise.
+//! Object lock: until when a version must not be removed, and who may override that.
 //!
-//! A version has a retention (a mode and a time) and a legal hold, each without the other; the
-//! rules of both are here, as functions of values. What can't be read counts as locked for ever.
-//! The clock is compared in one direction only: a version whose time has not come is locked,
-//! whatever was once read from a clock; a clock that went back locks for longer.
+//! A version can have a retention (a mode and a time) and a legal hold, independently of each
+//! other. The rules for both are pure functions here. An unreadable lock counts as permanent.
+//!
+//! Only the current time is compared with the retention, and earlier clock readings play no part. A
+//! version is locked while its retention time is in the future, so a clock that goes back locks it
+//! for longer.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,14 +13,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RetentionMode {
-    /// Whoever may bypass it can shorten it, take it away, or remove the version.
+    /// A caller with the right to bypass it can shorten or remove the retention, or remove the
+    /// version.
     Governance,
-    /// It can only be made longer, by anybody.
+    /// The retention can only be extended, whoever the caller is.
     Compliance,
 }
 
 impl RetentionMode {
-    /// As its column holds it.
+    /// Returns the text that its column stores.
     pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Governance => "governance",
@@ -26,7 +29,7 @@ impl RetentionMode {
         }
     }
 
-    /// From its column.
+    /// Parses the text in its column.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         [Self::Governance, Self::Compliance]
             .into_iter()
@@ -34,40 +37,40 @@ impl RetentionMode {
     }
 }
 
-/// Keeps a version until a time.
+/// Protects a version from removal until a given time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
-    /// How strictly.
+    /// The retention mode.
     pub mode: RetentionMode,
-    /// The first moment at which the version may go.
+    /// The first moment at which the version may be removed.
     pub until_ms: u64,
 }
 
-/// What locks a version, as far as it can be read.
+/// The retention and legal hold of a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LockState {
     /// Its retention, expired or not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
-    /// Its legal hold: on, off, or never spoken of.
+    /// Its legal hold: on, off, or never set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legal_hold: Option<bool>,
 }
 
 impl LockState {
-    /// Whether nothing was ever said.
+    /// Returns whether neither a retention nor a legal hold is set.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.retention.is_none() && self.legal_hold.is_none()
     }
 }
 
-/// A version's lock as its row has it.
+/// A version's lock as read from its row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionLock {
-    /// This.
+    /// A lock that was read successfully.
     Known(LockState),
-    /// Nobody knows: the version is locked, and nothing about it can be changed.
+    /// The stored lock is invalid. The version counts as locked, and its lock cannot be changed.
     Unreadable,
 }
 
@@ -77,17 +80,17 @@ impl Default for VersionLock {
     }
 }
 
-/// What locked a version that was removed, as the change log keeps it beside the removal.
+/// The lock of a removed version, as the change log stores it with the removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedLock {
-    /// The lock, in force or over; `None`: it could not be read.
+    /// The lock, whether in force or expired. `None` if it could not be read.
     pub lock: Option<LockState>,
     /// Whether governance was bypassed.
     pub bypassed: bool,
 }
 
 impl RemovedLock {
-    /// What is to be kept of a lock; `None`: there never was one.
+    /// Returns the record of a lock, or `None` if the version never had one.
     #[must_use]
     pub fn of(lock: &VersionLock, bypass: Bypass) -> Option<Self> {
         let lock = match lock {
@@ -99,8 +102,9 @@ impl RemovedLock {
         Some(Self { lock, bypassed })
     }
 
-    /// Why the version might not go at `at_ms`, if it might not. An audit's own judgement: it shares
-    /// nothing with the one that let the version go.
+    /// Returns the reason why the version must not have been removed at `at_ms`, if there is one.
+    /// This is the audit's independent check, and shares no code with the check that allowed the
+    /// removal.
     #[must_use]
     pub fn forbids(&self, at_ms: u64) -> Option<&'static str> {
         let Some(lock) = &self.lock else {
@@ -120,18 +124,18 @@ impl RemovedLock {
     }
 }
 
-/// Whether a request asks to go past governance. Whether it may is the edge's to decide.
+/// Whether a request bypasses governance retention. The S3 layer decides whether it is allowed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Bypass {
-    /// It does not.
+    /// The request does not bypass retention.
     #[default]
     No,
-    /// It does, and may.
+    /// The request bypasses governance retention, and is allowed to.
     Governance,
 }
 
 impl VersionLock {
-    /// Whether the version may not go at `now_ms`.
+    /// Returns whether the version is protected from removal at `now_ms`.
     #[must_use]
     pub fn is_locked(&self, now_ms: u64, bypass: Bypass) -> bool {
         match self {
@@ -145,7 +149,7 @@ impl VersionLock {
         }
     }
 
-    /// Whether `new` (`None`: none at all) may take the place of the version's retention.
+    /// Returns whether `new` may replace the version's retention. `None` removes the retention.
     #[must_use]
     pub fn may_retain(&self, new: Option<&Retention>, now_ms: u64, bypass: Bypass) -> bool {
         let old = match self {
@@ -162,7 +166,7 @@ impl VersionLock {
 }
 
 impl Retention {
-    /// Whether its time has not come.
+    /// Returns whether the retention is still in force.
     #[must_use]
     pub const fn holds(&self, now_ms: u64) -> bool {
         now_ms < self.until_ms
@@ -173,12 +177,12 @@ impl Retention {
     }
 }
 
-/// What a bucket gives to its new versions that ask for no retention themselves.
+/// The retention that a bucket gives to new versions that do not request their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultRetention {
-    /// How strictly.
+    /// The retention mode.
     pub mode: RetentionMode,
-    /// For how long from the version's making on.
+    /// The duration, counted from the version's creation.
     pub period: RetentionPeriod,
 }
 
@@ -188,7 +192,8 @@ pub struct DefaultRetention {
 pub enum RetentionPeriod {
     /// Days of 24 hours.
     Days(u32),
-    /// Years, none shorter than the calendar's: 365 days each, and one more for each begun four.
+    /// Years, never shorter than calendar years: 365 days each, plus one day for every four years
+    /// or part of four years.
     Years(u32),
 }
 
@@ -196,7 +201,7 @@ pub enum RetentionPeriod {
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl DefaultRetention {
-    /// The retention of a version that is made at `now_ms`.
+    /// Returns the retention of a version that is created at `now_ms`.
     #[must_use]
     pub fn from(&self, now_ms: u64) -> Retention {
         let days = match self.period {
@@ -216,12 +221,13 @@ impl DefaultRetention {
 /// Whether a bucket's versions can be locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum BucketLock {
-    /// They can't.
+    /// Object lock is disabled.
     #[default]
     Off,
-    /// They can, for ever; new ones get this.
+    /// Object lock is permanently enabled, with this default retention for new versions.
     On(Option<DefaultRetention>),
-    /// Nobody knows: nothing is written into the bucket and no version of it removed.
+    /// The stored setting is invalid. Nothing is written to the bucket, and none of its versions is
+    /// removed.
     Unreadable,
 }
 
@@ -233,12 +239,12 @@ struct StoredBucketLock {
 }
 
 impl BucketLock {
-    /// As its column holds it.
+    /// Returns the value for the bucket's column.
     pub(crate) fn stored(default: Option<DefaultRetention>) -> StoredLock {
         StoredLock(StoredBucketLock { default })
     }
 
-    /// From its column.
+    /// Parses the bucket's column.
     pub(crate) fn read(column: Option<&str>) -> Self {
         column.map_or(Self::Off, |text| {
             serde_json::from_str(text).map_or(Self::Unreadable, |stored: StoredBucketLock| {
@@ -248,7 +254,7 @@ impl BucketLock {
     }
 }
 
-/// What is written into a bucket's column.
+/// The value that is written to a bucket's column.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub(crate) struct StoredLock(StoredBucketLock);

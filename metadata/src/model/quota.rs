@@ -2,13 +2,13 @@
 
 use super::Usage;
 
-/// The quota of a bucket, or of all buckets of an account together. It counts versions and their bytes
-/// (delete markers nothing), and the parts of open uploads.
+/// The quota of a bucket, or of all buckets of an account together. It counts versions and their
+/// bytes, and the parts of open uploads. Delete markers do not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quota {
-    /// The most bytes.
+    /// Maximum number of bytes.
     pub bytes: Option<u64>,
-    /// The most objects: each version of a key is one.
+    /// Maximum number of objects. Each version of a key counts as one.
     pub objects: Option<u64>,
 }
 
@@ -19,7 +19,8 @@ impl Quota {
         self.bytes.is_none() && self.objects.is_none()
     }
 
-    /// The limit that `more` would exceed. `of` is `bucket` or `account`. Adding nothing exceeds nothing.
+    /// Returns the limit that `more` would exceed. `of` is `bucket` or `account`. A write that adds
+    /// nothing never exceeds a limit.
     #[must_use]
     pub fn exceeded_by(&self, of: &'static str, used: Usage, more: Usage) -> Option<OverQuota> {
         let over = |what, used: u64, more: u64, limit: Option<u64>| {
@@ -36,11 +37,12 @@ impl Quota {
 pub struct AccountUsage {
     /// Its quota.
     pub quota: Quota,
-    /// What counts against it.
+    /// The usage that counts against the quota.
     pub used: Usage,
 }
 
-/// What the quota of a bucket's account had left when a command locked the bucket; `None`: no limit.
+/// The remaining quota of a bucket's account at the time when a command locked the bucket. `None`
+/// means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AccountRoom {
     pub(crate) bytes: Option<u64>,
@@ -54,13 +56,13 @@ impl AccountRoom {
     }
 }
 
-/// What a write would take too much of.
+/// The quota limit that a write would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OverQuota {
     /// `bucket` or `account`.
     pub of: &'static str,
     /// `bytes` or `objects`.
     pub what: &'static str,
-    /// The most that it may hold.
+    /// The value of the limit.
     pub limit: u64,
 }

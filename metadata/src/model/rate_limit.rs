@@ -1,18 +1,18 @@
-//! How much of a bucket, or by an access key or an account, is let through in a second.
+//! Limits on the requests and bytes per second of a bucket, an access key or an account.
 
-/// What a rate limit is of.
+/// The kind of subject to which a rate limit applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RateLimited {
     /// An account: the requests that any of its keys signs.
     Account,
-    /// A bucket, whoever asks.
+    /// A bucket: the requests to it from all clients.
     Bucket,
-    /// An access key, whatever it asks for.
+    /// An access key: all requests that it signs.
     Key,
 }
 
 impl RateLimited {
-    /// As its column has it.
+    /// Returns the text that its column stores.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -22,7 +22,7 @@ impl RateLimited {
         }
     }
 
-    /// The other way round.
+    /// Parses the text in its column.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Account, Self::Bucket, Self::Key]
@@ -31,12 +31,12 @@ impl RateLimited {
     }
 }
 
-/// The most in a second, on average; `None`: no limit.
+/// The maximum average rates. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RateLimit {
-    /// Requests. At least 1.
+    /// Requests per second. At least 1.
     pub requests_per_second: Option<u64>,
-    /// Bytes of bodies, those of requests and of answers together. At least 1.
+    /// Bytes per second of request and response bodies together. At least 1.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -51,10 +51,10 @@ impl RateLimit {
 /// The limit of one account, bucket or key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedRateLimit {
-    /// Of what.
+    /// The kind of subject.
     pub of: RateLimited,
     /// The account's id, the bucket's name, or the access key.
     pub name: String,
-    /// How much.
+    /// The maximum rates.
     pub limit: RateLimit,
 }

@@ -1,23 +1,23 @@
-//! How a blob's bytes are encrypted, as far as the metadata knows: it keeps wrapped keys, and has
-//! none that opens one.
+//! The encryption of a blob's bytes, as the metadata records it. The metadata stores only wrapped
+//! keys, and no key that can unwrap them.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A sealed blob's key, and how many bytes of content it has. Slices count content.
+/// A sealed (encrypted) blob's data key and plaintext length. Slices count plaintext bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Seal {
     /// The master key that wraps the data key; `None` for SSE-C and SSE-KMS.
     pub master_key: Option<String>,
-    /// The data key, wrapped. Only who wrapped it can read it.
+    /// The wrapped data key, which only the holder of the wrapping key can read.
     pub wrapped_key: Vec<u8>,
-    /// Bytes of content; the blob itself is longer.
+    /// The length of the plaintext in bytes. The blob itself is longer.
     pub content_len: u64,
 }
 
 impl std::fmt::Debug for Seal {
-    /// Without the key, wrapped as it is.
+    /// Omits the data key, even though it is wrapped.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Seal")
             .field("master_key", &self.master_key)
@@ -30,16 +30,17 @@ impl std::fmt::Debug for Seal {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Encryption {
-    /// By keys that the store has (SSE-S3).
+    /// With keys that the store manages (SSE-S3).
     ServerKey,
-    /// By the customer's key (SSE-C), of which this is what verifies it.
+    /// With the customer's key (SSE-C). Only the values that verify that key are stored.
     CustomerKey {
-        /// Random, Base64.
+        /// A random salt, in Base64.
         salt: String,
-        /// A keyed hash of the salt, Base64.
+        /// A keyed hash of the salt, in Base64.
         code: String,
     },
-    /// By a key that a key service has wrapped (SSE-KMS). It wraps the blobs' keys as a customer's key does.
+    /// With an object key that a key service has wrapped (SSE-KMS). The object key wraps the blobs'
+    /// keys, as a customer's key does.
     Kms(Box<KmsEncryption>),
 }
 
@@ -62,13 +63,13 @@ pub struct KmsEncryption {
 pub struct WrappedRow {
     /// The blob.
     pub blob: holdfast_types::BlobId,
-    /// The master key that wraps it.
+    /// The master key that currently wraps the data key.
     pub master_key: String,
-    /// The data key, wrapped by it.
+    /// The data key, wrapped by that master key.
     pub wrapped_key: Vec<u8>,
 }
 
-/// A data key that has been wrapped anew.
+/// A data key that has been wrapped by a new master key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rewrapped {
     /// The row as it was read.
@@ -77,7 +78,7 @@ pub struct Rewrapped {
     pub wrapped_key: Vec<u8>,
 }
 
-/// A master key as the metadata knows it: by its name alone.
+/// A master key and its use. The metadata knows the key only by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MasterKeyUse {
     /// Its name.
@@ -91,6 +92,6 @@ pub struct MasterKeyUse {
 }
 
 impl MasterKeyUse {
-    /// The most that is counted: an index scan of a fraction of a second.
+    /// The limit of the count, which keeps its index scan to a fraction of a second.
     pub const COUNTED: u64 = 1_000_000;
 }
