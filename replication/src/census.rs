@@ -1,10 +1,13 @@
-//! Counts which blobs could bear how many more losses, now.
+//! The census counts blobs by how many more fragment losses they can survive.
 //!
-//! Debts say what writers and readers found missing; they do not say what a drive took with it
-//! when it was pulled out a second ago. The census walks the placement sets and counts, for each, the fragments that
-//! are on readable drives and have no debt: `spares` is how many of those may be lost before the blobs are. Blobs that
-//! lie in fewer zones or nodes than they could are counted too, for the worker `spread`. The cost follows the number of
-//! sets, and so of drives. The result is as old as its pass, and says so.
+//! Debts (pending repairs) record only what writers and readers found missing, not the fragments of
+//! a drive that was just removed. So the census walks the placement sets and counts, for each, the
+//! fragments that are on readable drives and have no debt. `spares` is how many of those may be
+//! lost before the blobs become unreadable.
+//!
+//! Blobs that span fewer zones or nodes than they could are counted too, for the worker `spread`.
+//! The cost grows with the number of sets, and so of drives. Each result carries the time of its
+//! pass.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,40 +23,41 @@ use tokio::sync::watch;
 use crate::marks::Marks;
 use crate::worker::{Progress, WorkError, Worker};
 
-/// What a whole pass of the census found.
+/// The result of a complete census pass.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Risk {
     /// When the pass ended.
     pub as_of_ms: u64,
-    /// All blobs whose placement can be read.
+    /// Number of blobs whose placement can be read.
     pub blobs: u64,
-    /// Blobs of which nobody knows where they are: their placement can't be read.
+    /// Number of blobs whose placement can't be read.
     pub unknown: u64,
-    /// Blobs with fewer fragments in reach than their layout has, by how many of those in reach
-    /// may still be lost. Negative: too few to read it now.
+    /// Number of blobs with fewer available fragments than their layout has, by how many more may
+    /// be lost. A negative key means that the blob is unreadable now.
     pub at_risk_by_spares: BTreeMap<i16, u64>,
     /// The fewest spares that any blob has, at risk or not, and that blob's layout.
     pub weakest: Option<(i16, Layout)>,
     /// The highest `m` of any blob's layout.
     pub most_parity: u8,
-    /// Blobs that lie too close together.
+    /// Blobs whose fragments span too few zones or nodes.
     pub misplaced: Misplaced,
     /// The drives whose fragments counted as intact, each with the session of its storage node.
     pub relied_on: BTreeMap<DriveId, Option<u64>>,
 }
 
-/// Blobs that lie in fewer zones or nodes than a new write would if all drives were well.
+/// Blobs that span fewer zones or nodes than a new write would if all drives were healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Misplaced {
-    /// All of them.
+    /// Number of misplaced blobs.
     pub blobs: u64,
-    /// Those of which a fragment can move now; the others wait for drives that are away or full.
+    /// Number of those with a fragment that can move now. The others wait for drives that are
+    /// offline or full.
     pub movable: u64,
 }
 
 impl Risk {
-    /// Whether a drive that the count relied on has since gone offline, gone back in time, or had its node
-    /// restarted, which may hide a rollback. More blobs may be at risk then.
+    /// Returns whether a drive that the count relied on has since gone offline, been rolled back,
+    /// or had its node restarted, which may hide a rollback. More blobs may be at risk then.
     #[must_use]
     pub fn is_outdated(&self, drives: &[Drive], marks: Option<&Marks>) -> bool {
         let behind = marks.map(|it| it.status().behind).unwrap_or_default();
@@ -66,13 +70,13 @@ impl Risk {
         })
     }
 
-    /// Blobs with fewer fragments in reach than their layout has.
+    /// Returns the number of blobs with fewer available fragments than their layout has.
     #[must_use]
     pub fn at_risk(&self) -> u64 {
         self.at_risk_by_spares.values().sum()
     }
 
-    /// Blobs that can't be read now.
+    /// Returns the number of blobs that can't be read now.
     #[must_use]
     pub fn unreadable(&self) -> u64 {
         self.at_risk_by_spares
@@ -93,7 +97,8 @@ impl Risk {
         let certain =
             set.spares(|it| drives.readable.contains(&it) && !drives.behind.contains(&it));
         self.blobs += set.blobs;
-        // A fragment on a drive that is behind is no spare, but it is not known to be lost either.
+        // A fragment on a rolled-back drive does not count as a spare, but it is not known to be
+        // lost either.
         let spares = certain.max(in_reach.min(0));
         if set.blobs > 0 {
             self.most_parity = self.most_parity.max(layout.m());
@@ -117,7 +122,7 @@ impl Risk {
     }
 }
 
-/// The worker that counts.
+/// The worker that runs the census.
 pub struct Census {
     metadata: Metadata,
     store: Arc<dyn FragmentStore>,
@@ -131,13 +136,12 @@ pub struct Census {
     /// Whether the last pass counted each blob once. Otherwise the next one comes sooner.
     was_exact: bool,
     marks: Option<Marks>,
-    /// The drives that the last pass counted as behind.
+    /// The drives that the last pass counted as rolled back.
     last_behind: HashSet<DriveId>,
 }
 
 impl Census {
-    /// A census of all blobs. The receiver has the result of the last whole pass, once there is
-    /// one.
+    /// Creates the worker, and a receiver for the result of the last complete pass.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -162,21 +166,22 @@ impl Census {
         (census, receiver)
     }
 
-    /// Has it count again soon after `changes` says that what is owed has changed.
+    /// Makes the census run again soon after `changes` signals that the pending repairs have
+    /// changed.
     #[must_use]
     pub fn again_on(mut self, changes: watch::Receiver<()>) -> Self {
         self.changes = Some(changes);
         self
     }
 
-    /// Has it count the fragments on drives that went back in time as at risk.
+    /// Makes the census count the fragments on rolled-back drives as at risk.
     #[must_use]
     pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
         self.marks = marks;
         self
     }
 
-    /// Those of `drives` that the database has recorded as behind.
+    /// Returns those of `drives` that the database has recorded as rolled back.
     fn recorded_behind(&self, drives: &HashSet<DriveId>) -> HashSet<DriveId> {
         let behind = self.marks.iter().flat_map(|marks| marks.status().behind);
         let behind = behind.map(|(drive, _)| drive);
@@ -194,7 +199,8 @@ impl Census {
             .iter()
             .map(|it| (*it, session(*it)))
             .collect();
-        // Now, and not from the marker's last round: a node that has just come back must not count as intact.
+        // Check the marks now instead of using the last round's result: a node that has just
+        // returned must not count as intact.
         if let Some(marks) = &self.marks {
             let readable = drives.readable.iter().copied().collect();
             drives.behind.extend(marks.behind_now(readable).await?);
@@ -218,7 +224,7 @@ impl Worker for Census {
         "census"
     }
 
-    /// It changes nothing, and each process shows what it counted.
+    /// Needs no lease: the census changes nothing, and each process reports its own count.
     fn leased(&mut self) -> Option<&mut Metadata> {
         None
     }
@@ -252,7 +258,7 @@ impl Worker for Census {
         Ok(Progress::Idle)
     }
 
-    /// Until a drive changes its state, the debts have changed, or the count has grown old.
+    /// Waits until a drive changes its state, the debts change, or the count is too old.
     async fn wait(&mut self) {
         let pause = match self.was_exact {
             true => PAUSE,
@@ -265,7 +271,8 @@ impl Worker for Census {
                 .changes
                 .as_ref()
                 .is_some_and(|changes| changes.has_changed().unwrap_or(false));
-            // While much is repaired it changes all the time: a tenth of the time is enough.
+            // Debts change constantly during a large repair, so limit counting to a tenth of the
+            // time.
             if owes_else && self.last_ended.elapsed() >= self.last_took * 10 {
                 return;
             }
@@ -312,7 +319,7 @@ struct Pass {
 struct Drives {
     states: HashMap<DriveId, DriveState>,
     readable: HashSet<DriveId>,
-    /// Those of them that went back in time and were not compared yet.
+    /// The readable drives that were rolled back and have not been compared yet.
     behind: HashSet<DriveId>,
     spread: Option<Spread>,
     spread_if_well: Option<Spread>,
@@ -331,10 +338,10 @@ impl Drives {
     }
 }
 
-/// How old a count may grow when nothing changes; ten times as long as a pass took, if that is
-/// more, so that a big store is not counted all the time.
+/// Maximum age of a count while nothing changes. It is raised to ten times the duration of a pass,
+/// so that a big store is not counted all the time.
 const PAUSE: Duration = Duration::from_secs(30);
-/// How soon a drive that went or came is noticed.
+/// Interval between checks of the drives' states.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Keeps the change log as short as its readers allow, and no longer than it may be.
+//! Trims the change log as far as its readers allow, and enforces its size limits.
 //!
-//! What every reader has passed goes at once. A reader that does not come, because what it feeds is
-//! down, keeps the log for days; then the log is cut before it, loudly, rather than fill the disk
-//! that every write needs.
+//! Rows that every reader has passed are deleted at once. A stalled reader, for example one whose
+//! webhook is down, holds the log for days. After that its rows are deleted anyway and the loss is
+//! reported, so that the log does not fill the database's disk.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use holdfast_metadata::queues::Queue;
 
 use crate::worker::{Progress, WorkError, Worker};
 
-/// How long the log is kept for a reader that does not come: a week, which has a working day in it
-/// wherever and whenever it breaks, and ten million changes, which are a few gigabytes.
+/// How much of the log is kept for a stalled reader: a week, which always includes a working day,
+/// and ten million changes, which take a few gigabytes.
 pub const CHANGE_LOG_BOUNDS: LogBounds = LogBounds {
     age_ms: 7 * 24 * 3600 * 1000,
     rows: 10_000_000,
 };
 
-/// See the module.
+/// The worker that trims the change log.
 pub struct LogTrimmer {
     metadata: Metadata,
     bounds: LogBounds,
@@ -29,7 +29,7 @@ pub struct LogTrimmer {
 }
 
 impl LogTrimmer {
-    /// Trims within [`CHANGE_LOG_BOUNDS`].
+    /// Creates the worker with the limits in [`CHANGE_LOG_BOUNDS`].
     #[must_use]
     pub const fn new(metadata: Metadata) -> Self {
         Self::within(metadata, CHANGE_LOG_BOUNDS)
@@ -93,9 +93,9 @@ impl Worker for LogTrimmer {
     }
 }
 
-/// Rows of one step: a few milliseconds of the metadata's writer.
+/// Rows per step. They occupy the metadata's writer for a few milliseconds.
 const STEP: usize = 500;
-/// Between two rounds.
+/// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! The metadata's own house: uploads that nobody finished, outcomes that nobody will ask for, totals that
-//! have become long sums, and replaced versions that no region needs any more.
+//! Periodic metadata maintenance: expires abandoned uploads and old operation outcomes, folds usage
+//! deltas into totals, updates the placement index, and releases replaced versions that no region
+//! needs any more.
 //!
-//! Each is one bounded command, repeated while there is more and then every so often. They are
-//! idempotent: a step that was cut is simply done again.
+//! Each task is one bounded command, repeated while there is more work and then at an interval. All
+//! are idempotent, so an interrupted step is simply repeated.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use time::OffsetDateTime;
 
 use crate::worker::{Progress, WorkError, Worker};
 
-/// Which chore.
+/// The kind of maintenance task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     ExpireUploads,
@@ -24,25 +25,27 @@ enum Kind {
     ReviewFallbacks,
 }
 
-/// A chore of the metadata.
+/// A worker that runs one metadata maintenance task.
 pub struct Chore {
     metadata: Metadata,
     kind: Kind,
     done: u64,
-    /// How far the placement index is, while it is being built.
+    /// The progress of the placement index while it is being built.
     built_up_to: Option<BlobId>,
     reclaimed_keys: u64,
 }
 
 impl Chore {
-    /// Aborts uploads that were neither completed nor aborted in time, removes in steps what large
-    /// ones and large objects have left behind, and forgets old outcomes of completed ones.
+    /// Aborts uploads that were neither completed nor aborted in time, and expires old outcomes of
+    /// completed ones. Also removes, in steps, the remaining rows of large uploads and large
+    /// deleted objects.
     #[must_use]
     pub fn expire_uploads(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ExpireUploads)
     }
 
-    /// Forgets the outcomes of operations whose COMMIT can't be under way any more, and the rows of deleted keys.
+    /// Deletes the outcomes of operations whose COMMIT can no longer be in flight, and the rows of
+    /// deleted keys.
     #[must_use]
     pub fn expire_outcomes(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ExpireOutcomes)
@@ -60,7 +63,7 @@ impl Chore {
         Self::new(metadata, Kind::IndexPlacements)
     }
 
-    /// Lets replaced versions go that were kept while a region lacked the new ones.
+    /// Releases replaced versions that were kept while a region lacked the new ones.
     #[must_use]
     pub fn review_fallbacks(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ReviewFallbacks)
@@ -76,7 +79,8 @@ impl Chore {
         }
     }
 
-    /// Rests after a batch that was not full, so that a busy store is indexed in large batches.
+    /// Updates the index. Pauses after a batch that was not full, so that a busy store is indexed
+    /// in large batches.
     async fn update_index(&mut self) -> Result<Progress, WorkError> {
         if !self.metadata.update_placement_index().await? {
             self.built_up_to = None;
@@ -87,7 +91,8 @@ impl Chore {
     }
 }
 
-/// Blobs are indexed in the order of their ids, which is that of their age.
+/// Describes the build's progress as a date. Blobs are indexed in the order of their ids, which is
+/// the order of their creation.
 fn building(up_to: BlobId) -> String {
     let nanos = i128::from(up_to.made_ms().unwrap_or(0)) * 1_000_000;
     match OffsetDateTime::from_unix_timestamp_nanos(nanos) {
@@ -149,12 +154,12 @@ impl Worker for Chore {
 
     async fn wait(&mut self) {
         let pause = match self.kind {
-            // What expires does so after days: minutes are soon enough.
+            // These rows expire after days, so a delay of minutes does not matter.
             Kind::ExpireOutcomes => Duration::from_secs(300),
             // Readers of the index go through the changes since its last update one by one.
             Kind::IndexPlacements => Duration::from_secs(2),
-            // A total is at most this much of a sum away from being one row; and what was removed
-            // and had too many parts for one step waits no longer for its room.
+            // This limits how many usage deltas a total has to sum, and how long a deleted object
+            // with too many parts for one step waits to free its space.
             Kind::FoldUsage | Kind::ExpireUploads | Kind::ReviewFallbacks => Duration::from_secs(5),
         };
         tokio::time::sleep(pause).await;
@@ -177,5 +182,6 @@ impl Worker for Chore {
     }
 }
 
-/// Rows of one step: a few milliseconds of the metadata's writer, so that no request waits longer.
+/// Rows per step. They occupy the metadata's writer for a few milliseconds, so no request waits
+/// longer than that.
 const STEP: usize = 200;

@@ -1,5 +1,5 @@
-//! Looks after the guard of the clock: asks the system, has the trusted time recorded, and tells
-//! people when nothing is deleted by time any more.
+//! Monitors the clock: checks whether the system has synchronised it, records the trusted time, and
+//! logs when time-based deletion is paused.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use time::macros::format_description;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The task that looks.
+/// The background task that checks the clock.
 pub struct ClockWatch {
     task: JoinHandle<()>,
     stop: CancellationToken,
 }
 
 impl ClockWatch {
-    /// Looks once, and then every few seconds.
+    /// Checks the clock once, and then every few seconds in the background.
     #[boxed]
     pub async fn start(metadata: Metadata) -> Self {
         let stop = CancellationToken::new();
@@ -38,7 +38,7 @@ impl ClockWatch {
         Self { task, stop }
     }
 
-    /// Stops looking.
+    /// Stops the task.
     #[boxed]
     pub async fn stop(self) {
         self.stop.cancel();
@@ -68,7 +68,7 @@ async fn look(metadata: &Metadata, told: &mut Option<ClockDoubt>) {
     }
 }
 
-/// What an operator must know of a clock that is not trusted.
+/// Returns the operator's message about a clock that is not trusted.
 fn words(doubt: ClockDoubt, status: &ClockStatus) -> String {
     let until = match doubt {
         ClockDoubt::Unsynchronised => "the system reports a synchronised clock, or you confirm it",
@@ -83,7 +83,7 @@ fn words(doubt: ClockDoubt, status: &ClockStatus) -> String {
     )
 }
 
-/// `2013-05-24 00:00 UTC`, for people.
+/// Formats a time for display, as in `2013-05-24 00:00 UTC`.
 fn utc(ms: u64) -> String {
     let seconds = i64::try_from(ms / 1000).unwrap_or(i64::MAX);
     let date = OffsetDateTime::from_unix_timestamp(seconds).ok();
@@ -94,9 +94,9 @@ fn utc(ms: u64) -> String {
 const MINUTE: &[BorrowedFormatItem<'static>] =
     format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
 
-/// A jump stops deletions at once: this is for those who are told.
+/// Interval between checks. A jump stops deletions at once, so this only delays the report.
 const EVERY: Duration = Duration::from_secs(5);
-/// The system may be slow to answer.
+/// How long `stop` waits, because the system may be slow to report its clock's state.
 const STOP_DEADLINE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

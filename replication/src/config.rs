@@ -1,7 +1,7 @@
-//! What an operator may set about the workers.
+//! The configuration of the background workers.
 //!
-//! Few things: a constant with a reason beats a knob. The grace before removed bytes leave their
-//! drives is here because tests need it short, and because some operators want it longer.
+//! There are few settings, because a constant with a reason is better than an option. The grace
+//! period for deleted data is one, because tests need it short and some operators want it longer.
 
 use holdfast_metadata::samples::{SampleRule, Share};
 use serde::{Deserialize, Serialize};
@@ -10,47 +10,47 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerConfig {
-    /// How long the bytes of a removed object stay on their drives, so that no reader who began
-    /// before the removal loses them. Shorter than the longest request is for tests only.
+    /// How long the bytes of a deleted object stay on their drives, so that reads that began before
+    /// the delete can finish. A value below the longest request's duration is for tests only.
     pub garbage_grace_seconds: u64,
-    /// How often the placements are compared with what lies on the drives.
+    /// How often the placements are compared with the files on the drives.
     pub inventory_period_seconds: u64,
-    /// A fragment that the metadata does not know is judged when its blob's id is so old. Shorter
-    /// than the longest request is for tests only: the write that it belongs to would fail.
+    /// Minimum age of a blob's id before its fragments count as orphans if the metadata does not
+    /// know them. A value below the longest request's duration is for tests only, because a slow
+    /// write would fail.
     pub unknown_age_seconds: u64,
-    /// How long a fragment that nothing needs lies untouched before it is deleted.
+    /// How long an orphan is kept before it is deleted.
     pub quarantine_seconds: u64,
-    /// How long a drive may be missing or faulty before what it holds is made anew on others. Too
-    /// short, and a drive that is unplugged for a moment costs a repair of all that it holds.
+    /// How long a drive may be missing or faulty before its fragments are rebuilt on other drives.
+    /// If this is too short, unplugging a drive briefly causes a repair of all its fragments.
     pub drive_gone_seconds: u64,
-    /// The same for all drives of a zone at once, where there are others: most often it is cut off, and
-    /// comes back with all that it has.
+    /// The same delay when all drives of one of several zones are offline. Usually the zone is only
+    /// unreachable, and returns with its data.
     pub zone_gone_seconds: u64,
-    /// Fragments are moved to a drive that has less than its share only if it lacks at least so
-    /// many bytes: less is not worth it.
+    /// Fragments are moved to a drive only if it is at least this many bytes below its share.
     pub rebalance_least_bytes: u64,
-    /// How long a day is to lifecycle rules, where it is not a day: for tests, and for those who
-    /// try rules out. Objects go early.
+    /// Overrides the length of a day for lifecycle rules, so that objects expire early. For tests
+    /// and for trying out rules.
     pub lifecycle_day_seconds: Option<u64>,
-    /// Which share of all writes is read again later, 0 to 1.
+    /// The fraction of writes that are read back later, 0 to 1.
     pub sample_share: Share,
-    /// How long after a write that is, three times, in rising order.
+    /// The three delays after which a sampled write is read back, in ascending order.
     pub sample_after_seconds: [u64; 3],
-    /// Of which share of all blobs parity is compared with data in each period, 0 to 1.
+    /// The fraction of blobs whose parity is checked against their data in each period, 0 to 1.
     pub parity_share: Share,
-    /// See `parity_share`.
+    /// The period of the parity check. See `parity_share`.
     pub parity_period_seconds: u64,
-    /// How long a webhook's target refuses an event before it is put aside as a dead letter. Too
-    /// short, and a deployment that went wrong costs letters that a person has to look at.
+    /// How long a webhook's target may refuse an event before the event becomes a dead letter. If
+    /// this is too short, a failed deployment produces dead letters that an operator has to review.
     pub webhook_patience_seconds: u64,
 }
 
 impl WorkerConfig {
-    /// Ten minutes: a reboot or a changed cable is no loss.
+    /// Ten minutes, so that a reboot or a cable change does not count as a loss.
     pub const DEFAULT_DRIVE_GONE_SECONDS: u64 = 600;
-    /// One day: long enough for a network or a power line to be mended.
+    /// One day: long enough to repair a network or a power line.
     pub const DEFAULT_ZONE_GONE_SECONDS: u64 = 24 * 3600;
-    /// 1 GiB: seconds of a drive's time.
+    /// 1 GiB, which a drive writes in seconds.
     pub const DEFAULT_REBALANCE_LEAST_BYTES: u64 = 1 << 30;
     /// One day.
     pub const DEFAULT_INVENTORY_PERIOD_SECONDS: u64 = 24 * 3600;
@@ -69,13 +69,13 @@ impl WorkerConfig {
     /// 366 days: more than that is a mistake in the unit.
     pub const MAX_SECONDS: u64 = 366 * 24 * 3600;
 
-    /// 14 days, as the scrub.
+    /// 14 days, like the scrub.
     pub const DEFAULT_PARITY_PERIOD_SECONDS: u64 = 14 * 24 * 3600;
 
-    /// One hour: long enough for a deployment that went wrong to be noticed and undone.
+    /// One hour: long enough to notice and undo a failed deployment.
     pub const DEFAULT_WEBHOOK_PATIENCE_SECONDS: u64 = 3600;
 
-    /// Which writes are read again, and when.
+    /// Returns the rule for read-back sampling.
     #[must_use]
     pub const fn sample_rule(&self) -> SampleRule {
         SampleRule {
@@ -84,10 +84,10 @@ impl WorkerConfig {
         }
     }
 
-    /// Checks what the types can't.
+    /// Validates the constraints that the types can't express.
     ///
     /// # Errors
-    /// Which field is wrong, and why.
+    /// Names the invalid field and the reason.
     pub fn check(&self) -> Result<(), ConfigError> {
         for (field, seconds) in [
             ("garbage_grace_seconds", self.garbage_grace_seconds),
@@ -122,7 +122,7 @@ impl WorkerConfig {
         }
     }
 
-    /// What is allowed but hardly wanted in production: (field, why).
+    /// Returns the settings that are valid but unwise in production, as (field, reason).
     #[must_use]
     pub fn warnings(&self) -> Vec<(&'static str, String)> {
         // No request takes longer than the default grace.
@@ -161,7 +161,7 @@ impl WorkerConfig {
         warnings
     }
 
-    /// How long a lifecycle day is, where it is shorter than a day.
+    /// Returns the length of a lifecycle day in seconds, if it is shorter than a real day.
     #[must_use]
     pub fn short_lifecycle_day(&self) -> Option<u64> {
         self.lifecycle_day_seconds
@@ -189,13 +189,13 @@ impl Default for WorkerConfig {
     }
 }
 
-/// A value that can't be.
+/// An invalid setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
 pub struct ConfigError {
     /// The field's name.
     pub field: &'static str,
-    /// What is wrong with it.
+    /// Why the value is invalid.
     pub reason: String,
 }
 

@@ -1,8 +1,10 @@
-//! Shares a worker's repairs or moves with the other worker processes of its region (ADR 18).
+//! A task queue that shares a worker's repairs or moves with the other worker processes of its
+//! region (ADR 18).
 //!
-//! The holder of the lease plans, and queues jobs in its [`Crew`]. In each step it runs one task itself, and keeps
-//! enough tasks posted in the metadata that every [`MoveWorker`] finds its next one. It takes back what is not claimed,
-//! and runs again whatever another process could not finish, so no job depends on a helper.
+//! The lease holder plans *jobs*, one per blob, and queues them in its [`Crew`]. A *task* is a
+//! batch of jobs. In each step the holder runs one task itself, and keeps enough tasks posted in
+//! the metadata that every [`MoveWorker`] (a *helper*) finds its next one. It takes back unclaimed
+//! tasks and reruns the jobs that a helper could not finish, so no job depends on a helper.
 
 mod helper;
 
@@ -16,18 +18,20 @@ pub use self::helper::MoveWorker;
 pub(crate) use self::helper::keep_claim;
 use crate::moves::{Job, Kind, Mover, Outcome, Role, Style, Task};
 
-/// Jobs of a task. It begins small, so that slow work shows progress early, and grows while tasks are quick.
+/// Bounds on the number of jobs in a task. Tasks begin small, so that slow work shows progress
+/// early, and grow while they are quick.
 const FEWEST_JOBS: usize = 4;
 const MOST_JOBS: usize = 256;
 const QUICK_TASK: Duration = Duration::from_secs(2);
 const SLOW_TASK: Duration = Duration::from_secs(6);
-/// Large blobs end a task early, so that nothing waits long to be settled.
+/// Maximum bytes in a task. Large blobs end a task early, so that no result waits long to be
+/// committed.
 const MOST_TASK_BYTES: u64 = 4 << 30;
-/// Pages of blobs that a worker reads in one step at most, to fill its crew's queue.
+/// Maximum number of pages of blobs that a worker reads in one step to fill its queue.
 pub(crate) const PAGES_PER_STEP: usize = 32;
-/// Tasks that wait for a helper at most.
+/// Maximum number of tasks that wait for a helper.
 const MOST_WAITING: usize = 256;
-/// Between two checks of the posted tasks while there is nothing else to do.
+/// Interval between checks of the posted tasks while there is nothing else to do.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The jobs of one worker, from when they are planned until their outcome is known.
@@ -38,13 +42,13 @@ pub(crate) struct Crew {
     /// Whether other processes can see posted tasks.
     is_shared: bool,
     queue: VecDeque<Job>,
-    /// Jobs that came back, which only this process runs.
+    /// Jobs that helpers did not finish. Only this process runs them.
     returned: VecDeque<Job>,
     posted: BTreeMap<u64, Vec<Job>>,
-    /// The blobs of all these jobs.
+    /// The blobs of all queued, returned and posted jobs.
     blobs: HashSet<BlobId>,
     task_len: usize,
-    /// Tasks that helpers were working on at the last check.
+    /// Number of tasks that helpers were working on at the last check.
     helping: usize,
 }
 
@@ -128,7 +132,7 @@ impl Crew {
         let (began, is_full) = (Instant::now(), jobs.len() >= self.task_len);
         let style = self.style;
         let outcomes = self.mover.run(&Task { style, jobs }, Role::Holder).await?;
-        // At a low pace a task is followed by a long rest, so it must be shorter.
+        // With a low pace, a long pause follows each task, so tasks must be shorter.
         let took = began.elapsed() * 100 / u32::from(style.pace_percent.clamp(1, 100));
         if took > SLOW_TASK {
             self.task_len = (self.task_len / 2).max(FEWEST_JOBS);
@@ -138,7 +142,8 @@ impl Crew {
         Ok(outcomes)
     }
 
-    /// Enough that no helper waits while this process runs a task of its own, and one for a helper that is new.
+    /// Returns how many tasks to keep posted: enough that no helper idles while this process runs
+    /// its own task, plus one for a new helper.
     fn wanted_waiting(&self) -> usize {
         let is_leased = matches!(self.mover.metadata.term(), Ok(Some(_)));
         match self.is_shared && is_leased {
@@ -147,7 +152,8 @@ impl Crew {
         }
     }
 
-    /// Takes the outcomes of finished tasks, and the jobs that came back. Returns how many tasks still wait.
+    /// Collects the outcomes of finished tasks, and takes back unfinished jobs. Returns the number
+    /// of tasks that still wait.
     async fn collect(&mut self, outcomes: &mut Vec<Outcome>) -> Result<usize, MetadataError> {
         if self.posted.is_empty() {
             return Ok(0);

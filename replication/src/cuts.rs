@@ -1,10 +1,10 @@
-//! Repair, drain and rebalance killed at every step, then started again.
+//! Crash tests: repair, drain and rebalance are killed at every step and then restarted.
 //!
-//! Every statement to the metadata and every call to a drive is a step. A run is cut at step `n`:
-//! that one is not done (or is done and its reply is lost), and nothing after it: as if the process
-//! had died. At that very moment each fragment must be whole where the placement says, but for the
-//! one that was lost before; a new process then brings everything to where it should be, and after
-//! the grace nothing is left over. (Row F20 of the fault matrix, and every point between.)
+//! Every metadata statement and every call to a drive is a step. A run is cut at step `n` as if the
+//! process had died: that step is either not done or its reply is lost, and no later step runs. At
+//! that moment every fragment must be intact at its placement, except the one that was lost
+//! beforehand. A new process must then finish the work, and after the grace period no orphan may
+//! remain. (Row F20 of the fault matrix, and every point between.)
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,7 +29,7 @@ use crate::testing::{HOUR_MS, World};
 use crate::worker::{Progress, Worker};
 use crate::{Drainer, Rebalancer, Repairer};
 
-/// Counts steps, and lets none through after the cut.
+/// Counts steps, and fails all steps after the cut.
 #[derive(Default)]
 struct Steps {
     count: AtomicU64,
@@ -39,7 +39,7 @@ struct Steps {
 #[derive(Clone, Copy, Debug)]
 struct Cut {
     at: u64,
-    /// The step is done, and nobody hears of it.
+    /// Whether the step at the cut takes effect, and only its reply is lost.
     is_late: bool,
 }
 
@@ -62,7 +62,7 @@ impl Steps {
     }
 }
 
-/// The metadata's side: a step a statement.
+/// Counts each metadata statement as a step.
 struct Statements(Arc<Steps>);
 
 fn dead() -> sqlx::Error {
@@ -81,7 +81,7 @@ impl StatementHook for Statements {
     }
 }
 
-/// The drives' side: a step a call.
+/// Counts each call to a drive as a step.
 struct Calls {
     store: Arc<dyn FragmentStore>,
     steps: Arc<Steps>,
@@ -176,7 +176,7 @@ impl FragmentStore for Calls {
     }
 }
 
-/// A process over the world's database and drives, which may die.
+/// A simulated process that uses the world's database and drives, and can be killed.
 struct Process {
     metadata: Metadata,
     blobs: Blobs,
@@ -189,7 +189,7 @@ impl Process {
     /// Takes the database over from the world's own handle.
     async fn start(world: &World, cut: Option<Cut>) -> Self {
         world.metadata.clone().close().await;
-        // Opening is not what is cut.
+        // The steps of opening the database are not cut.
         let steps = Arc::new(Steps::default());
         let config = MetadataConfig::new(format!("sqlite:{}", world.database().display()));
         let clock = Arc::clone(&world.clock) as Arc<dyn Clock>;
@@ -240,8 +240,8 @@ impl Process {
         )
     }
 
-    /// Everything that a process does for its fragments, until nothing is left to do; whether it
-    /// lived to see that.
+    /// Runs repair, drain and rebalance until no work is left. Returns whether the process
+    /// survived.
     async fn work(&self) -> bool {
         let (mut repairer, handle) = self.repairer();
         let (mut drainer, _) = Drainer::new(
@@ -263,7 +263,7 @@ impl Process {
             && self.is_alive()
     }
 
-    /// Gives the database back.
+    /// Closes the database, and reopens it for the world.
     async fn end(self, world: &mut World) {
         self.metadata.close().await;
         let config = MetadataConfig::new(format!("sqlite:{}", world.database().display()));
@@ -278,7 +278,7 @@ impl Process {
     }
 }
 
-/// Lets a handle be opened before its steps count.
+/// A statement hook that starts counting only after the database is open.
 struct Armed {
     opening: Statements,
     running: Statements,
@@ -305,7 +305,7 @@ impl StatementHook for Armed {
     }
 }
 
-/// Steps a worker until it has nothing to do; whether no step failed.
+/// Runs a worker until it is idle. Returns whether all steps succeeded.
 async fn rounds(worker: &mut impl Worker) -> bool {
     for _ in 0..500 {
         match worker.work().await {
@@ -317,7 +317,8 @@ async fn rounds(worker: &mut impl Worker) -> bool {
     panic!("it does not come to an end");
 }
 
-/// Which fragments of a blob are whole where the placement says, each on a drive of its own.
+/// Returns the indexes of the fragments that are intact at their placement. Asserts that no two
+/// share a drive.
 async fn whole(world: &World, blob: BlobId) -> BTreeSet<u8> {
     let placed = world.metadata.placement(blob, Generation(0)).await.unwrap();
     let placed = placed.expect("it is live");
@@ -342,12 +343,12 @@ async fn whole(world: &World, blob: BlobId) -> BTreeSet<u8> {
     whole
 }
 
-/// What is wrong before the process starts.
+/// The situation before the process starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trouble {
-    /// The drive of fragment 1 is away, and there is another one.
+    /// The drive of fragment 1 is offline, and there is a spare drive.
     LostDrive,
-    /// Fragment 1 is rotten, and there is no other drive.
+    /// Fragment 1 is corrupt, and there is no spare drive.
     Rotten,
     /// The drive of fragment 1 is to be emptied.
     Draining,
@@ -376,7 +377,7 @@ struct Scene {
 
 async fn scene(trouble: Trouble) -> Scene {
     let world = World::new().await;
-    // The least of which a seventh drive lacks one fragment of each.
+    // With seven blobs, each of the six drives has one fragment too many once a seventh is added.
     let count = if trouble == Trouble::NewDrive { 7 } else { 1 };
     let mut blobs = Vec::new();
     for number in 0..count {
@@ -430,7 +431,7 @@ async fn scene(trouble: Trouble) -> Scene {
     }
 }
 
-/// All six of every blob, nothing owed.
+/// Asserts that every blob has six intact fragments and that no repair is pending.
 async fn assert_full(scene: &Scene, when: &str) {
     for blob in &scene.blobs {
         assert_eq!(whole(&scene.world, *blob).await.len(), 6, "{when}");
@@ -442,14 +443,15 @@ async fn assert_full(scene: &Scene, when: &str) {
     );
 }
 
-/// One life that is cut, and the next. Returns whether the first one came to its end.
+/// Runs a process that is cut, and then its successors. Returns whether the first one finished
+/// before its cut.
 async fn live_and_die(trouble: Trouble, cut: Cut) -> bool {
     let when = format!("{trouble:?}, {cut:?}");
     let mut scene = scene(trouble).await;
     let first = Process::start(&scene.world, Some(cut)).await;
     let survived = first.work().await;
     first.end(&mut scene.world).await;
-    // The moment of death: nothing that was whole is gone.
+    // Right after the crash, no intact fragment may have been lost.
     for blob in &scene.blobs {
         let whole = whole(&scene.world, *blob).await;
         let expected = 6 - usize::from(trouble.loses_one() && *blob == scene.blobs[0]);
@@ -464,8 +466,8 @@ async fn live_and_die(trouble: Trouble, cut: Cut) -> bool {
         let left = world.metadata.placed_on(scene.drive).await.unwrap();
         assert_eq!(left.fragments, 0, "{when}");
     }
-    // Much later, with the lost drive back: what is left over goes, and nothing else. This life is
-    // cut as well: it deletes.
+    // Much later, with the lost drive back, only the orphans must be deleted. This process is cut
+    // as well, because it deletes.
     world.store.set_state(scene.drive, DriveState::Online, "");
     if trouble == Trouble::Draining {
         world
@@ -490,8 +492,8 @@ async fn live_and_die(trouble: Trouble, cut: Cut) -> bool {
 }
 
 async fn at_every_step(trouble: Trouble, stride: u64) {
-    // A step that is not done, and the one before it whose reply is lost, differ for the few that
-    // change something: of the latter a third.
+    // Skipping a step differs from losing the previous step's reply only for the few steps that
+    // change something. So only about a third of the lost replies are tried.
     for (is_late, stride) in [(false, stride), (true, stride * 3 + 1)] {
         let mut at = 0;
         while !live_and_die(trouble, Cut { at, is_late }).await {
@@ -519,7 +521,7 @@ async fn a_drain_dies_at_any_step() {
 
 #[tokio::test]
 async fn a_rebalance_dies_at_any_step() {
-    // It moves several fragments in the way that a drain does: a sample of the steps.
+    // A rebalance moves several fragments just as a drain does, so a sample of the steps is enough.
     at_every_step(Trouble::NewDrive, 11).await;
 }
 
@@ -528,7 +530,8 @@ async fn f20_a_source_that_dies_during_a_repair_is_done_without() {
     for trouble in Trouble::ALL {
         let mut scene = scene(trouble).await;
         let world = &scene.world;
-        // One of the others fails each read from now on: with one lost, four are left.
+        // From now on, one of the other drives fails every read. With one fragment lost, four are
+        // left.
         let placed = world
             .metadata
             .placement(scene.blobs[0], Generation(0))

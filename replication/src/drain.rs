@@ -1,14 +1,16 @@
-//! Empties the drives that an operator wants out.
+//! Drains drives: moves all fragments off the drives that an operator wants to remove.
 //!
-//! Passes over the placement sets of the draining drives: a *count* says what draining drives still hold, a *move* gives each
-//! such fragment another drive (`moves.rs`). The state is in the metadata: which drives are
-//! draining stands there, what is left to do is what placements still name; killed at any point,
-//! the next pass finds the rest. A drive is *drained* when a whole count found nothing; it is counted
-//! again every while, because a write that had chosen the drive before may be published late.
+//! There are two kinds of pass over the placement sets of the draining drives. A *count* finds what
+//! those drives still hold, and a *move* gives each such fragment another drive (`moves.rs`). All
+//! state is in the metadata: which drives are draining, and the placements that still name them. So
+//! after a crash at any point, the next pass finds the rest.
+//!
+//! A drive is *drained* when a complete count found nothing. It is counted again periodically,
+//! because a write that chose the drive earlier may commit late.
 //!
 //! Once a fragment on an unreadable drive has a debt, only the repair rebuilds it.
 //!
-//! Every few seconds the metadata is told how far it is, for processes that do not have the lease.
+//! Progress is saved in the metadata every few seconds, for processes that do not have the lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,34 +34,34 @@ use crate::repair::RepairHandle;
 use crate::status::StatusHandle;
 use crate::worker::{Advance, Progress, WorkError};
 
-/// How far the draining of one drive is.
+/// The progress of draining one drive.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Draining {
-    /// What is left on it: by the last whole count, less what was moved since.
+    /// The data left on the drive: the last complete count, minus the moves since.
     pub left: PlacedOn,
-    /// When it was last counted whole; 0: not yet.
+    /// When the last complete count ended, or 0 if there was none.
     pub counted_ms: u64,
-    /// What was on it when this process first counted.
+    /// The data on the drive at this process's first count.
     pub first: PlacedOn,
-    /// What stands in the way of the rest; empty when nothing does.
+    /// Why the rest can't be moved. Empty if there is no obstacle.
     pub obstacle: String,
-    /// Placements that can't be read, by the last whole count: each may name the drive.
+    /// Number of unreadable placements in the last complete count. Each may name the drive.
     pub unreadable: u64,
 }
 
 impl Draining {
-    /// Whether placements name it no more, for certain.
+    /// Returns whether it is certain that no placement names the drive.
     #[must_use]
     pub const fn is_drained(&self) -> bool {
         self.counted_ms > 0 && self.left.fragments == 0 && self.unreadable == 0
     }
 }
 
-/// The draining drives as others see them. Cheap to clone.
+/// A handle to the progress of all draining drives. Cheap to clone.
 pub type DrainHandle = StatusHandle<BTreeMap<DriveId, Draining>>;
 
-/// How far the process is that empties drives, by its last word. Of drives that nobody has counted yet
-/// nothing is known.
+/// Returns the progress that the draining process last saved. Drives that have not been counted yet
+/// are absent.
 ///
 /// # Errors
 /// `Unavailable`, `Database`, `Corrupt`.
@@ -116,13 +118,13 @@ pub struct DrainPlanner {
     clock: Arc<dyn Clock>,
     handle: DrainHandle,
     repair: RepairHandle,
-    /// The drives of the pass under way.
+    /// The drives of the current pass.
     drives: BTreeSet<DriveId>,
     /// `None` before a count.
     pass: Option<Pass>,
     /// The drives as they were when the last count began.
     seen: Vec<Drive>,
-    /// What the metadata was told last, and when.
+    /// The progress that was last saved in the metadata, and when.
     told: Option<(String, Instant)>,
     count_began: Instant,
     /// When a count last had a new result.
@@ -185,7 +187,7 @@ impl MovePlan for DrainPlan<'_> {
 }
 
 impl Drainer {
-    /// Empties drives onto others of `store`.
+    /// Creates a worker that moves fragments from draining drives to the other drives of `store`.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -220,7 +222,8 @@ impl Drainer {
 }
 
 impl DrainPlanner {
-    /// Those of this region: what is on others is not known here.
+    /// Returns the draining drives of this region. The contents of other regions' drives are not
+    /// known here.
     async fn wanted(metadata: &Metadata) -> Result<BTreeSet<DriveId>, WorkError> {
         let records = metadata.drive_records().await?;
         let is_here = |record: &DriveRecord| {
@@ -233,7 +236,8 @@ impl DrainPlanner {
         Ok(draining.map(|record| record.id).collect())
     }
 
-    /// Tells the metadata how far this is, if that has changed and was not told just now.
+    /// Saves the progress in the metadata if it has changed. While there is work, saves at most
+    /// every `TELL_EVERY`.
     async fn tell(&mut self, metadata: &Metadata, progress: Progress) -> Result<(), WorkError> {
         let is_recent = |(_, at): &(String, Instant)| at.elapsed() < TELL_EVERY;
         if progress == Progress::Busy && self.told.as_ref().is_some_and(is_recent) {
@@ -335,7 +339,7 @@ impl DrainPlanner {
             self.pass = Some(Pass::Moving(pass));
             return Ok(Progress::Busy);
         }
-        // The next count says what is left. When nothing could be moved it waits first.
+        // The next count finds what is left. If nothing could be moved, the worker waits first.
         let has_moved = pass.moved_bytes > 0 || pass.has_stale_jobs;
         self.awaits_repair = !has_moved && !plan.offline.is_empty() && pass.obstacle.is_empty();
         if self.awaits_repair {
@@ -369,7 +373,7 @@ impl DrainPlanner {
     fn note(&self, outcome: &Outcome) {
         self.handle.change(|all| {
             for from in outcome.written_from.iter().flatten() {
-                // The last fragment is left to a count, which alone may call the drive drained.
+                // Never subtract the last fragment: only a count may declare the drive drained.
                 if let Some(one) = all.get_mut(from).filter(|it| it.left.fragments > 1) {
                     one.left.fragments -= 1;
                     one.left.bytes = one.left.bytes.saturating_sub(outcome.fragment_bytes);
@@ -379,7 +383,8 @@ impl DrainPlanner {
     }
 }
 
-/// What stands in the way of a drive that no readable placement names; empty when nothing does.
+/// Describes the obstacle that unreadable placements pose to draining a drive. Empty if there are
+/// none.
 fn unreadable(placements: u64) -> String {
     match placements {
         0 => String::new(),
@@ -422,7 +427,7 @@ impl Planner for DrainPlanner {
         Ok(progress)
     }
 
-    /// What it knows is old from now on: another process tells the metadata.
+    /// Forgets the progress, which the new lease holder maintains from now on.
     fn lease_lost(&mut self) {
         self.handle.change(BTreeMap::clear);
         self.drives.clear();
@@ -433,7 +438,8 @@ impl Planner for DrainPlanner {
         self.drives.is_empty().then_some(Queue::LeavingDrives)
     }
 
-    /// Until other drives are to be drained, a drive has come, or a while has passed.
+    /// Waits until the set of draining drives changes, a drive is added or changes its state, or a
+    /// timeout passes.
     async fn wait(&mut self, mover: &Mover) {
         if self.drives.is_empty() {
             return tokio::time::sleep(LOOK_EVERY).await;
@@ -487,18 +493,19 @@ impl Planner for DrainPlanner {
     }
 }
 
-/// The setting that says how far it is in a region.
+/// Returns the name of the setting that holds a region's drain progress.
 fn told_in(region: &Region) -> String {
     format!("draining@{region}")
 }
 
-/// How old the progress in the metadata may be while there is work.
+/// Maximum age of the saved progress while there is work.
 const TELL_EVERY: Duration = Duration::from_secs(5);
-/// How soon a drive that is to be emptied, or that can take something, is noticed.
+/// Interval between checks for new draining drives and new target drives.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Between two passes that had nothing to do.
+/// Pause after a pass that had nothing to do.
 const AGAIN: Duration = Duration::from_secs(30);
-/// Longer than a repair task with large blobs takes.
+/// Time without progress after which the repair is reported as stalled. It exceeds the duration of
+/// a repair task with large blobs.
 const STALLED_AFTER_MS: u64 = 10 * 60 * 1000;
 const REPAIR_PAUSED: &str = "only the repair can empty an unreadable drive, and it is paused: run `holdfast admin repair resume`";
 const REPAIR_STALLED: &str = "the repair is not rebuilding the fragments of an unreadable drive: see `holdfast admin status`";

@@ -14,7 +14,7 @@ use crate::worker::{Progress, WorkError, Worker};
 /// The worker's name.
 pub const DRILL: &str = "drill";
 
-/// A process begins no scheduled drill at first, because a restart brings other work.
+/// Delay before a process runs its first scheduled drill, because a restart brings other work.
 const START_DELAY: Duration = Duration::from_secs(15 * 60);
 const STEP_TIME: Duration = Duration::from_millis(100);
 const MAX_HALVINGS: u32 = 6;
@@ -126,7 +126,7 @@ impl Worker for DrillWorker {
         (self.running, self.has_failed_once) = (None, false);
     }
 
-    /// A pause frees the temporary space.
+    /// Abandons the running drill, so that a pause frees its temporary space.
     fn set_paused(&mut self, _: bool) {
         self.running = None;
     }
@@ -139,7 +139,8 @@ impl Worker for DrillWorker {
                 if self.has_failed_once =>
             {
                 tracing::error!("the recovery drill failed: {error}");
-                // The next chain copies the database, so the next drill passes even if the database is the damaged side.
+                // The next journal chain starts from a copy of the database, so the next drill
+                // passes even if the database is the damaged side.
                 if matches!(error, DrillError::LostRows(_)) && !self.metadata.is_embedded() {
                     self.metadata.note_lost_rows().await?;
                 }

@@ -1,4 +1,5 @@
-//! Has drives compare their indexes with their folders, so that their lists omit the files that have disappeared.
+//! Makes drives compare their indexes with their folders, so that their listings omit files that
+//! have disappeared.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -10,7 +11,7 @@ use holdfast_types::{DriveId, FragmentStore};
 /// One check of several drives, which work at the same time.
 #[derive(Debug)]
 pub(crate) struct FileCheck {
-    /// Random, because other processes may check the same drives.
+    /// The id of the check. It is random, because other processes may check the same drives.
     id: u64,
     unfinished: Vec<DriveId>,
     failures: HashMap<DriveId, u32>,
@@ -29,7 +30,8 @@ impl FileCheck {
         self.unfinished.len()
     }
 
-    /// Does one step on each unfinished drive. Returns the drives that it gives up: they are offline or failed too often.
+    /// Runs one step on each unfinished drive. Returns the drives that it gives up on, because they
+    /// are offline or failed too often.
     pub(crate) async fn step(&mut self, store: &dyn FragmentStore) -> Vec<DriveId> {
         let id = self.id;
         let mut steps = stream::iter(std::mem::take(&mut self.unfinished))
@@ -70,10 +72,11 @@ impl FileCheck {
     }
 }
 
-/// In the whole check, because a failure may make the drive start again.
+/// Maximum failures of a drive in the whole check. They are not reset, because a failure may make
+/// the drive start over.
 const MAX_FAILURES: u32 = 5;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Each takes a connection to its node.
+/// Maximum number of drives that are checked at once. Each takes a connection to its node.
 const DRIVES_AT_ONCE: usize = 256;
 /// A step takes a quarter of a second, or a few seconds if it rebuilds an index.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);

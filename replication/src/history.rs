@@ -1,4 +1,5 @@
-//! The two workers of snapshots and forks. Cuts have their own, so that a long restore or pruning never delays one.
+//! The two workers for snapshots and forks. Cuts (consistent states of a bucket) have their own
+//! worker, so that a long restore or pruning never delays one.
 
 use std::time::Duration;
 
@@ -66,7 +67,8 @@ impl Worker for HistoryCuts {
     }
 }
 
-/// Runs restores, detaches and deletes forks, copies snapshots to regions, and frees what no snapshot needs.
+/// Runs restores, detaches and deletes forks, copies snapshots to regions, and frees the data that
+/// no snapshot needs.
 pub struct HistoryJobs {
     metadata: Metadata,
     steps: usize,

@@ -1,19 +1,24 @@
-//! Compares what the metadata says with what lies on the drives, both ways, in one merge.
+//! The inventory compares the placements in the metadata with the fragments on the drives, in both
+//! directions.
 //!
-//! Placements are read in the order of blob ids, a page at a time, and merged with the drives'
-//! lists of fragments (`cycle`). Each id is listed once, so requests grow with fragments alone. What a placement wants and the drive does not have
-//! becomes a debt, without a reader. What lies on the drive and no placement wants goes the condemn
-//! way: only when its id is older than any publish can take, the metadata is asked what it is, and
-//! condemns the id if it never heard of it, so that no publish can win later; then it is noted as a
-//! stray and lies in quarantine; the repair's sweep of strays deletes it much later, after
-//! everything was asked again.
+//! Placements are read in blob id order, a page at a time, and merged with the drives' fragment
+//! listings (`cycle`). Each id is listed once, so the number of requests grows only with the number
+//! of fragments.
 //!
-//! Nothing is concluded from an absence in one list: both are read at different moments. A fragment
-//! that seems missing is asked for by name, and the debt is only taken if the placement still names
-//! the drive. One that seems unknown is judged under its blob's lock. A drive that is not online, or
-//! stops being so, is skipped until it is back. A fragment that its placement lacks is adopted
-//! (`adopt`), and drives that went back in time are compared first (`behind`). A cycle continues after a
-//! restart (`checkpoint`). It begins by having each drive compare its index with its folders (`file_check`).
+//! A fragment that a placement expects and the drive lacks becomes a debt (a pending repair). A
+//! fragment that no placement expects is examined only when its blob's id is older than any write
+//! can take. If the metadata has never seen the id, it *condemns* the id, so that no write can
+//! commit it later. The fragment is then recorded as a stray (an orphan) and quarantined. The
+//! repair's sweep of strays deletes it much later, after checking everything again.
+//!
+//! The two sides are read at different times, so an absence from one list proves nothing. A
+//! fragment that seems missing is requested by name, and the debt is recorded only if the placement
+//! still names the drive. A fragment that seems unknown is checked under its blob's lock. A drive
+//! that is or goes offline is skipped until it is back.
+//!
+//! A cycle begins by having each drive compare its index with its folders (`file_check`), and
+//! continues after a restart (`checkpoint`). A fragment that its placement lacks is adopted
+//! (`adopt`). Drives that were rolled back are compared first (`behind`).
 
 mod adopt;
 mod behind;
@@ -40,28 +45,30 @@ use behind::Behind;
 use checkpoint::Checkpoint;
 use cycle::Cycle;
 
-/// What a cycle found.
+/// The findings of a cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InventoryReport {
-    /// When the cycle ended; 0 while it goes on.
+    /// When the cycle ended, or 0 while it is running.
     pub as_of_ms: u64,
-    /// Fragments that placements want, on drives that were looked at.
+    /// Number of fragments that placements expect on the drives that were checked.
     pub expected: u64,
-    /// Of these, those that the drive did not have.
+    /// Number of expected fragments that their drive did not have.
     pub missing: u64,
-    /// Fragments that were found on another drive than their placement named, and that it names now.
+    /// Number of fragments that were found on another drive, and whose placement now names that
+    /// drive.
     pub adopted: u64,
-    /// Fragments that nothing needs and that were noted in this cycle: their quarantine began.
+    /// Number of orphans whose quarantine began in this cycle.
     pub noted: u64,
-    /// Fragments that nothing needs and that were noted before.
+    /// Number of orphans that were already in quarantine.
     pub in_quarantine: u64,
-    /// Fragments of live blobs that lie on a second drive and were not seen on the first.
+    /// Number of second copies of live fragments that were kept, because the first copy was not
+    /// seen intact.
     pub surplus_kept: u64,
-    /// Fragments that no placement wants and that are too young to be judged, or whose id says no
-    /// age.
+    /// Number of unexpected fragments that are too young to count as orphans, or whose id has no
+    /// timestamp.
     pub young: u64,
-    /// Blobs whose placement can't be read: nothing was concluded from their fragments.
+    /// Number of blobs whose placement can't be read. Their fragments were ignored.
     pub unreadable: u64,
     /// Drives that were not online for a part of the cycle.
     pub skipped: BTreeSet<DriveId>,
@@ -69,14 +76,14 @@ pub struct InventoryReport {
     pub unchecked: BTreeSet<DriveId>,
 }
 
-/// When an unknown fragment is judged, and how long it lies.
+/// The inventory's grace periods and its schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// A fragment whose blob's id is younger is not asked about.
+    /// Minimum age of a blob's id before its unexpected fragments are examined.
     pub unknown_age_ms: u64,
-    /// How long a noted one lies before it may be deleted.
+    /// How long an orphan stays in quarantine before it may be deleted.
     pub quarantine_ms: u64,
-    /// From the begin of a cycle to that of the next.
+    /// The time from the start of one cycle to the start of the next.
     pub period: Duration,
 }
 
@@ -90,7 +97,7 @@ impl From<&WorkerConfig> for Patience {
     }
 }
 
-/// The worker that compares.
+/// The worker that runs the inventory.
 pub struct Inventory {
     metadata: Metadata,
     store: Arc<dyn FragmentStore>,
@@ -105,18 +112,18 @@ pub struct Inventory {
     files_due: Instant,
     /// Whether the next cycle begins early because the last one skipped a drive.
     is_repeat: bool,
-    /// `None` until the first step under a lease has read it.
+    /// `None` until the first step under a lease has loaded it.
     checkpoint: Option<Checkpoint>,
     saved_ms: u64,
-    /// Where the pass over the newest blobs began, and its findings: they may call for another.
+    /// The start and the findings of the pass over the newest blobs, in case it must be repeated.
     recent_to_repeat: Option<(BlobId, InventoryReport)>,
     behind: Option<Behind>,
-    /// Whether a wait was ended for a drive that is behind, and not for the next cycle.
+    /// Whether the last wait ended because of a rolled-back drive, and not because a cycle is due.
     is_between_cycles: bool,
 }
 
 impl Inventory {
-    /// An inventory of `region`. The receiver has what the last whole cycle found.
+    /// Creates the inventory of `region`, and a receiver for the report of the last complete cycle.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -146,7 +153,7 @@ impl Inventory {
         (inventory, receiver)
     }
 
-    /// Has it compare at once when a drive or the database went back in time.
+    /// Makes the inventory run at once when a drive or the database was rolled back.
     #[must_use]
     pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
         self.behind = marks.map(Behind::new);
@@ -160,8 +167,8 @@ impl Inventory {
             .any(|found| found.id == drive && is_compared(found))
     }
 
-    /// Whether a drive that a pass skipped is back, or the pass adopted a fragment. A drive takes one fragment of a
-    /// placement, so an adoption may have made room for another.
+    /// Returns whether a pass must be repeated, because a skipped drive is back or a fragment was
+    /// adopted. A drive holds only one fragment of a placement, so one adoption may enable another.
     fn calls_for_repeat(&self, report: &InventoryReport) -> bool {
         let is_back = |drive: &Drive| is_compared(drive) && report.skipped.contains(&drive.id);
         report.adopted > 0
@@ -179,7 +186,8 @@ impl Inventory {
     }
 }
 
-/// A full drive counts as online here: it may stay full for months, and reads from it are reliable.
+/// Returns whether the inventory checks a drive. A full drive is included: it may stay full for
+/// months, and reads from it are reliable.
 fn is_compared(drive: &Drive) -> bool {
     drive.state.is_well() || drive.is_full()
 }
@@ -200,11 +208,12 @@ impl Worker for Inventory {
 
     fn lease_lost(&mut self) {
         (self.cycle, self.checkpoint, self.is_repeat) = (None, None, false);
-        // The next holder reports them.
+        // The next lease holder reports the unchecked drives.
         self.last.send_modify(|last| last.unchecked.clear());
     }
 
-    /// After `Idle` the next call begins a cycle, as `admin worker run` asks, unless `wait` has ended for other work.
+    /// After `Idle`, the next call begins a cycle, as `admin worker run` expects, unless `wait`
+    /// ended for other work.
     async fn work(&mut self) -> Result<Progress, WorkError> {
         if self.compare_behind().await? {
             return Ok(Progress::Busy);
@@ -232,12 +241,13 @@ impl Worker for Inventory {
         step
     }
 
-    /// Until the next cycle is due, a drive that was skipped is back or one was adopted, or the marks call for work.
+    /// Waits until the next cycle is due, a skipped drive is back, a fragment was adopted, or the
+    /// marks show a rollback.
     async fn wait(&mut self) {
         loop {
             let left = self.due.saturating_duration_since(Instant::now());
             if left.is_zero() || self.last.borrow().adopted > 0 {
-                // Never one after the other without a pause, whatever the period is.
+                // Always pause between cycles, however short the period is.
                 return tokio::time::sleep(SHORTEST_PAUSE).await;
             }
             tokio::time::sleep(left.min(LOOK_EVERY)).await;
@@ -289,11 +299,11 @@ impl Worker for Inventory {
     }
 }
 
-/// Blobs of one page: some thousand expected fragments, a few hundred kilobytes.
+/// Blobs per page. That is a few thousand expected fragments and a few hundred kilobytes.
 const PAGE: usize = 500;
-/// How soon a drive that is back is noticed.
+/// Interval between checks for drives that are back online.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Between two cycles at least.
+/// Minimum pause between two cycles.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
-//! Keeps the journal of PostgreSQL ([`holdfast_metadata::row_journal`]) on the drives of one region.
+//! Stores the journal of PostgreSQL ([`holdfast_metadata::row_journal`]), a continuous metadata
+//! backup, on the drives of one region.
 //!
-//! `writer` stores a segment every two seconds, `upkeep` repairs and trims the files, and `holders` chooses their drives.
+//! `writer` stores a *segment* of changes every two seconds, `upkeep` repairs and trims the files,
+//! and `holders` chooses their drives. Consecutive segments form a *chain*. A *walk* copies all
+//! tables into the chain, so that older segments become unnecessary.
 
 mod holders;
 mod merging;
@@ -23,19 +26,19 @@ pub use self::writer::JournalWriter;
 /// The database, and the drives of its handle's region.
 #[derive(Clone)]
 pub struct JournalDrives {
-    /// Must be in PostgreSQL.
+    /// The database, which must be PostgreSQL.
     pub metadata: Metadata,
-    /// Tells the drives' states and locations.
+    /// The source of the drives' states and locations.
     pub drives: Arc<dyn FragmentStore>,
-    /// Their journal files.
+    /// The drives' journal files.
     pub files: Arc<dyn JournalStore>,
-    /// Their marks, which show a database that went back.
+    /// The drives' marks, which reveal a rolled-back database.
     pub marks: Option<crate::Marks>,
 }
 
 impl JournalDrives {
-    /// Counts the files on a draining drive that a recovery needs, and that the other drives don't protect yet. It gives
-    /// the upkeep some seconds to copy them.
+    /// Counts the files on a draining drive that a recovery needs, and that lack enough copies on
+    /// other drives. Waits up to ten seconds for the maintenance worker to copy them.
     #[boxed]
     pub async fn files_left_on(&self, leaving: DriveId) -> usize {
         let end = Instant::now() + Duration::from_secs(10);
@@ -51,7 +54,7 @@ impl JournalDrives {
                     .filter(|it| holders.contains(&it.id));
                 holders.contains(&leaving) && !is_enough(&Vec::from_iter(others), &drives)
             };
-            // A region that gives up all its drives gives up its journal too.
+            // If all drives of a region are leaving, its journal is abandoned too.
             let needed = survey
                 .plan(u64::MAX)
                 .into_iter()
@@ -77,7 +80,8 @@ impl JournalDrives {
         Ok(all.find(|it| it.region == *self.metadata.region()))
     }
 
-    /// The journal survives as many lost drives as the objects of any policy, and at least one.
+    /// Returns the number of copies of each file. The journal survives as many lost drives as the
+    /// objects of any policy, and at least one.
     async fn wanted_copies(&self) -> Result<usize, MetadataError> {
         let policies = self.metadata.policies().await?;
         let schemes = policies

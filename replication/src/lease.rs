@@ -1,13 +1,14 @@
-//! This process's leases: taken by the runner before a worker's step, renewed beside all work, given
-//! up at the end.
+//! This process's leases. The runner acquires a lease before a worker's step. Leases are renewed in
+//! the background and released at shutdown.
 //!
-//! Of several processes over one database one at a time runs a worker that changes anything. When
-//! it dies, another takes over as soon as the lease has ended: within [`Terms::term`] of its last
-//! renewal, and up to the database's deadline for a transaction (30 s) later where it was frozen in
-//! the middle of one. What the frozen one still does is refused: see [`holdfast_metadata::lease`].
+//! A lease ensures that only one process at a time runs a worker that changes anything. If the
+//! holder dies, another process takes over when the lease expires, within [`Terms::term`] of its
+//! last renewal. If the holder froze in a transaction, that can take up to 30 s longer, the
+//! database's transaction timeout. The frozen process's later writes are refused: see
+//! [`holdfast_metadata::lease`].
 //!
-//! The embedded database is one process's at a time. There leases are never waited for and hardly
-//! ever renewed.
+//! Only one process at a time uses the embedded database, so its leases are never waited for and
+//! rarely renewed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,23 +22,24 @@ use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// How long leases last.
+/// The timing of leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Terms {
-    /// From one renewal on.
+    /// How long a lease lasts after each renewal.
     pub term: Duration,
-    /// How often they are renewed, and how soon somebody notices that one was given up.
+    /// Interval between renewals, which is also how soon another process notices a released lease.
     pub renew_every: Duration,
 }
 
 impl Terms {
-    /// Over a database that others may use: three renewals may be lost before a lease is.
+    /// For a shared database. Three renewals may be lost before a lease expires.
     pub const SHARED: Self = Self {
         term: Duration::from_secs(20),
         renew_every: Duration::from_secs(5),
     };
 
-    /// Over the embedded one: nobody waits for their end, and each renewal is a commit.
+    /// For the embedded database, where no process waits for an expiry and each renewal costs a
+    /// commit.
     pub const EMBEDDED: Self = Self {
         term: Duration::from_secs(24 * 3600),
         renew_every: Duration::from_secs(8 * 3600),
@@ -48,7 +50,7 @@ impl Terms {
     }
 }
 
-/// The leases of a process. Cheap to clone: all clones are one.
+/// The leases of a process. Cheap to clone; clones share their state.
 #[derive(Debug, Clone)]
 pub struct Leases(Arc<Inner>);
 
@@ -58,17 +60,17 @@ struct Inner {
     holder: Uuid,
     holder_name: String,
     terms: Terms,
-    /// The leases of the processes that had the embedded database before are ended: once, and before
-    /// any is taken.
+    /// Ensures that the leases of the embedded database's previous processes are ended once, before
+    /// any lease is acquired.
     dead_are_ended: OnceCell<()>,
-    /// The region whose drives this process's workers look after, unless it is the first.
+    /// The region whose drives this process's workers maintain. `None` for the first region.
     region: Option<Region>,
     all: Mutex<BTreeMap<String, Lease>>,
     /// The leases of all processes, and when they were read. The workers on standby share one read.
     listed: tokio::sync::Mutex<Option<(Instant, Vec<WorkerLease>)>>,
 }
 
-/// One of them. Cheap to clone.
+/// A handle to one lease. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
     name: Arc<str>,
@@ -79,7 +81,8 @@ pub(crate) struct Lease {
 struct State {
     term: Mutex<Option<Term>>,
     lost: Notify,
-    /// Workers that share the lease would otherwise each begin a term, and end that of the one before.
+    /// Serialises acquisition. Otherwise, workers that share the lease would each begin a term and
+    /// end the previous one.
     settling: tokio::sync::Mutex<()>,
 }
 
@@ -90,16 +93,16 @@ struct Term {
     since_ms: u64,
 }
 
-/// Whose a lease is.
+/// Which process holds a lease.
 #[derive(Debug)]
 pub(crate) enum Standing {
-    /// This process's: changes go under this fence.
+    /// This process holds it, and must make its changes under this fence.
     Ours {
         fence: Fence,
         generation: u64,
         since_ms: u64,
     },
-    /// Another's.
+    /// Another process holds it.
     Theirs {
         holder_name: String,
         since_ms: u64,
@@ -108,7 +111,7 @@ pub(crate) enum Standing {
 }
 
 impl Leases {
-    /// None are held yet. `holder_name` tells an operator who this process is.
+    /// Creates an empty set of leases. `holder_name` identifies this process to an operator.
     #[must_use]
     pub fn new(metadata: Metadata, holder_name: impl Into<String>) -> Self {
         let terms = if metadata.is_embedded() {
@@ -119,14 +122,14 @@ impl Leases {
         Self::begin(metadata, holder_name, terms, OnceCell::new(), None)
     }
 
-    /// The same for a process that looks after the drives of another region than the first.
+    /// Like `new`, for a process that maintains the drives of a region other than the first.
     #[must_use]
     pub fn in_region(metadata: Metadata, holder_name: impl Into<String>, region: Region) -> Self {
         let is_ended = OnceCell::new_with(Some(()));
         Self::begin(metadata, holder_name, Terms::SHARED, is_ended, Some(region))
     }
 
-    /// The same with terms of one's own, over a database that others may use.
+    /// Like `new`, with custom terms, for a shared database.
     #[must_use]
     pub fn with_terms(metadata: Metadata, holder_name: impl Into<String>, terms: Terms) -> Self {
         let is_ended = OnceCell::new_with(Some(()));
@@ -164,12 +167,12 @@ impl Leases {
         self.0.terms.renew_every
     }
 
-    /// By which name the lease `lease` is known to all processes: each region has its own if it `is_regional`.
+    /// Returns the cluster-wide name of `lease`. If it `is_regional`, each region has its own.
     pub(crate) fn name(&self, lease: &str, is_regional: bool) -> String {
         Self::regional_name(lease, self.0.region.as_ref().filter(|_| is_regional))
     }
 
-    /// The name of a lease in a region; `None`: in the first.
+    /// Returns the name of a lease in a region. `None` means the first region.
     #[must_use]
     pub fn regional_name(lease: &str, region: Option<&Region>) -> String {
         match region {
@@ -178,7 +181,7 @@ impl Leases {
         }
     }
 
-    /// The lease of a name, not yet taken.
+    /// Returns the handle of a lease, without acquiring it.
     pub(crate) fn of(&self, name: &str) -> Lease {
         let mut all = self.0.all.lock();
         let lease = all.entry(name.to_owned()).or_insert_with(|| Lease {
@@ -188,7 +191,7 @@ impl Leases {
         lease.clone()
     }
 
-    /// Keeps a lease that is held, or takes it if nobody has it.
+    /// Keeps a lease that this process holds, or acquires it if it is free.
     pub(crate) async fn settle(&self, lease: &Lease) -> Result<Standing, MetadataError> {
         let _settling = lease.state.settling.lock().await;
         let had = lease.term().clone();
@@ -206,7 +209,7 @@ impl Leases {
         {
             return Ok(theirs);
         }
-        // A term counts from here: the database begins it later.
+        // Count the term from before the request, because the database starts it later.
         let asked = Instant::now();
         let take = TakeLease {
             name: lease.name.to_string(),
@@ -257,7 +260,8 @@ impl Leases {
         }
     }
 
-    /// The standing of a lease that another process held a moment ago, if that term has not expired.
+    /// Returns the other holder of a lease, according to a recent read, unless its term has
+    /// expired.
     async fn held_by_another(&self, lease: &Lease) -> Result<Option<Standing>, MetadataError> {
         let Terms { term, renew_every } = self.0.terms;
         let mut listed = self.0.listed.lock().await;
@@ -280,12 +284,12 @@ impl Leases {
         Ok(is_theirs.then(|| Standing::Theirs {
             holder_name: row.holder_name.clone(),
             since_ms: row.since_ms,
-            // Counted from the read, so that all workers return together.
+            // Counted from the read, so that all workers retry together.
             ask_again: left.min(renew_every).saturating_sub(age).max(SOONEST),
         }))
     }
 
-    /// Renews what is held, and tells those whose lease was taken from them.
+    /// Renews the held leases, and notifies the workers whose lease was lost.
     pub(crate) async fn renew(&self) -> Result<(), MetadataError> {
         let held: Vec<(Lease, Term)> = {
             let all = self.0.all.lock();
@@ -328,7 +332,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Gives up all of them, so that nobody waits for their end.
+    /// Releases all leases, so that no process has to wait for their expiry.
     pub(crate) async fn end(&self) {
         self.0.all.lock().values().for_each(Lease::lose);
         let end = self.0.metadata.end_leases(self.0.holder);
@@ -345,7 +349,7 @@ impl Leases {
 }
 
 impl Lease {
-    /// Lets go of what is held.
+    /// Drops the current term, if any, and signals the loss.
     pub(crate) fn lose(&self) {
         if let Some(term) = self.term().take() {
             term.fence.let_go();
@@ -353,12 +357,12 @@ impl Lease {
         }
     }
 
-    /// Returns when it was lost since the last time that this returned.
+    /// Waits until the lease is lost. A loss since the previous call counts too.
     pub(crate) async fn lost(&self) {
         self.state.lost.notified().await;
     }
 
-    /// Of the term that is held.
+    /// Returns the generation of the current term, if the lease is held.
     pub(crate) fn generation(&self) -> Option<u64> {
         self.term().as_ref().map(|term| term.generation)
     }
@@ -378,9 +382,9 @@ impl Term {
     }
 }
 
-/// How long a stop waits until its leases are given up.
+/// How long a shutdown waits for the release of its leases.
 const END_DEADLINE: Duration = Duration::from_secs(5);
-/// Whoever waits for a lease's end does not ask more often.
+/// Minimum interval between attempts to acquire a lease.
 const SOONEST: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

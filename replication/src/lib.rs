@@ -1,10 +1,10 @@
-//! Keeps what is stored as it should be: repairs what is owed, removes what nothing refers to,
-//! counts what is at risk, and keeps the metadata's own house.
+//! The background workers. They repair fragments, delete unreferenced data, count the blobs at
+//! risk, and maintain the metadata.
 //!
-//! Besides the gateway this is the only room that sees both metadata and bytes. Everything here but the
-//! watches over the clock and the drives of this process is a [`Worker`]: it works in small steps, can
-//! be killed after any of them, and never holds up a client's request. What a gateway asks of the
-//! workers goes through rows in the metadata.
+//! Besides the gateway, this is the only crate that uses both the metadata and the stored bytes.
+//! Everything here is a [`Worker`], except the monitors of the clock and of this process's drives.
+//! A worker runs in small steps, can be killed after any step, and never blocks a client's request.
+//! Gateways pass work to the workers through rows in the metadata.
 
 pub mod census;
 pub mod change_log;

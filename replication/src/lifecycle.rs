@@ -1,11 +1,13 @@
-//! Does what lifecycle rules say, when its time has come.
+//! Applies lifecycle rules when they are due.
 //!
-//! The queue is in the metadata: every version and upload that a rule is about carries the time at
-//! which it is to be looked at, and a question for what is due costs what is due. Each step takes a
-//! page of that and has the metadata look at each, which decides anew, under the key's lock, from
-//! the version and the rules as they are then; and it walks one page of a bucket whose rules are
-//! new, to date what was there before them. The worker keeps nothing: killed at any point, the next
-//! one finds the same queue. One look that fails does not hold up the others; it is tried again.
+//! The queue is in the metadata. Every version and upload that a rule affects carries the time of
+//! its next check, so a query costs only as much as is due. Each step takes a page of due entries
+//! and has the metadata check each one. The check decides afresh, under the key's lock, from the
+//! current version and rules. Each step also scans one page of a bucket with new rules, to assign
+//! due dates to its existing versions and uploads.
+//!
+//! The worker keeps no state: after a crash at any point, the next one finds the same queue. A
+//! failed check is retried later and does not block the others.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,26 +23,26 @@ use tokio::sync::watch;
 
 use crate::worker::{Progress, WorkError, Worker};
 
-/// What has been done since the process began, and what waits.
+/// The work done since the process started, and the backlog.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LifecycleReport {
-    /// Looks, by what they did.
+    /// Number of checks by their result.
     pub turns: BTreeMap<LifecycleTurn, u64>,
-    /// Versions and uploads that were there before their bucket's rules, and were dated.
+    /// Number of versions and uploads that predate their bucket's rules and were given a due date.
     pub walked: u64,
-    /// What waits.
+    /// The pending work.
     pub backlog: LifecycleBacklog,
 }
 
 impl LifecycleReport {
-    /// How many looks did this.
+    /// Returns the number of checks with this result.
     #[must_use]
     pub fn count(&self, turn: LifecycleTurn) -> u64 {
         self.turns.get(&turn).copied().unwrap_or_default()
     }
 }
 
-/// The worker that looks.
+/// The worker that applies lifecycle rules.
 pub struct Lifecycle {
     metadata: Metadata,
     report: watch::Sender<LifecycleReport>,
@@ -52,7 +54,7 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// The worker, and a view of what it does.
+    /// Creates the worker, and a receiver for its report.
     #[must_use]
     pub fn new(metadata: Metadata) -> (Self, watch::Receiver<LifecycleReport>) {
         let (report, receiver) = watch::channel(LifecycleReport::default());
@@ -68,7 +70,8 @@ impl Lifecycle {
         (worker, receiver)
     }
 
-    /// Dates of days of another length are made anew, once.
+    /// Restarts the computation of due dates if the length of a lifecycle day has changed. Runs
+    /// once.
     async fn compare_days(&mut self) -> Result<(), WorkError> {
         if self.days_compared {
             return Ok(());
@@ -84,7 +87,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Looks at a page of what is due; how many those were.
+    /// Checks a page of due versions and uploads. Returns their number.
     async fn look(&mut self) -> Result<usize, WorkError> {
         let metadata = &self.metadata;
         let after = self.after_version.as_ref();
@@ -118,7 +121,7 @@ impl Lifecycle {
         Ok(count)
     }
 
-    /// Walks a page; whether there may be more.
+    /// Assigns due dates to one page of a bucket with new rules. Returns whether there may be more.
     async fn walk(&self) -> Result<bool, WorkError> {
         let Some(page) = self.metadata.walk_lifecycle(WALK_PAGE).await? else {
             return Ok(false);
@@ -156,8 +159,8 @@ impl Worker for Lifecycle {
             }
             return Ok(Progress::Busy);
         }
-        // The round is over: what failed, and what has become due before the place where the round
-        // is, is met in the next.
+        // The round is over. The next round handles the failed entries, and those that became due
+        // behind the cursor.
         (self.after_version, self.after_upload) = (None, None);
         self.count_backlog().await?;
         match self.failure.take() {
@@ -230,22 +233,22 @@ fn waves(versions: Vec<DueLifecycle>) -> Vec<Vec<DueLifecycle>> {
     waves
 }
 
-/// Between two rounds: three questions to indexes that are mostly empty.
+/// Returns the pause between rounds. An idle round costs three queries on mostly empty indexes.
 fn pause(day: LifecycleDay) -> Duration {
     Duration::from_millis(day.as_ms() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
 }
 
-/// Looks of one step: some hundred statements, a fraction of a second.
+/// Checks per step. They take a few hundred statements and a fraction of a second.
 const PAGE: usize = 64;
 /// Uploads that are checked at once.
 const AT_ONCE: usize = 16;
-/// Versions that one step walks over: one transaction of some ten milliseconds.
+/// Versions that one step scans, in one transaction of some tens of milliseconds.
 const WALK_PAGE: usize = 256;
-/// Counting the backlog costs as much as a few steps where it is long.
+/// Steps between counts of the backlog. Counting a long backlog costs as much as a few steps.
 const STEPS_BETWEEN_COUNTS: u64 = 64;
 /// Rules act at midnight, so seconds don't matter.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Where a day lasts seconds they do.
+/// The pause when a lifecycle day is shortened to seconds.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! The drives that this process has: looked after every second, and scrubbed.
+//! Monitors and scrubs the drives of this process.
 //!
-//! `storage-node` knows how a drive is; the metadata and the log are told here.
+//! `storage-node` determines a drive's state. This module checks it every second, and reports it to
+//! the metadata and the log.
 
 mod scrub;
 mod watch;

@@ -1,15 +1,22 @@
-//! Makes debts of what lost drives hold.
+//! Records the fragments of lost drives as debts (pending repairs).
 //!
-//! A drive that could not be read for a stated time, whatever the reason (pulled out, wiped, faulty),
-//! is taken for lost: its placement sets are walked, and each fragment on it becomes a debt, which the
-//! repair settles elsewhere; or where it was, without a copy, if the drive is back by then. The time
-//! is counted by this process: after a restart it begins anew. The walk is repeated while a drive is
-//! lost, because writes that were under way when it went may be published after a walk has passed.
-//! A zone in which no node answers is waited for longer: a zone is cut off more often than it burns.
-//! A drive that is to be emptied and can't be read is taken for lost at once: an operator wants it out.
-//! A drive that an operator removed is lost from that moment on, until a walk of this process finds nothing new
-//! that began when all transactions of that moment were over: later ones owe by themselves what they
-//! would place there. (Time decides nothing here: a process may have been down for days in between.)
+//! A drive counts as lost when it has been unreadable for a configured time, for whatever reason
+//! (removed, wiped, faulty). Its placement sets are then walked, and each fragment on it becomes a
+//! debt. The repair rebuilds the fragment elsewhere, or clears the debt without copying if the
+//! drive is back by then. This process measures the time, so it starts over after a restart. The
+//! walk is repeated while a drive is lost, because writes that were in flight when it failed may
+//! commit after a walk has passed.
+//!
+//! There are three special cases:
+//!
+//! - If no node of a zone responds, the wait is longer, because a zone is more often cut off than
+//!   destroyed.
+//! - A draining drive that is unreadable counts as lost at once, because an operator wants it
+//!   removed.
+//! - A drive that an operator has removed counts as lost at once. It stays so until this process
+//!   completes a walk that finds nothing new, and that began after all transactions from the time
+//!   of the removal had ended. Later transactions record the debts for that drive themselves. No
+//!   timeout is involved, because a process may have been down for days.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -34,15 +41,16 @@ pub struct LostDrives {
     metadata: Metadata,
     store: Arc<dyn FragmentStore>,
     gone_after: Duration,
-    /// The same for all drives of a zone at once.
+    /// The delay that replaces `gone_after` when a whole zone is offline.
     zone_gone_after: Duration,
-    /// Since when each drive can't be read.
+    /// When each unreadable drive was first seen unreadable.
     since: HashMap<DriveId, Instant>,
-    /// Removed drives of which a walk is still to find all, and what ran when they were seen to be.
+    /// Removed drives that still need a complete walk, each with the transactions that were running
+    /// when its removal was seen.
     removed: BTreeMap<DriveId, Running>,
     /// Removed drives that no placement names without a debt.
     searched: BTreeSet<DriveId>,
-    /// The drives of the walk under way, or of the last one.
+    /// The drives of the current walk, or of the last one.
     lost: BTreeSet<DriveId>,
     walk: Option<Walk>,
     /// When the same drives are walked again.
@@ -56,12 +64,13 @@ struct Walk {
     /// Whether a set had a fragment on a lost drive without a debt, and whether debts were then reported.
     has_found: bool,
     has_reported: bool,
-    /// Removed drives of which it finds all that there will ever be.
+    /// Removed drives for which this walk is final, because no transaction can add fragments to
+    /// them any more.
     finds_all: BTreeSet<DriveId>,
 }
 
 impl LostDrives {
-    /// Takes drives for lost that could not be read for `gone_after`.
+    /// Creates a worker that treats drives as lost once they have been unreadable for `gone_after`.
     #[must_use]
     pub fn new(metadata: Metadata, store: Arc<dyn FragmentStore>, gone_after: Duration) -> Self {
         Self {
@@ -79,14 +88,14 @@ impl LostDrives {
         }
     }
 
-    /// Waits for so long where no node of a zone answers and those of others do.
+    /// Sets the delay for a zone in which no node responds while other zones do.
     #[must_use]
     pub const fn with_zones(mut self, zone_gone_after: Duration) -> Self {
         self.zone_gone_after = zone_gone_after;
         self
     }
 
-    /// Looks at the drives; which are lost now.
+    /// Returns the drives that count as lost now.
     async fn look(&mut self) -> Result<BTreeSet<DriveId>, WorkError> {
         let mut lost = self.unreadable();
         let records = self.metadata.drive_records().await?;
@@ -127,8 +136,8 @@ impl LostDrives {
         })
     }
 
-    /// A blob that is repaired during a walk may change its set and be missed. So only a walk that finds nothing shows
-    /// that nothing is left.
+    /// Finishes a walk. A blob that is repaired during a walk may change its set and be missed, so
+    /// only a walk that finds nothing proves that nothing is left.
     async fn end(&mut self, walk: Walk) -> Result<Progress, WorkError> {
         let pause = walk.began.elapsed() * 10;
         if walk.has_reported {
@@ -140,7 +149,8 @@ impl LostDrives {
             return Ok(Progress::Idle);
         }
         for drive in walk.finds_all {
-            // Reservations that came while it was being removed: nobody can delete there.
+            // Drop the reservations that were made during the removal, because nothing can be
+            // deleted from that drive.
             self.metadata.forget_strays_of(drive).await?;
             self.removed.remove(&drive);
             self.lost.remove(&drive);
@@ -153,7 +163,8 @@ impl LostDrives {
     fn unreadable(&mut self) -> BTreeSet<DriveId> {
         let now = Instant::now();
         let drives = self.store.drives();
-        // One that another process reaches is there: it is this one that is cut off from it.
+        // If another process can reach the drive, it is not lost: only this process is cut off from
+        // it.
         let is_away = |drive: &&Drive| !drive.state.readable() && self.store.may_be_lost(drive.id);
         let before = std::mem::take(&mut self.since);
         let away: Vec<&Drive> = drives.iter().filter(is_away).collect();
@@ -179,13 +190,14 @@ impl LostDrives {
             .collect()
     }
 
-    /// Whether a walk is due: other drives are lost than last time, or it was a while ago.
+    /// Returns whether a walk is due, because the set of lost drives has changed or the pause has
+    /// ended.
     fn is_due(&self, lost: &BTreeSet<DriveId>) -> bool {
         let long_ago = Instant::now() >= self.again;
         !lost.is_empty() && (*lost != self.lost || long_ago)
     }
 
-    /// The debts that a blob lacks for its fragments on lost drives.
+    /// Returns the debts that are still to be recorded for a blob's fragments on lost drives.
     fn debts_of(&self, placed: &OwedBlob) -> Vec<Debt> {
         let is_known = |index: FragmentIndex| placed.owed.iter().any(|debt| debt.index == index);
         (placed.blob.fragments())
@@ -216,7 +228,7 @@ impl LostDrives {
             walk.has_reported = true;
         }
         if !debts.is_empty() {
-            // So that the debts can't outrun the index, which gives the repair its order.
+            // Keep the index up to date with the debts, because it determines the order of repairs.
             self.metadata.update_placement_index().await?;
         }
         Ok(())
@@ -254,7 +266,7 @@ impl Worker for LostDrives {
             self.found = 0;
             self.walk = Some(walk);
         }
-        // A walk whose step fails starts over. It passes the sets that have their debts.
+        // A walk whose step fails starts over, and skips the sets that already have their debts.
         let Some(mut walk) = self.walk.take() else {
             return Ok(Progress::Idle);
         };
@@ -304,11 +316,12 @@ impl Worker for LostDrives {
     }
 }
 
-/// Debts of one transaction, each of which locks its blob.
+/// Maximum debts per transaction. Each locks its blob.
 const DEBTS_AT_ONCE: usize = 256;
-/// How soon a lost drive is noticed.
+/// Interval between checks for lost drives.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Between two walks while a drive is lost; ten times as long as one took, if that is more.
+/// Pause between walks while a drive is lost, or ten times the duration of a walk if that is
+/// longer.
 const AGAIN: Duration = Duration::from_secs(600);
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Notices when the database or a drive went back in time, and when two databases use the same drives
-//! (`docs/internals/adr/0014-marks.md`).
+//! Detects that the database or a drive was rolled back, or that two databases use the same drives
+//! (`docs/internals/adr/0014-marks.md`). A *mark* is a counter that both a drive and the database
+//! record. A drive with an outdated mark is *behind*.
 //!
-//! Every process runs the [`Marker`]. [`Marks`] is what the workers see of it: the census counts drives that are
-//! behind as at risk, the inventory compares them, and repair shows a drive's mark to the transaction that
-//! allows a delete.
+//! Every process runs the [`Marker`], and the workers use it through [`Marks`]. The census counts
+//! the fragments of drives that are behind as at risk, and the inventory compares those drives. The
+//! repair passes a drive's mark to the transaction that allows a delete.
 
 mod marker;
 
@@ -39,7 +40,7 @@ pub(crate) struct MarkStatus {
 }
 
 impl Marks {
-    /// The marks that `store` has of the drives of `fragments`.
+    /// Creates a handle to the marks that `store` keeps for the drives of `fragments`.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -55,14 +56,16 @@ impl Marks {
         }
     }
 
-    /// With the drives' journal, a new epoch keeps the state that the database has lost as a restore point.
+    /// Adds the drives' journal, so that a new epoch keeps the state that the database has lost as
+    /// a restore point.
     #[must_use]
     pub fn with_journal(mut self, files: Arc<dyn JournalStore>) -> Self {
         self.journal = Some(files);
         self
     }
 
-    /// Whether the database holds the drives and has not gone back, judged by the first of `drives` to respond.
+    /// Returns whether the database owns the drives and has not been rolled back, according to the
+    /// first of `drives` to respond.
     pub(crate) async fn is_database_current(&self, drives: Vec<DriveId>) -> io::Result<bool> {
         if drives.is_empty() {
             return Err(io::Error::other("no drive is online"));
@@ -74,7 +77,7 @@ impl Marks {
             }));
         }
         let (drive, mark) = select_ok(reads).await?.0;
-        // After the mark: its counter was committed before it was written.
+        // Read the records after the mark, whose counter was committed before the mark was written.
         let records = self.records().await.map_err(io::Error::other)?;
         let is_known =
             |mark: Mark| records.epoch.may_use(mark.epoch) && !is_ahead(&records, drive, mark);
@@ -96,14 +99,14 @@ impl Marks {
         self.store.read(drive).await
     }
 
-    /// Those of `drives` that are behind now, whether or not the marker has recorded it yet.
+    /// Returns those of `drives` that are behind now, even if the marker has not recorded it yet.
     ///
     /// # Errors
     /// If the database fails.
     pub async fn behind_now(&self, drives: Vec<DriveId>) -> Result<Vec<DriveId>, MetadataError> {
         let before = self.records().await?;
         let marks = self.store.read_all(drives.clone()).await;
-        // The marker may have noted a drive and marked it again between the two reads.
+        // The marker may have recorded a drive as behind and marked it again between the two reads.
         let after = self.records().await?;
         let is_behind = |drive: &DriveId| {
             let acknowledged = before.of(*drive).acknowledged;
@@ -114,7 +117,7 @@ impl Marks {
         Ok(drives.into_iter().filter(is_behind).collect())
     }
 
-    /// Reads the database's side, and updates the status.
+    /// Reads the database's records of the marks, and updates the status.
     pub(crate) async fn records(&self) -> Result<MarkRecords, MetadataError> {
         let records = match self.metadata.mark_records().await? {
             Some(records) => records,

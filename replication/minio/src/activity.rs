@@ -1,7 +1,8 @@
-//! Signs that MinIO runs on the volume, or has run again. It holds no lock.
+//! Detects that MinIO is running on the volume, or has run again. MinIO holds no lock that would
+//! show this.
 //!
-//! Each start recreates `.minio.sys/tmp`, each write passes through it, and an idle server tests its drives there every
-//! 15 seconds.
+//! Each start recreates `.minio.sys/tmp`, each write passes through it, and an idle server tests
+//! its drives there every 15 seconds.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::{SYSTEM_FOLDER, Volume};
 
-/// Two of an idle server's tests, and a margin.
+/// Two intervals of an idle server's drive tests, plus a margin.
 const QUIET_FOR: Duration = Duration::from_secs(35);
 
 /// The traces of MinIO's last work.
@@ -21,7 +22,7 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// Also works on folders that MinIO has never used.
+    /// Reads the activity of these folders. Also works on folders that MinIO has never used.
     #[must_use]
     pub fn of(folders: &[PathBuf]) -> Self {
         let (mut newest, mut sum) = (None, 0_u64);
@@ -60,7 +61,7 @@ impl Activity {
 }
 
 impl Volume {
-    /// See [`Activity`].
+    /// Reads the volume's current [`Activity`].
     #[must_use]
     pub fn activity(&self) -> Activity {
         Activity::of(&self.folders)

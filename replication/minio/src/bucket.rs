@@ -76,7 +76,7 @@ impl Bucket {
     }
 }
 
-/// MinIO does not list a folder with another name.
+/// Returns whether `name` is a valid bucket name. MinIO ignores folders with other names.
 pub(crate) fn is_bucket_name(name: &str) -> bool {
     let is_edge = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     (3..=63).contains(&name.len())

@@ -1,6 +1,8 @@
-//! Decrypts what a MinIO with a static KMS key has written: objects with SSE-S3 or SSE-KMS, and its configuration.
+//! Decrypts data that MinIO wrote with a static KMS key: objects with SSE-S3 or SSE-KMS, and its
+//! configuration.
 //!
-//! The static key opens a data key. That opens an object's key, which opens its bytes in packages of 64 KiB (DARE 2.0).
+//! The static key decrypts a data key. That decrypts an object's key, which decrypts the object in
+//! packages of 64 KiB (DARE 2.0).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -154,7 +156,8 @@ impl StaticKey {
         STANDARD.encode(self.secret.derive(&[purpose.as_bytes()]).0)
     }
 
-    /// Releases up to 2024 wrote JSON. Later ones write the ciphertext, the IV and the nonce.
+    /// Decrypts a data key. MinIO releases up to 2024 wrote JSON. Later ones write the ciphertext,
+    /// the IV and the nonce.
     fn open_data_key(&self, sealed: &[u8], context: &BTreeMap<String, String>) -> Option<Secret> {
         let json = serde_json::from_slice::<Value>(sealed).ok();
         let (bytes, iv, nonce) = match &json {
@@ -169,7 +172,7 @@ impl StaticKey {
                 (bytes.to_vec(), iv.to_vec(), nonce.to_vec())
             }
         };
-        // The choice of those releases on a processor without AES instructions.
+        // Those releases chose ChaCha20 on a processor without AES instructions.
         let cipher = match json.is_some_and(|it| it["aead"] == "ChaCha20Poly1305") {
             true => (self.secret.hchacha20(iv.try_into().ok()?)).cipher(&CHACHA20_POLY1305),
             false => self.secret.derive(&[&iv]).cipher(&AES_256_GCM),
@@ -271,7 +274,7 @@ pub(crate) fn is_encrypted(record: &Record) -> bool {
         .any(|it| it.starts_with(PREFIX) && it.ends_with("sealed-key"))
 }
 
-/// The key of an encrypted version, or why it can't be had.
+/// Returns the key of an encrypted version, or why it is unavailable.
 pub(crate) fn object_key(
     key: Option<&StaticKey>,
     record: &Record,
@@ -296,9 +299,9 @@ pub(crate) fn object_key(
 pub(crate) struct Decrypted {
     pub(crate) input: Buffered,
     pub(crate) key: Secret,
-    /// Of the next package.
+    /// The index of the next package.
     pub(crate) index: u32,
-    /// Bytes of it to leave out.
+    /// Number of bytes to skip at the start of that package.
     pub(crate) skip: usize,
 }
 

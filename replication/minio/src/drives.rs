@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::msgpack::{self, Fields};
 use crate::{Error, ONLINE_IMPORT, Result, Volume, is_absent};
 
-/// More than any one machine has.
+/// Maximum number of folders. No single machine has more drives.
 const MAX_FOLDERS: usize = 1000;
 
 /// The drives that share the shards of an object.
@@ -17,7 +17,7 @@ const MAX_FOLDERS: usize = 1000;
 pub(crate) struct Set {
     /// The first drive of its pool, which tells pools apart.
     pool: String,
-    /// The number of its drives, with the missing ones.
+    /// Number of drives in the set, including missing ones.
     pub(crate) width: usize,
     pub(crate) drives: Vec<Drive>,
 }
@@ -36,7 +36,7 @@ struct Format {
 }
 
 impl Set {
-    /// Whether so many drives could hold an acknowledged write that no other drive has.
+    /// Returns whether this many drives could hold an acknowledged write that no other drive has.
     pub(crate) const fn is_majority(&self, drives: usize) -> bool {
         drives > self.width / 2
     }
@@ -166,7 +166,8 @@ impl Volume {
         self.sets.iter().flat_map(|it| &it.drives)
     }
 
-    /// A drive names only its own pool, so the objects of a pool that was left out would just be absent.
+    /// Fails if a pool's folders are missing. A drive names only its own pool, so the objects of an
+    /// omitted pool would otherwise look absent.
     pub(crate) fn check_pools(&self) -> Result<()> {
         let recorded = self
             .system_file("pool.bin")

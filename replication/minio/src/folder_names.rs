@@ -16,11 +16,12 @@ use crate::{Error, Result};
 /// About a million names of 40 bytes, while a window is read.
 const WINDOW_BYTES: usize = 48 << 20;
 const CACHE_BYTES: usize = 96 << 20;
-/// A smaller folder is read again.
+/// Folders with fewer names are not cached.
 const MIN_CACHED_NAMES: usize = 500;
 const KEPT_FOR: Duration = Duration::from_secs(300);
 
-/// The names of one folder from `first` on. A name with the suffix of a key's final slash is there with and without it.
+/// A range of one folder's names, starting at `first`. A name with the suffix that stands for a
+/// key's final slash is included both with and without it.
 #[derive(Default)]
 pub(crate) struct Window {
     first: String,
@@ -54,7 +55,8 @@ impl Window {
         self.text.push_str(name);
     }
 
-    /// `sorted` names are in order already. Most drives repeat those of the first.
+    /// Adds a name. The first `sorted` names are already in order. Most drives repeat the names of
+    /// the first drive.
     fn add(&mut self, name: &str, sorted: &mut usize, max_bytes: usize) {
         let is_known = || {
             self.spans[..*sorted]
@@ -119,13 +121,13 @@ impl Window {
 
 struct Cached {
     path: String,
-    /// [`crate::Activity::stamp`] before it was read.
+    /// The value of [`crate::Activity::stamp`] before the window was read.
     stamp: String,
     read_at: Instant,
     window: Arc<Window>,
 }
 
-/// The windows of large folders, the last one used first.
+/// A cache of the windows of large folders, the most recently used first.
 #[derive(Default)]
 pub(crate) struct FolderNames(Mutex<VecDeque<Cached>>);
 

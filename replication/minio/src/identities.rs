@@ -111,7 +111,7 @@ fn user(identity: Value) -> Option<Value> {
     )
 }
 
-/// Its restriction is a claim of its token.
+/// Converts a service account. Its session policy is a claim in its token.
 fn service_account(identity: Value) -> Option<Value> {
     let key = identity["credentials"].clone();
     let claims = URL_SAFE_NO_PAD.decode(key["sessionToken"].as_str()?.split('.').nth(1)?);

@@ -37,7 +37,7 @@ pub use self::release::{Footprint, Leftovers, Sample};
 
 /// MinIO's own folder on each drive.
 pub const SYSTEM_FOLDER: &str = ".minio.sys";
-/// The next step for whatever this crate can't read.
+/// The advice in error messages about data that this crate can't read.
 pub const ONLINE_IMPORT: &str = "import it from a running MinIO, as migrate.md describes";
 
 /// Why something can't be read.
@@ -46,10 +46,10 @@ pub enum Error {
     /// The bucket has no folder.
     #[error("MinIO's volume has no bucket {0}")]
     NoSuchBucket(String),
-    /// It concerns one key, and the others can be read.
+    /// One key can't be read. Other keys are unaffected.
     #[error("{0}")]
     Object(String),
-    /// It concerns the whole volume.
+    /// The volume as a whole can't be read.
     #[error("{0}")]
     Volume(String),
 }
@@ -65,7 +65,7 @@ impl Error {
 /// The drives of one MinIO.
 pub struct Volume {
     folders: Vec<PathBuf>,
-    /// The name of MinIO's own folder, which the release changes.
+    /// The name of MinIO's own folder, which changes when the volume is retired.
     system: &'static str,
     id: String,
     sets: Vec<Set>,
@@ -80,12 +80,14 @@ impl Volume {
         folder.join(SYSTEM_FOLDER).exists()
     }
 
-    /// `folders` are MinIO's arguments, in any order. `kms_key` is its `MINIO_KMS_SECRET_KEY`.
+    /// Opens a volume. `folders` are MinIO's arguments, in any order. `kms_key` is its
+    /// `MINIO_KMS_SECRET_KEY`.
     pub fn open(folders: &[PathBuf], kms_key: Option<StaticKey>) -> Result<Self> {
         Self::open_in(SYSTEM_FOLDER, folders, kms_key)
     }
 
-    /// The settings that [`Self::retire`] has left behind, unless the operator has deleted them.
+    /// Opens the settings that [`Self::retire`] has left behind, unless the operator has deleted
+    /// them.
     pub fn open_retired(folders: &[PathBuf], kms_key: Option<StaticKey>) -> Result<Self> {
         Self::open_in(release::RETIRED_FOLDER, folders, kms_key)
     }

@@ -33,7 +33,8 @@ pub type ListedKey = (String, Vec<Summary>);
 /// A page of a listing.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// In order. A key whose metadata can't be read has one empty version `null`, so that it is not taken for deleted.
+    /// The keys in order. A key whose metadata can't be read has one empty version `null`, so that
+    /// it does not look deleted.
     pub keys: Vec<ListedKey>,
     /// The common prefixes.
     pub prefixes: Vec<String>,
@@ -53,7 +54,7 @@ struct Walk<'a> {
 }
 
 impl Summary {
-    /// Stands for the versions of a key whose metadata can't be read.
+    /// Returns a placeholder for the versions of a key whose metadata can't be read.
     fn unreadable() -> Self {
         Self {
             version_id: "null".to_owned(),
@@ -90,7 +91,7 @@ impl Volume {
         }
     }
 
-    /// Also lists MinIO's own folder.
+    /// Lists without checking that the bucket exists, so it also works for MinIO's own folder.
     pub(crate) fn list_unchecked(&self, query: ListQuery<'_>) -> Result<Page> {
         let mut walk = Walk {
             volume: self,
@@ -150,7 +151,7 @@ impl Walk<'_> {
         };
         let (wanted, cursor_name) = (first_name(self.query.prefix), first_name(&self.cursor));
         let mut first = cursor_name.max(wanted.clone());
-        // The content of `a` is still to come at the name `a-b`.
+        // When the walk resumes at `a-b`, the content of the folder `a` is still pending.
         let is_pending = |at: &usize| *at >= wanted.len().max(1) && first.as_bytes()[*at] < b'/';
         let pending = (0..first.len())
             .filter(is_pending)

@@ -11,7 +11,7 @@ use crate::votes::{self, Accepted};
 use crate::xl_meta::{Part, Record};
 use crate::{Error, ONLINE_IMPORT, Result, SYSTEM_FOLDER, Volume, damaged};
 
-/// Of a file of settings, which is read into memory.
+/// Maximum size of a settings file, which is read into memory.
 const MAX_SYSTEM_FILE_LEN: u64 = 64 << 20;
 const CONTENT_HEADERS: [&str; 7] = [
     "cache-control",
@@ -41,9 +41,9 @@ pub struct Summary {
     pub modified_ms: u64,
     /// Whether it is a delete marker.
     pub is_marker: bool,
-    /// Bytes, as a client reads them.
+    /// The size in bytes, as a client sees it.
     pub size: u64,
-    /// Without quotes.
+    /// The ETag, without quotes.
     pub etag: String,
     /// Its storage class, if it was given one.
     pub class: Option<String>,
@@ -66,7 +66,7 @@ pub(crate) trait Pieces: Send {
     fn next_piece(&mut self) -> io::Result<Option<Vec<u8>>>;
 }
 
-/// Cuts pieces to other lengths.
+/// Regroups a stream of pieces into chunks of requested lengths.
 pub(crate) struct Buffered {
     input: Box<dyn Pieces>,
     piece: Vec<u8>,
@@ -82,7 +82,8 @@ impl Buffered {
         }
     }
 
-    /// `None` at the end. An end within the `len` bytes is an error.
+    /// Takes the next `len` bytes, or returns `None` at the end. An end within those bytes is an
+    /// error.
     pub(crate) fn take(&mut self, len: usize) -> io::Result<Option<Vec<u8>>> {
         let mut bytes = Vec::new();
         while bytes.len() < len {
@@ -127,7 +128,8 @@ fn part_sizes(record: &Record) -> Option<Vec<u64>> {
     parts(record).iter().map(size).collect()
 }
 
-/// The ETag of an encrypted object is sealed. With SSE-S3 clients see the MD5 inside, and otherwise the seal's end.
+/// Returns the ETag that clients see. An encrypted object's ETag is stored encrypted. With SSE-S3
+/// clients see the decrypted MD5, and otherwise the last 16 bytes of the ciphertext.
 fn etag(record: &Record, key: Option<(Secret, Kind)>) -> String {
     let stored = text(record.user.get("etag")).unwrap_or_default();
     let Some(sealed) = hex::decode(&stored).ok().filter(|it| it.len() > 16) else {

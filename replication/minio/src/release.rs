@@ -1,6 +1,8 @@
-//! Frees the files of keys that are safe elsewhere, and finds the files that no listing shows.
+//! Deletes the files of keys that are safely stored elsewhere, and finds the files that no listing
+//! shows.
 //!
-//! Only the files of versions that count are ever deleted. Remnants, loose files and open uploads stay.
+//! Only the files of accepted versions are ever deleted. Remnants (versions on too few drives),
+//! loose files and open uploads stay.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +12,8 @@ use crate::object::Summary;
 use crate::votes::{self, FOLDER_SUFFIX};
 use crate::{Error, Result, SYSTEM_FOLDER, Volume, bucket, is_absent, xl_meta};
 
-/// The name of MinIO's own folder after [`Volume::retire`]. It is visible, and no bucket's name.
+/// The name of MinIO's own folder after [`Volume::retire`]. It is not hidden, and is not a valid
+/// bucket name.
 pub(crate) const RETIRED_FOLDER: &str = "_minio-released";
 /// A file with the id of the retired deployment, which outlasts that folder.
 const RETIRED_ID: &str = "_holdfast-released-minio";
@@ -18,12 +21,12 @@ const SAMPLE_LEN: usize = 20;
 /// The unit in which file systems give out space.
 const DISK_BLOCK_LEN: u64 = 4096;
 
-/// A number of paths, and the first of them.
+/// A count of paths, with the first few as examples.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// All of them.
+    /// The total number of paths.
     pub count: u64,
-    /// Up to 20.
+    /// The first 20 paths at most.
     pub first: Vec<String>,
 }
 
@@ -43,9 +46,10 @@ pub struct Leftovers {
 pub struct Footprint {
     /// The least space that they take in each of [`Volume::folders`].
     pub bytes: Vec<u64>,
-    /// The key's versions and delete markers.
+    /// Number of the key's versions and delete markers.
     pub versions: usize,
-    /// The loss of so many drives leaves each version readable. `None` without an object.
+    /// Number of drives that may be lost with every version still readable. `None` if the key has
+    /// no object.
     pub parity: Option<usize>,
 }
 
@@ -86,7 +90,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Reads only the key's metadata. If that is unreadable, nothing would be deleted.
+    /// Returns the key's footprint from its metadata alone. It is empty if the metadata is
+    /// unreadable.
     pub fn footprint(&self, bucket: &str, key: &str) -> Result<Footprint> {
         let decision = match votes::decide(&self.mounted_sets()?, bucket, key) {
             Err(Error::Object(_)) => votes::Decision::default(),
@@ -125,7 +130,8 @@ impl Volume {
                 "MinIO has changed it since it was verified".to_owned(),
             ));
         }
-        // First on all drives, so that a crash leaves loose files, and never an object without its bytes.
+        // Delete the metadata on all drives first, so that a crash leaves loose files, and never an
+        // object without its bytes.
         for (folder, _) in &folders {
             let file = folder.join(xl_meta::FILE);
             unless_absent("delete", &file, fs::remove_file(&file))?;
@@ -215,7 +221,8 @@ impl Volume {
         folders.iter().filter(is_behind).collect()
     }
 
-    /// Ends the volume: removes the empty folders of buckets, and renames MinIO's own folder. Returns its new paths.
+    /// Retires the volume: removes the empty folders of buckets, and renames MinIO's own folder.
+    /// Returns its new paths.
     pub fn retire(&self) -> Result<Vec<PathBuf>> {
         let (buckets, mut renamed) = (self.buckets()?, Vec::new());
         for root in self.folders.iter().filter(|it| Self::is_in(it)) {
@@ -270,7 +277,7 @@ fn count_uploads(root: &Path) -> u64 {
 struct Survey<'a> {
     sets: &'a [Set],
     root: &'a Path,
-    /// The drives that were walked before. A key is judged on the first drive that has it.
+    /// The drives that were walked before. A key is checked on the first drive that has it.
     earlier: &'a [&'a Path],
     bucket: &'a str,
     found: &'a mut Leftovers,

@@ -33,7 +33,7 @@ enum ShardFile {
 pub(crate) struct PartBlocks {
     record: Record,
     part: Part,
-    /// By shard.
+    /// The file of each shard.
     files: Vec<ShardFile>,
     data_shards: usize,
     block_len: usize,

@@ -222,7 +222,7 @@ proptest! {
         }
         let volume = match open(&drives) {
             Ok(volume) => volume,
-            // A changed digit can make a drive that of another MinIO.
+            // A changed digit can make a drive appear to belong to another MinIO.
             Err(_) => return Ok(()),
         };
         for (key, bytes) in objects() {

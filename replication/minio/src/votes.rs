@@ -1,7 +1,8 @@
-//! Decides a key's versions from drives that may disagree.
+//! Determines a key's versions from drives that may disagree.
 //!
-//! A write that MinIO acknowledged is on at least as many drives as it has data shards, and on a majority. So a version
-//! with enough shards counts. One with fewer is a remnant, unless the drives that can't be read would complete it.
+//! A write that MinIO acknowledged is on at least as many drives as it has data shards, and on a
+//! majority. So a version with enough shards is *accepted*. One with fewer is a *remnant*, unless
+//! the unreadable drives could complete it.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -14,9 +15,9 @@ use crate::{Error, ONLINE_IMPORT, Result, is_absent};
 /// MinIO stores the key `a/` in the folder `a__XLDIR__`.
 pub(crate) const FOLDER_SUFFIX: &str = "__XLDIR__";
 
-/// A version that counts.
+/// A version that has enough shards.
 pub(crate) struct Accepted {
-    /// With the tags and the lock that most drives have.
+    /// The record, with the tags and the lock that most drives have.
     pub(crate) record: Record,
     /// The key's folder on each drive that has it, and that drive's shard.
     pub(crate) holders: Vec<(PathBuf, usize)>,
@@ -24,7 +25,7 @@ pub(crate) struct Accepted {
 
 #[derive(Default)]
 pub(crate) struct Decision {
-    /// The newest first.
+    /// The accepted versions, the newest first.
     pub(crate) versions: Vec<Accepted>,
     /// The key's folder on each drive whose `xl.meta` can be read, with its versions.
     pub(crate) folders: Vec<(PathBuf, Vec<Record>)>,
@@ -35,7 +36,7 @@ pub(crate) struct Decision {
 }
 
 impl Decision {
-    /// Whether all these versions count.
+    /// Returns whether all these versions are accepted.
     pub(crate) fn covers(&self, records: &[Record]) -> bool {
         let by_id: HashMap<_, _> = self
             .versions
@@ -67,7 +68,8 @@ pub(crate) fn folder_of(key: &str) -> Option<String> {
         .then(|| format!("{path}{suffix}"))
 }
 
-/// Every set is asked, so the hash by which MinIO chose one does not matter. Among pools the newest write of an id wins.
+/// Determines a key's versions. Every set is read, so the hash by which MinIO chose one does not
+/// matter. Among pools the newest write of an id wins.
 pub(crate) fn decide(sets: &[Set], bucket: &str, key: &str) -> Result<Decision> {
     let mut decision = Decision::default();
     let Some(folder) = folder_of(key) else {
@@ -131,7 +133,7 @@ fn decide_in(set: &Set, path: &str, decision: &mut Decision) -> Result<()> {
 
 type Votes<'a> = Vec<(&'a PathBuf, &'a Record)>;
 
-/// The records of each write.
+/// Groups the drives' records by write.
 fn group(folders: &[(PathBuf, Vec<Record>)]) -> Vec<Votes<'_>> {
     let mut writes = std::collections::BTreeMap::<_, Vec<Votes<'_>>>::new();
     for (folder, records) in folders {
@@ -147,7 +149,8 @@ fn group(folders: &[(PathBuf, Vec<Record>)]) -> Vec<Votes<'_>> {
     writes.into_values().flatten().collect()
 }
 
-/// A drive may have missed a change of the tags or the lock. Also returns whether other ones are as common.
+/// Returns the most common record, because a drive may have missed a change of the tags or the
+/// lock. Also returns whether there is a tie.
 fn most_common<'a>(votes: &Votes<'a>) -> (&'a Record, bool) {
     let count = |record: &Record| votes.iter().filter(|it| it.1.user == record.user).count();
     let first = votes[0].1;

@@ -51,9 +51,9 @@ pub(crate) struct Layout {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) number: u32,
-    /// After compression and encryption.
+    /// The length after compression and encryption.
     pub(crate) stored_len: u64,
-    /// As the client sent it, if that is recorded.
+    /// The length that the client sent, if that is recorded.
     pub(crate) actual_len: Option<u64>,
 }
 
@@ -76,7 +76,8 @@ impl Record {
         (self.id, self.modified_ns, &self.layout) == (other.id, other.modified_ns, &other.layout)
     }
 
-    /// A free version only remembers tiered bytes that MinIO has yet to delete. A purge status marks a replicated delete.
+    /// Returns whether MinIO counts the version as deleted. A free version only tracks tiered bytes
+    /// that MinIO has yet to delete. A purge status marks a replicated delete.
     fn is_deleted(&self) -> bool {
         self.system.contains_key("free-version")
             || self

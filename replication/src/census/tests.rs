@@ -1,4 +1,4 @@
-//! Counts over real metadata and drives in memory.
+//! Tests of the census with real metadata and in-memory drives.
 
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
@@ -23,7 +23,7 @@ impl Counting {
         Self { census, result }
     }
 
-    /// A whole pass.
+    /// Runs a complete pass.
     async fn pass(&mut self) -> Risk {
         while self.census.work().await.unwrap() == Progress::Busy {}
         self.result.borrow().clone().unwrap()
@@ -101,7 +101,7 @@ async fn fragments_that_are_known_to_be_bad_do_not_count() {
     assert_eq!(risk.at_risk_by_spares, BTreeMap::from([(0, 1)]));
     assert_eq!(risk.blobs, 3);
 
-    // One of the two is also on a drive that goes: it is not counted twice.
+    // One of the two bad fragments is also on a drive that fails. It is not counted twice.
     let drive = bad.placement.drives[0].unwrap();
     world.store.set_state(drive, DriveState::Faulty, "rotten");
     let risk = counting.pass().await;
@@ -123,7 +123,7 @@ async fn a_drive_that_goes_ends_the_wait() {
         .map(|drive| (drive.id, drive.state))
         .collect();
     let id = drives.drives()[0].id;
-    // Not before: the database's own waits would be over at once.
+    // Pause time only now, or the database's own timeouts would expire at once.
     tokio::time::pause();
     let early = tokio::time::timeout(Duration::from_secs(5), census.wait()).await;
     assert!(early.is_err(), "nothing has changed");

@@ -14,13 +14,13 @@ use crate::moves::{MOVING, Mover, Outcome, Role, Task};
 use crate::runner::{WorkerTable, Workers};
 use crate::worker::{Progress, WorkError, Worker};
 
-/// Between two checks for tasks: shortly after one, and otherwise.
+/// Intervals between polls for tasks: `BUSY_POLL` shortly after a task, and `IDLE_POLL` otherwise.
 const BUSY_POLL: Duration = Duration::from_millis(50);
 const IDLE_POLL: Duration = Duration::from_secs(1);
 const BUSY_FOR: Duration = Duration::from_secs(5);
-/// Three renewals of a claim may be lost before the claim is.
+/// Interval between renewals of a claim. Three renewals may be lost before the claim expires.
 const RENEW_EVERY: Duration = Duration::from_millis(CLAIM_MS / 4);
-/// The longest rest after a task, at a pace of one half.
+/// The longest pause after a task, at a pace of 50%.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 
 /// Runs in every worker process of a cluster, without a lease.
@@ -29,14 +29,14 @@ pub struct MoveWorker {
     /// The workers of this process, if one of them may hold the lease.
     beside: Option<WorkerTable>,
     last_task: Option<Instant>,
-    /// The rest that the last task's pace calls for.
+    /// The pause that the last task's pace requires.
     rest: Duration,
     fragments: u64,
     bytes: u64,
 }
 
 impl MoveWorker {
-    /// Takes tasks of the region that `metadata` answers for.
+    /// Creates a worker that takes the tasks of the region of `metadata`.
     #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, store: Arc<dyn FragmentStore>) -> Self {
         Self {
@@ -49,7 +49,8 @@ impl MoveWorker {
         }
     }
 
-    /// Has it take no tasks while `workers` hold the lease: they run tasks themselves, at the pace that was set.
+    /// Makes it take no tasks while one of `workers` holds the lease, because that worker already
+    /// runs tasks at the configured pace.
     #[must_use]
     pub fn beside(mut self, workers: &Workers) -> Self {
         self.beside = Some(workers.table());

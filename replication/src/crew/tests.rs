@@ -1,4 +1,4 @@
-//! A holder and a helper over one database and the same drives.
+//! Tests of a lease holder and a helper that share one database and the same drives.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ fn helper(world: &World) -> MoveWorker {
     MoveWorker::new(world.metadata.clone(), world.blobs.clone(), store)
 }
 
-/// A crew that has repaired four of eight damaged blobs, and posted a task with the others.
+/// Returns a queue that has repaired four of eight damaged blobs, and posted a task with the
+/// others.
 async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> Crew {
     let mut crew = Crew::new(
         mover(world, world.take_lease(MOVING).await),
@@ -95,7 +96,7 @@ async fn without_a_helper_the_holder_takes_the_task_back() {
     assert_eq!(debts(&world).await, 0);
 }
 
-/// With six drives a corrupt fragment can only be replaced where it lies.
+/// With six drives a corrupt fragment can only be replaced in place.
 #[tokio::test]
 async fn a_helper_deletes_nothing_and_leaves_such_jobs_to_the_holder() {
     let world = World::new().await;

@@ -1,4 +1,4 @@
-//! Draining over real metadata and drives in memory.
+//! Tests of draining with real metadata and in-memory drives.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,7 @@ async fn on(world: &World, drive: DriveId) -> u64 {
     world.metadata.placed_on(drive).await.unwrap().fragments
 }
 
-/// Every fragment of every blob is whole where its placement says, each on a drive of its own.
+/// Asserts that every fragment of every blob is intact at its placement, each on its own drive.
 async fn assert_whole(world: &World) {
     for placed in world.metadata.placements_page(None, 1000).await.unwrap() {
         let location = placed.clone();
@@ -103,7 +103,7 @@ async fn a_drive_is_emptied_by_copies_and_gets_nothing_new() {
     let owed = world.metadata.totals().await.unwrap().debts;
     assert_eq!(owed, 0, "nothing was at risk meanwhile");
 
-    // A write that had chosen the drive before is published late: it is found.
+    // A write that chose the drive earlier commits late. The next count finds it.
     world.store.set_state(old, DriveState::Online, "");
     let mut late = 0;
     while on(&world, old).await == 0 {
@@ -119,7 +119,7 @@ async fn a_drive_is_emptied_by_copies_and_gets_nothing_new() {
     assert_eq!(on(&world, old).await, 0);
     assert_whole(&world).await;
 
-    // After the grace what was copied away is deleted there.
+    // After the grace period, the old copies are deleted from the drive.
     world.clock.advance_ms(2 * HOUR_MS);
     rounds(&mut repairer(&world).0).await;
     let left = world.store.list(old, None, 1000).await.unwrap();
@@ -286,7 +286,8 @@ async fn old_copies_repair_more_damaged_fragments_than_the_parity_can() {
     assert_whole(&world).await;
 }
 
-/// An unreadable placement may name the drive: the others are moved, and it is not called empty.
+/// An unreadable placement may name the drive. The other fragments are moved, but the drive is not
+/// reported as drained.
 #[tokio::test]
 async fn a_drive_is_not_drained_while_a_placement_cannot_be_read() {
     let world = World::new().await;

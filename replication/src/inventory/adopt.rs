@@ -1,5 +1,6 @@
-//! Takes an intact fragment into its placement when it lies on another drive than the placement names, and that
-//! drive lacks it. A database that went back to before a drain or repair has such placements.
+//! Adoption: updates a placement when an intact fragment is found on another drive, and the drive
+//! that the placement names lacks it. Such placements occur when the database is rolled back to
+//! before a drain or repair.
 
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
 use holdfast_types::{
@@ -11,7 +12,8 @@ use super::cycle::Page;
 use crate::worker::WorkError;
 
 impl Inventory {
-    /// Whether the placement now names `drive` for a fragment that the page did not expect there.
+    /// Tries to adopt a fragment that the page did not expect on `drive`. Returns whether the
+    /// placement now names `drive`.
     pub(super) async fn adopt(
         &self,
         page: &Page,
@@ -44,7 +46,8 @@ impl Inventory {
         if self.metadata.reserve_targets(reserve).await? != Reservation::Made(vec![true]) {
             return Ok(false);
         }
-        // It may have been deleted as a stray before the reservation. After it, a delete fails the settlement.
+        // The fragment may have been deleted as a stray before the reservation. A delete after the
+        // reservation makes the update fail.
         let expected = FragmentHeader {
             id: fragment.clone(),
             layout: placed.placement.layout,
@@ -66,8 +69,9 @@ impl Inventory {
         Ok(self.metadata.settle_debts(settle).await? == Settlement::Made(vec![true]))
     }
 
-    /// Whether the placement's drive lacks the fragment. A drive that is merely offline keeps its place: the
-    /// other copy is usually what a move left behind, and adopting it would undo the move.
+    /// Returns whether the placement's drive lacks the fragment. A drive that is merely offline
+    /// does not count: the other copy is usually left over from a move, and adopting it would undo
+    /// the move.
     async fn is_lacking(
         &self,
         home: Option<DriveId>,

@@ -1,10 +1,11 @@
-//! Compares drives that went back in time with the placements, before any other work of the inventory.
+//! Compares drives that are *behind* (rolled back) with the placements, before any other work of
+//! the inventory.
 //!
-//! The newest blobs come first, because a rollback loses those. The pass still covers all: a repair may have put
-//! a fragment of an old blob there lately.
+//! The newest blobs come first, because a rollback loses those. The pass still covers all blobs,
+//! because a recent repair may have put a fragment of an old blob on the drive.
 //!
-//! A rollback by less than the time between two marks leaves no trace in them. So after every restart of a
-//! storage node the blobs of its last minutes are compared too, without an alarm.
+//! A rollback by less than the time between two marks can't be detected. So after every restart of
+//! a storage node, the blobs of its last minutes are compared too, without an alarm.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -25,7 +26,8 @@ pub(super) struct Behind {
     sessions: HashMap<DriveId, (u64, u64)>,
     /// The drives that are being compared.
     passes: BTreeMap<DriveId, Pass>,
-    /// The reconcile state for which a cycle has begun, by the database and by the marks.
+    /// The start of the reconcile state for which a cycle has begun, according to the database and
+    /// to the marks.
     reconciling_since_ms: [Option<u64>; 2],
     /// When a step last found no drive to compare.
     idle_ms: Option<u64>,
@@ -34,9 +36,9 @@ pub(super) struct Behind {
 /// The comparison of one drive.
 #[derive(Debug, Clone, Copy)]
 struct Pass {
-    /// `None`: its node has only restarted.
+    /// When the drive was found to be behind. `None` if its node has only restarted.
     behind_since_ms: Option<u64>,
-    /// The blobs from `oldest` up to, and without, `end` are still to be compared.
+    /// The blobs in `oldest..end` are still to be compared.
     oldest: BlobId,
     end: BlobId,
 }
@@ -58,13 +60,14 @@ impl Behind {
         since_ms.is_some() && !self.reconciling_since_ms.contains(&since_ms)
     }
 
-    /// The marks learn of the database's reconcile state a little later, and may still show the previous one.
+    /// Records the reconcile state of a new cycle. The marks learn of the database's state a little
+    /// later, and may still show the previous one.
     pub(super) fn begin_cycle(&mut self, reconcile_pending_since_ms: Option<u64>) {
         let shown = self.marks.status().reconcile_pending_since_ms;
         self.reconciling_since_ms = [reconcile_pending_since_ms, shown];
     }
 
-    /// Plans passes for those of `online` that need one; the drives that have one.
+    /// Starts passes for those of `online` that need one. Returns the drives that have a pass.
     fn plan(&mut self, online: Vec<DriveId>, now_ms: u64) -> Vec<(DriveId, Pass)> {
         let behind = self.marks.status().behind;
         for &drive in &online {
@@ -106,12 +109,12 @@ impl Inventory {
         behind.plan(online, self.metadata.now_ms())
     }
 
-    /// Whether the marks call for work now.
+    /// Returns whether the marks require a comparison now.
     pub(super) fn is_called_by_marks(&mut self) -> bool {
         !self.passes().is_empty() || self.behind.as_ref().is_some_and(Behind::needs_cycle)
     }
 
-    /// Compares the newest page that any drive still needs. Whether a drive made progress.
+    /// Compares the newest page that any drive still needs. Returns whether a drive made progress.
     pub(super) async fn compare_behind(&mut self) -> Result<bool, WorkError> {
         let now_ms = self.clock.now_ms();
         let idle_ms = self.behind.as_ref().and_then(|behind| behind.idle_ms);
@@ -124,7 +127,7 @@ impl Inventory {
         if let Some(behind) = &mut self.behind {
             behind.idle_ms = passes.is_empty().then_some(now_ms);
         }
-        // Newest first, and drives that have come equally far share the page.
+        // Newest first. Drives at the same position share the page.
         passes.sort_by_key(|(_, pass)| pass.end);
         while let Some(&(_, Pass { end, .. })) = passes.last() {
             let (first, placed) = self.page_before(end).await?;
@@ -143,7 +146,7 @@ impl Inventory {
         Ok(false)
     }
 
-    /// The last placements before `end`, and the blob from which on they are complete.
+    /// Returns the last page of placements before `end`, and the first blob id that it covers.
     async fn page_before(&self, end: BlobId) -> Result<(BlobId, Vec<BlobLocation>), WorkError> {
         let Some(first) = self.metadata.first_blob_before(end, PAGE).await? else {
             return Ok((OLDEST, Vec::new()));
@@ -159,7 +162,8 @@ impl Inventory {
         Ok((first, placed))
     }
 
-    /// Records as debts the fragments of `wanted` that the drive lacks; `false` if it did not answer.
+    /// Records the fragments of `wanted` that the drive lacks as debts. Returns `false` if the
+    /// drive did not respond.
     async fn compare_page(
         &self,
         drive: DriveId,
@@ -202,7 +206,7 @@ impl Inventory {
         Ok(true)
     }
 
-    /// Remembers how far a drive has come, or that it is done.
+    /// Records a drive's progress, or that its comparison is complete.
     async fn pass_page(&mut self, drive: DriveId, pass: Pass) -> Result<(), WorkError> {
         let Some(behind) = &mut self.behind else {
             return Ok(());
@@ -223,7 +227,8 @@ impl Inventory {
 
 /// Planning visits every drive, so a running cycle does not do it for each step.
 const PLAN_EVERY_MS: u64 = 1000;
-/// A blob's id is made when its upload begins, which may be this long before the node took the fragment.
+/// How far back blobs count as recent. A blob's id is generated when its upload begins, which may
+/// be this long before the node stores the fragment.
 pub(super) const RECENT_MS: u64 = 600_000;
-/// Each debt locks its blob until the transaction ends.
+/// Maximum debts per transaction. Each locks its blob until the transaction ends.
 const DEBTS_AT_ONCE: usize = 50;

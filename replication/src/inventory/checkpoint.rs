@@ -22,12 +22,12 @@ use crate::file_check::FileCheck;
 pub(super) struct Checkpoint {
     /// When the last cycle began.
     began_ms: u64,
-    /// The reconcile state in which it began.
+    /// The reconcile state in which the cycle began.
     reconcile_pending_since_ms: Option<u64>,
-    /// The drives that it began with, if that was after a restore.
+    /// The drives that the cycle began with, if it began after a restore.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     drives: BTreeSet<DriveId>,
-    /// While it runs: the last blob that it has compared, and its findings up to there.
+    /// While the cycle runs: the last blob that it has compared, and its findings so far.
     running: Option<(BlobId, InventoryReport)>,
     /// The findings of the last complete cycle.
     last: InventoryReport,
@@ -40,7 +40,8 @@ impl Inventory {
         checkpoint.is_some_and(|it| it.reconcile_pending_since_ms.is_some())
     }
 
-    /// Whether a drive was added since such a cycle began. It may be an adopted one, with fragments that placements lack.
+    /// Returns whether a drive was added since a cycle began after an unconfirmed restore. It may
+    /// be an adopted drive, with fragments that placements lack.
     pub(super) fn has_missed_drive(&self) -> bool {
         let checkpoint = self.checkpoint.as_ref();
         let checkpoint = checkpoint.filter(|_| self.began_in_reconcile());
@@ -75,7 +76,8 @@ impl Inventory {
         Ok(cycle)
     }
 
-    /// A cycle that only repeats the last one checks the folders of the drives that were skipped.
+    /// Begins the check of the drives' folders. A cycle that only repeats the last one checks just
+    /// the drives that it skipped or could not check.
     fn begin_file_check(&mut self, report: &mut InventoryReport) -> FileCheck {
         let is_repeat = std::mem::take(&mut self.is_repeat) && Instant::now() < self.files_due;
         if !is_repeat {
@@ -95,8 +97,9 @@ impl Inventory {
         FileCheck::of(drives)
     }
 
-    /// The first work under a lease: the rest of an interrupted cycle, a new one if it is due, or else a pass over the
-    /// newest blobs. The outage that stopped the previous process may have cost the drives their last writes.
+    /// Returns the first work under a lease: the rest of an interrupted cycle, a new cycle if one
+    /// is due, or else a pass over the newest blobs. The outage that stopped the previous process
+    /// may have lost the drives' last writes.
     pub(super) async fn resume(&mut self) -> Result<Cycle, MetadataError> {
         let text = self.metadata.setting(&self.setting()).await?;
         let pending = self.metadata.reconcile_pending().await?;
@@ -144,7 +147,8 @@ impl Inventory {
         self.save(Some((cycle.passed, cycle.report.clone()))).await
     }
 
-    /// A database that takes no writes does not stop the comparison.
+    /// Saves the checkpoint. Only a lost lease is an error, so a database that refuses writes does
+    /// not stop the comparison.
     pub(super) async fn save(
         &mut self,
         running: Option<(BlobId, InventoryReport)>,
@@ -172,5 +176,5 @@ impl Inventory {
     }
 }
 
-/// A restart repeats the work of this time at most, and one page.
+/// Interval between checkpoints. A restart repeats at most this much work, plus one page.
 pub(super) const SAVE_EVERY_MS: u64 = 10_000;

@@ -1,7 +1,8 @@
 //! One pass over placements and drives, a step at a time.
 //!
-//! A drive's ids may have been listed hours before their page. So a listed id proves only that the fragment was there
-//! during this cycle. Every difference from the page is confirmed by a request for that fragment.
+//! A drive's ids may have been listed hours before their page is read. So a listed id proves only
+//! that the fragment existed at some time during this cycle. Every difference from the page is
+//! confirmed by a request for that fragment.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +21,9 @@ pub(super) struct Cycle {
     pub(super) passed: BlobId,
     /// `None` between two pages.
     pub(super) page: Option<Page>,
-    /// Where it began, if it only covers the newest blobs.
+    /// Where the pass began, if it only covers the newest blobs.
     pub(super) recent_after: Option<BlobId>,
-    /// Comes before the first page.
+    /// The check of the drives' folders, which runs before the first page.
     pub(super) files: FileCheck,
     placements: PlacementWalk,
     walks: Walks,
@@ -30,9 +31,9 @@ pub(super) struct Cycle {
     drives_seen_ms: Option<u64>,
 }
 
-/// The blobs after the last page's.
+/// A page of placements that is being compared with the drives.
 pub(super) struct Page {
-    /// `None` behind the last placement: the fragments that the drives have beyond it.
+    /// `None` after the last placement. The page then covers the drives' remaining fragments.
     pub(super) placements: Option<PlacementPage>,
     /// The drives that are still to be visited, with the expected fragments that were not seen yet.
     todo: Expected,
@@ -44,9 +45,9 @@ enum Visit {
     Matched,
     /// The drive is done with the page, after at least one request.
     Done,
-    /// It needs another list.
+    /// The drive needs another listing.
     Unfinished,
-    /// It did not respond: nothing is concluded.
+    /// The drive did not respond, so nothing is concluded.
     Failed,
 }
 
@@ -67,7 +68,7 @@ impl Cycle {
         }
     }
 
-    /// A pass over the blobs after one, which does not count as a cycle.
+    /// Creates a pass over the blobs after `after`. It does not count as a cycle.
     pub(super) fn recent(after: BlobId) -> Self {
         Self {
             recent_after: Some(after),
@@ -87,7 +88,8 @@ impl Page {
         self.placements.as_ref().map_or(NEWEST, PlacementPage::end)
     }
 
-    /// Whether a blob's placement can't be read: it may want a fragment that no other placement does.
+    /// Returns whether the blob's placement can't be read, so that its fragments must not count as
+    /// unexpected.
     fn hides(&self, blob: BlobId) -> bool {
         let placements = self.placements.as_ref();
         placements.is_some_and(|placements| placements.hides(blob))
@@ -98,7 +100,8 @@ impl Inventory {
     /// Visits the page's drives up to the first that needs a request. A step that fails can be repeated.
     pub(super) async fn step(&self, cycle: &mut Cycle) -> Result<Progress, WorkError> {
         for drive in cycle.files.step(&*self.store).await {
-            // A skipped drive causes another cycle as soon as it is online, which must not go on for ever.
+            // A skipped drive triggers another cycle as soon as it is online, so an online drive
+            // must not count as skipped.
             match self.is_online(drive) {
                 true => cycle.report.unchecked.insert(drive),
                 false => cycle.report.skipped.insert(drive),
@@ -150,7 +153,7 @@ impl Inventory {
         Ok(page)
     }
 
-    /// Leaves out the drives that are not online, and takes in those that are back or new.
+    /// Skips the drives that are offline, and adds those that are back or new.
     fn refresh_drives(&self, cycle: &mut Cycle) {
         let now_ms = self.clock.now_ms();
         if cycle
@@ -169,8 +172,8 @@ impl Inventory {
         }
     }
 
-    /// Compares one drive with the page, with one list at most. It counts and forgets each fragment only when it is
-    /// done with it.
+    /// Compares one drive with the page, with at most one listing. Each fragment is counted and
+    /// removed only after it is fully handled, so the visit can be repeated.
     async fn visit(
         &self,
         cycle: &mut Cycle,
@@ -194,7 +197,8 @@ impl Inventory {
                 report.expected += 1;
             } else if !page.hides(fragment.blob) {
                 visit = Visit::Done;
-                // Listed before the page was read, it may have been swept or moved away in between.
+                // If the fragment was listed before the page was read, it may have been swept or
+                // moved in between.
                 let is_gone = match walk.listed_for == cycle.pages {
                     true => Some(false),
                     false => self.is_missing(drive, fragment).await,
@@ -244,7 +248,8 @@ impl Inventory {
     }
 }
 
-/// A list that ended before this page was read is continued only if the page expects more: the drive was written since.
+/// Returns whether the drive must be listed again. A listing that ended before this page was read
+/// is continued only if the page expects more fragments, which were written since.
 fn needs_list(walk: &Walk, page: u64, expected: &BTreeSet<FragmentId>) -> bool {
     let has_grown = walk.listed_for < page && !expected.is_empty();
     walk.ids.is_empty() && (!walk.has_ended || has_grown)

@@ -1,4 +1,4 @@
-//! Decides about one fragment that is missing from a drive, or that no placement expects there.
+//! Handles one fragment that is missing from a drive, or that no placement expects there.
 
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::inventory::{FoundFragment, FoundVerdict, NoteFound};
@@ -10,12 +10,12 @@ use super::{Inventory, InventoryReport};
 use crate::worker::WorkError;
 
 impl Inventory {
-    /// Whether an online drive says that it does not have the fragment; `None` where it says
-    /// nothing.
+    /// Returns whether an online drive reports that it lacks the fragment. Returns `None` if the
+    /// drive is offline or fails.
     pub(super) async fn is_missing(&self, drive: DriveId, fragment: &FragmentId) -> Option<bool> {
         match self.store.stat(drive, fragment).await {
             Err(StoreError::NotFound { .. }) => self.is_online(drive).then_some(true),
-            // It came between the list and now, or is bad, which is for the scrub to say.
+            // The fragment arrived after the listing, or it is corrupt, which the scrub reports.
             Ok(_) | Err(StoreError::Corrupt { .. }) => Some(false),
             Err(_) => None,
         }
@@ -31,12 +31,12 @@ impl Inventory {
             drive: Some(drive),
             kind: DebtKind::Missing,
         };
-        // Taken only if the placement still names the drive.
+        // The debt is recorded only if the placement still names the drive.
         let report = ReportDebts { debts: vec![debt] };
         Ok(self.metadata.report_debts(report).await?)
     }
 
-    /// What to do about a fragment that no placement wanted when the page was read.
+    /// Handles a fragment that no placement expected when the page was read.
     pub(super) async fn judge(
         &self,
         drive: DriveId,
@@ -68,7 +68,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// An id that says no time is none of ours; one of a time to come is not old.
+    /// Returns whether the blob's id is old enough. An id without a timestamp is not ours, and one
+    /// from the future is not old.
     fn is_old(&self, fragment: &FragmentId) -> bool {
         let now_ms = self.metadata.trusted_ms();
         fragment.blob.made_ms().is_some_and(|made_ms| {
@@ -103,8 +104,8 @@ impl Inventory {
         Ok(verdict)
     }
 
-    /// Whether the drive has the fragment with every block as it was written: the other one may be
-    /// the only good one.
+    /// Returns whether the drive has the fragment with every block intact. If not, another copy may
+    /// be the only good one.
     pub(super) async fn is_whole(&self, drive: DriveId, fragment: &FragmentId) -> bool {
         let Ok(header) = self.store.stat(drive, fragment).await else {
             return false;
@@ -122,5 +123,5 @@ impl Inventory {
     }
 }
 
-/// Bytes read at once of a fragment that must be whole.
+/// Bytes per read when a fragment is verified.
 const READ_BYTES: u64 = 1 << 20;

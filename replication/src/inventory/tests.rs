@@ -1,4 +1,4 @@
-//! Stories of drives and placements that do not agree, and of both changing while they are compared.
+//! Tests with drives and placements that disagree, or that change while they are compared.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const PATIENCE: Patience = Patience {
     period: Duration::from_secs(3600),
 };
 
-/// A world whose clock goes with the ids that are made in it.
+/// Creates a world whose clock matches the timestamps of new ids.
 async fn world() -> World {
     let world = World::new().await;
     world.clock.set_ms(SystemClock.now_ms());
@@ -43,14 +43,14 @@ fn inventory(world: &World) -> Inventory {
     .0
 }
 
-/// A cycle whose first page was read, and nothing else.
+/// Begins a cycle and reads its first page, without comparing it.
 async fn page_read(inventory: &mut Inventory) {
     let mut cycle = inventory.begin().await.unwrap();
     cycle.page = Some(inventory.next_page(&mut cycle).await.unwrap());
     inventory.cycle = Some(cycle);
 }
 
-/// To the end of the cycle (a new one, if none is under way).
+/// Runs the current cycle, or a new one, to its end.
 async fn run(inventory: &mut Inventory) -> InventoryReport {
     while inventory.work().await.unwrap() == Progress::Busy {}
     inventory.last.borrow().clone()
@@ -73,7 +73,7 @@ async fn fragment(world: &World, blob: BlobId, index: u8) -> (DriveId, FragmentI
     (placed.placement.drives[usize::from(index)].unwrap(), id)
 }
 
-/// Writes fragment `index` to another drive as well, and says nothing.
+/// Copies fragment `index` to another drive without updating the metadata.
 async fn copy_to(world: &World, blob: BlobId, index: u8, drive: DriveId) {
     let placed = placed(world, blob).await;
     let location = BlobLocation {

@@ -70,12 +70,12 @@ impl Walks {
 /// The position of the walk over one drive.
 #[derive(Debug, Default)]
 pub(super) struct Walk {
-    /// Listed and not compared yet, in order.
+    /// The ids that are listed and not compared yet, in order.
     pub(super) ids: VecDeque<FragmentId>,
     last: Option<FragmentId>,
     /// Whether the last list reached the drive's end.
     pub(super) has_ended: bool,
-    /// The number of the page for which it was requested.
+    /// The number of the page for which the last listing was requested.
     pub(super) listed_for: u64,
 }
 
@@ -83,7 +83,7 @@ impl Walk {
     /// Lists the next ids, without those of blobs up to `passed`.
     ///
     /// # Errors
-    /// The store's; the walk stays where it is.
+    /// The store's error. The walk's position is unchanged.
     pub(super) async fn list(
         &mut self,
         store: &dyn FragmentStore,
@@ -111,5 +111,5 @@ impl Walk {
 
 pub(super) const OLDEST: BlobId = BlobId::from_bytes([0; 16]);
 pub(super) const NEWEST: BlobId = BlobId::from_bytes([0xff; 16]);
-/// Ids that are listed at once, and kept for each drive at most: under 40 MB for 1,000 drives.
+/// Ids per listing, and the most that are kept for each drive: under 40 MB for 1,000 drives.
 pub(super) const LIST: usize = 500;

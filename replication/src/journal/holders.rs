@@ -16,18 +16,21 @@ use super::JournalDrives;
 
 /// After this time without progress, other drives get the file too.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1500);
-/// PostgreSQL ends the snapshot of a segment after 30 s without a statement.
+/// Timeout for storing a file. PostgreSQL ends the snapshot of a segment after 30 s without a
+/// statement.
 const DEADLINE: Duration = Duration::from_secs(20);
 /// How long a drive that failed or was slow is the last choice.
 const AVOIDED_FOR: Duration = Duration::from_secs(60);
 
-/// A full drive takes the journal in its reserve, because nothing could be deleted otherwise.
+/// Returns whether a drive may store journal files. A full drive stores them in its reserve,
+/// because nothing could be deleted otherwise.
 pub(super) fn may_hold(drive: &Drive) -> bool {
     drive.state == DriveState::Online || drive.is_full()
 }
 
-/// Adds drives to `chosen` until they are `copies`, on as many nodes and zones as possible. Among equals it takes the
-/// `preferred`, and then always the same ones, so that fewer combinations of lost drives break a chain.
+/// Adds drives to `chosen` until there are `copies`, on as many nodes and zones as possible. Ties
+/// go to the `preferred` drives, and then always to the same ones, so that fewer combinations of
+/// lost drives break a chain.
 pub(super) fn choose<'d>(
     mut chosen: Vec<&'d Drive>,
     candidates: &[&'d Drive],
@@ -42,7 +45,7 @@ pub(super) fn choose<'d>(
             let on_node = chosen.iter().filter(|it| it.node == drive.node).count();
             let in_zone = chosen.iter().filter(|it| it.zone == drive.zone).count();
             let is_new = !preferred.contains(&drive.id);
-            // A reserve is used only to reach a second node, or when no drive has room.
+            // A reserve is used only to reach a second node, or when no drive has free space.
             (
                 on_node == chosen.len(),
                 is_new && drive.is_full(),
@@ -58,8 +61,8 @@ pub(super) fn choose<'d>(
     chosen
 }
 
-/// Whether copies on `holders` outlast the loss of one node, or of one drive if there is only one node. A region of two
-/// continues with the one that is left.
+/// Returns whether copies on `holders` survive the loss of one node, or of one drive if there is
+/// only one node. A region with two nodes or drives continues if only one of them is writable.
 pub(super) fn is_enough(holders: &[&Drive], drives: &[Drive]) -> bool {
     let staying = Vec::from_iter(drives.iter().filter(|it| it.state != DriveState::Draining));
     let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
@@ -69,7 +72,8 @@ pub(super) fn is_enough(holders: &[&Drive], drives: &[Drive]) -> bool {
         && holders.len() >= needed(staying.len(), writable.len())
 }
 
-/// Writes each file to `copies` drives, or to fewer if that [`is_enough`]. The upkeep adds missing copies later.
+/// Writes each file to `copies` drives, or to fewer if that [`is_enough`]. The maintenance worker
+/// adds missing copies later.
 pub(super) struct Holders {
     region: JournalDrives,
     pub(super) copies: usize,
@@ -101,13 +105,13 @@ impl Holders {
                 timeout(STALL_TIMEOUT, self.region.files.remove(drive, &name)).await,
                 Ok(Ok(()))
             ) {
-                // The upkeep deletes them later.
+                // The maintenance worker deletes this drive's files later.
                 self.unfinished.retain(|it| it.0 != drive);
             }
         }
     }
 
-    /// The drives to write to besides those that are `counted` on.
+    /// Returns the drives to write to in addition to `counted`.
     fn next<'d>(&self, counted: &[&'d Drive], untried: &[&'d Drive]) -> Vec<&'d Drive> {
         let mut good = untried.to_vec();
         good.retain(|it| !self.avoided.contains_key(&it.id));
@@ -167,7 +171,8 @@ impl FileSink for Holders {
                     failure = io::Error::other(format!("drive {drive}: {error}"));
                     vec![drive]
                 }
-                // While no drive has answered, the delay is more likely in this process or its network.
+                // While no drive has responded, the delay is more likely in this process or its
+                // network.
                 Ok(None) | Err(_) if stored.is_empty() && began.elapsed() < 3 * STALL_TIMEOUT => {
                     continue;
                 }

@@ -8,12 +8,14 @@ use holdfast_types::DriveId;
 use super::JournalDrives;
 use super::holders::{choose, is_enough, may_hold};
 
-/// Younger segments stay apart, so that a recent mistake can be undone to the second.
+/// Minimum age for merging. Younger segments stay separate, so that a recent mistake can be undone
+/// to the second.
 pub(super) const MERGE_AGE_MS: u64 = 3 * 3_600_000;
 
 impl JournalDrives {
-    /// Deletes the originals only after all copies of their replacement were read back. Any that remain are a side
-    /// branch, which the upkeep deletes.
+    /// Merges a run of files. Deletes the originals only after all copies of their replacement were
+    /// read back. Any originals that remain are a side branch of the chain, which the maintenance
+    /// worker deletes.
     pub(super) async fn merge(&self, mut run: Run, survey: &Survey) -> Result<(), JournalError> {
         let (copies, drives) = (self.wanted_copies().await?, self.drives.drives());
         let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));

@@ -17,14 +17,15 @@ use super::holders::{choose, may_hold};
 
 const WRITES_AT_ONCE: usize = 64;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Drives whose marks are requested, so that a dead node delays nothing.
+/// Number of drives whose marks are requested, so that one dead node causes no delay.
 const MARKS_READ: usize = 4;
 
 impl JournalDrives {
-    /// Writes the records of `points` to all drives of the region. The upkeep adds missing ones later.
+    /// Writes the records of `points` to all drives of the region. The maintenance worker adds
+    /// missing ones later.
     ///
     /// # Errors
-    /// No drive took one of them.
+    /// If no drive could store one of the records.
     #[boxed]
     pub async fn publish(&self, points: &[RestorePoint]) -> io::Result<()> {
         for point in points {
@@ -38,7 +39,8 @@ impl JournalDrives {
         Ok(())
     }
 
-    /// A segment of a database that has lost rows would hide the better state. So the loss is recorded on the drives first.
+    /// Checks that the database is current, and records its open restore points on the drives.
+    /// Otherwise a segment of a database that has lost rows would hide the better state.
     pub(super) async fn prepare_to_write(&self) -> Result<(), JournalError> {
         if !self.is_database_current().await? {
             return Err(io::Error::other("the drives are not assigned to this database").into());
@@ -48,7 +50,8 @@ impl JournalDrives {
         Ok(self.publish(&points).await?)
     }
 
-    /// False after a rollback, even before the marker has noticed it.
+    /// Returns whether the database is current. False after a rollback, even before the marker has
+    /// noticed it.
     pub(super) async fn is_database_current(&self) -> io::Result<bool> {
         let Some(marks) = &self.marks else {
             return Ok(true);
@@ -86,7 +89,8 @@ impl JournalDrives {
             }
         }
         points.retain(|it| it.is_kept(self.metadata.trusted_ms()));
-        // Their drives may be lost, and a worker of an older release deletes their files.
+        // A point can become incomplete: its drives may be lost, or a worker of an older release
+        // may delete its files.
         if !points.is_empty() {
             let incomplete = points.iter().filter(|it| !survey.can_recover(it));
             let names = Vec::from_iter(incomplete.map(RestorePoint::name));
@@ -104,7 +108,7 @@ impl JournalDrives {
             .collect()
     }
 
-    /// Returns how many of the drives have it.
+    /// Writes a point's record to `drives`. Returns how many of them have it.
     async fn write_record(&self, point: &RestorePoint, drives: Vec<DriveId>) -> usize {
         let name = &point.file_name();
         let write = |drive: DriveId| async move {

@@ -34,7 +34,7 @@ const RUNS_PER_ROUND: usize = 256;
 /// Maintains the journal files of one region.
 pub struct JournalUpkeep {
     region: JournalDrives,
-    /// One state a day is kept this long.
+    /// How long one daily recovery state is kept.
     daily_ms: u64,
     round: Round,
     /// The position in the chain at which verification continues.
@@ -44,8 +44,8 @@ pub struct JournalUpkeep {
     /// Drives that refused a copy in the last round.
     refusing: BTreeSet<DriveId>,
     failed_rounds: u32,
-    /// The drives changed before this round. The writer may still store a segment on the former ones, which the
-    /// round does not see, so another follows soon.
+    /// Whether the drives changed before this round. The writer may still store a segment on the
+    /// former drives without this round seeing it, so another round follows soon.
     follows_change: bool,
     /// Runs up to here are not read again: their files are too large to merge.
     merged_up_to: Option<SegmentId>,
@@ -55,10 +55,10 @@ pub struct JournalUpkeep {
 struct Round {
     drives: Vec<Drive>,
     survey: Survey,
-    /// The next one is last.
+    /// The remaining tasks, with the next one last.
     tasks: Vec<Task>,
     total: usize,
-    /// To merge after the tasks. The next one is last.
+    /// The runs to merge after the tasks, with the next one last.
     runs: Vec<Run>,
     failure: Option<String>,
 }
@@ -75,7 +75,8 @@ enum Trouble {
 }
 
 impl JournalUpkeep {
-    /// For the files of one region. It keeps one state a day for as long as the inventory keeps unknown fragments.
+    /// Creates the worker for one region. It keeps one recovery state a day for as long as the
+    /// inventory keeps unknown fragments.
     #[must_use]
     pub fn new(region: JournalDrives, config: &WorkerConfig) -> Self {
         let seconds = config
@@ -113,7 +114,7 @@ impl JournalUpkeep {
             .map(|it| it.id)
             .collect();
         let mut survey = Survey::take(&*self.region.files, readable).await;
-        // To a database that went back, the files of its lost changes look like a side branch.
+        // To a rolled-back database, the files of its lost changes look like a side branch.
         let is_current = matches!(self.region.is_database_current().await, Ok(true));
         let points = match is_current {
             true => self.region.exchange_points(&survey).await?,
@@ -163,7 +164,7 @@ impl JournalUpkeep {
                 .iter()
                 .filter(|it| it.segment < first && !self.unreadable.contains(*it)),
         );
-        // Until a walk has finished, an earlier chain is all there is.
+        // Until a walk has finished, only an earlier chain allows a recovery.
         if !is_complete && let Ok(earlier) = self.round.survey.plan(u64::MAX) {
             chain.extend(earlier.files);
         }
@@ -189,7 +190,7 @@ impl JournalUpkeep {
         self.round.runs = runs.into_iter().take(RUNS_PER_ROUND).rev().collect();
     }
 
-    /// A failure costs only space, and the next round tries again.
+    /// Merges a run. A failure costs only space, and the next round tries again.
     async fn merge(&mut self, run: Run) {
         let end = run.end();
         match self.region.merge(run, &self.round.survey).await {
@@ -201,7 +202,8 @@ impl JournalUpkeep {
         }
     }
 
-    /// Side branches, and files from before the last two walks unless they are `retained`. `chain` has the newest first.
+    /// Returns the files to delete: side branches, and files from before the last two walks unless
+    /// they are `retained`. `chain` has the newest first.
     fn obsolete(
         &self,
         journal: &RegionJournal,
@@ -383,7 +385,7 @@ impl Worker for JournalUpkeep {
             .as_ref()
             .map_or(0, |_| self.failed_rounds + 1);
         match self.round.failure.take() {
-            // The first failures are usually of a node that is about to be seen offline.
+            // The first failures usually come from a node that is about to be marked offline.
             Some(failure) if self.failed_rounds > 3 => Err(WorkError::Waiting(failure)),
             _ => Ok(Progress::Idle),
         }

@@ -1,8 +1,9 @@
 //! The worker that stores the journal's segments.
 //!
-//! It takes no lease, because a lease outlives its dead holder by more than the journal may lag. The process that wrote
-//! the last segment continues, and another steps in when the chain stands still. Both at once only waste work.
-//! Gateways wait longer before each segment, so they write only while no worker does.
+//! It takes no lease, because a dead holder's lease would last longer than the journal may lag. The
+//! process that wrote the last segment continues, and another takes over when the chain stalls. If
+//! both write at once, they only waste work. Gateways wait longer before each segment, so they
+//! write only while no worker does.
 
 use std::time::Duration;
 
@@ -18,15 +19,16 @@ use super::holders::Holders;
 use crate::worker::{Progress, WorkError, Worker};
 
 const PERIOD: Duration = Duration::from_secs(2);
-/// How long a chain with waiting changes stands still before another process continues it.
+/// How long a chain with pending changes may stall before another process continues it.
 const TAKEOVER: Duration = Duration::from_secs(3);
 /// How often a gateway checks the chain.
 const STANDBY_PERIOD: Duration = Duration::from_secs(3);
-/// [`TAKEOVER`] for a gateway. It takes two checks, which leaves a worker the time to step in first.
+/// [`TAKEOVER`] for a gateway. It spans two checks, which gives a worker time to take over first.
 const STANDBY_TAKEOVER: Duration = Duration::from_secs(5);
 /// How often the policies are read for the number of copies.
 const POLICY_PERIOD: Duration = Duration::from_secs(30);
-/// Rows of a walk in one segment. A slow step takes fewer next time, or another process would overtake each one.
+/// Bounds on the rows of a walk in one segment. After a slow step the number shrinks, or another
+/// process would take over during every step.
 const MIN_WALK_ROWS: usize = 500;
 const MAX_WALK_ROWS: usize = 64_000;
 
@@ -39,14 +41,14 @@ pub struct JournalWriter {
     policies_read: Option<Instant>,
     /// The stamp of another process's segment, and since when work has waited behind it.
     stalled: Option<(u64, Instant)>,
-    /// This process has not tried to write a segment yet.
+    /// Whether this process has not tried to write a segment yet.
     is_new: bool,
-    /// It runs in a gateway.
+    /// Whether this writer runs in a gateway.
     is_standby: bool,
     /// The stamp of the last segment that this process confirmed, while the chain is current and ends with it.
     own_stamp: Option<u64>,
     walk_rows: usize,
-    /// Attempts since the last confirmed segment.
+    /// Number of attempts since the last confirmed segment.
     unconfirmed: u32,
     is_failing: bool,
     doing: String,
@@ -74,7 +76,8 @@ impl JournalWriter {
         }
     }
 
-    /// For a process without a worker: writes a segment whenever the chain stands still. Never returns.
+    /// Runs in a process without a worker, and writes a segment whenever the chain stalls. Never
+    /// returns.
     #[boxed]
     pub async fn stand_by(mut self) {
         self.is_standby = true;
@@ -84,10 +87,10 @@ impl JournalWriter {
         }
     }
 
-    /// Stores the waiting changes when a process stops, because it may be the last one.
+    /// Stores the pending changes when a process stops, because it may be the last process.
     ///
     /// # Errors
-    /// The database or all drives failed.
+    /// If the database or all drives fail.
     #[boxed]
     pub async fn flush(mut self) -> Result<(), JournalError> {
         if self
@@ -234,8 +237,8 @@ impl JournalWriter {
             .await
     }
 
-    /// Commits hang when the standbys are lost, and the leader may be next. So the last changes are stored meanwhile,
-    /// as a segment that is never confirmed.
+    /// Awaits a commit. Commits hang when the standbys are lost, and the leader may fail next. So
+    /// if it hangs, the latest changes are stored as a segment that is never confirmed.
     async fn await_commit<T>(
         &mut self,
         commit: impl Future<Output = Result<T, JournalError>>,

@@ -1,5 +1,5 @@
-//! Two sets of workers over one database: one works, the other waits its turn; and what one does
-//! that was frozen, and overtaken, comes to nothing.
+//! Tests with two sets of workers on one database. One set works while the other is on standby, and
+//! a set that was frozen and superseded can change nothing.
 
 use std::assert_matches;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,8 @@ use crate::testing::World;
 use crate::worker::{Progress, WorkError, Worker};
 use crate::{WorkerState, WorkerStatus, Workers};
 
-/// Leaves a mark in the metadata with each step, if it is let; can be frozen before it does.
+/// A worker that writes a mark to the metadata in each step. It can be frozen just before the
+/// write.
 struct Marker {
     metadata: Metadata,
     set: &'static str,
@@ -41,7 +42,7 @@ impl Worker for Marker {
         if *self.is_frozen.borrow() {
             self.frozen_steps.add_permits(1);
         }
-        // Its set is gone, or it goes on.
+        // Continue when unfrozen, or when the set has been dropped.
         drop(self.is_frozen.wait_for(|is_frozen| !is_frozen).await);
         let mark = OrdersChange {
             name: format!("{}-{:06}", self.set, self.marks),
@@ -71,7 +72,7 @@ struct Set {
 const TERM: Duration = Duration::from_secs(2);
 
 impl Set {
-    /// Renews as soon as `renew_every`.
+    /// Starts a set that renews its leases every `renew_every`.
     fn start(world: &World, name: &'static str, renew_every: Duration) -> Self {
         let terms = Terms {
             term: TERM,
@@ -110,7 +111,7 @@ impl Set {
         eventually(what, async || holds(&self.status())).await;
     }
 
-    /// Until it has left more marks than it had.
+    /// Waits until the set has written another mark.
     async fn works(&self, world: &World) {
         let before = marks(world, self.name).await;
         eventually("it works", async || marks(world, self.name).await > before).await;
@@ -130,14 +131,14 @@ async fn marks(world: &World, set: &str) -> usize {
     all.iter().filter(|one| one.name.starts_with(set)).count()
 }
 
-/// Never, as far as a test goes.
+/// Longer than any test.
 const NEVER: Duration = Duration::from_secs(24 * 3600);
 const SOON: Duration = Duration::from_millis(20);
 
 #[tokio::test]
 async fn who_was_frozen_in_a_step_is_overtaken_and_changes_nothing() {
     let world = World::new().await;
-    // As if it were frozen whole, it does not renew either.
+    // Like a completely frozen process, it does not renew its lease either.
     let first = Set::start(&world, "first", NEVER);
     first.works(&world).await;
     assert_eq!(first.holder(), Some(("set first".to_owned(), true)));
@@ -162,7 +163,7 @@ async fn who_was_frozen_in_a_step_is_overtaken_and_changes_nothing() {
     assert_eq!(first.status().errors, 0, "that is no failure");
     second.works(&world).await;
 
-    // One that stops well is not waited for.
+    // After a clean stop, the other set need not wait for the lease to expire.
     let Set { workers, .. } = second;
     assert!(workers.stop(Duration::from_secs(60)).await);
     first
@@ -179,7 +180,7 @@ async fn a_lease_is_renewed_for_as_long_as_its_holder_lives() {
     let world = World::new().await;
     let first = Set::start(&world, "first", SOON);
     first.works(&world).await;
-    // A step that goes on for longer than a term is no reason to lose it.
+    // A step that takes longer than a term does not lose the lease.
     first.freeze.send_replace(true);
     first.frozen_steps.acquire().await.unwrap().forget();
     for _ in 0..5 {
@@ -205,7 +206,7 @@ async fn who_finds_at_a_renewal_that_it_was_overtaken_stops_beside_its_steps() {
     let world = World::new().await;
     let first = Set::start(&world, "first", SOON);
     first.works(&world).await;
-    // Paused, it makes no steps; it keeps its lease all the same.
+    // A paused worker runs no steps, but keeps its lease.
     let table = first.workers.table();
     assert!(
         table
@@ -223,7 +224,7 @@ async fn who_finds_at_a_renewal_that_it_was_overtaken_stops_beside_its_steps() {
         kept: None,
         term_ms: TERM.as_millis() as u64,
     };
-    // It may have been renewed in between: until there is a moment at which it was not.
+    // Retry, because the lease may be renewed between the clock's advance and the attempt.
     eventually("another takes it", async || {
         world.clock.advance_ms(2 * TERM.as_millis() as u64);
         let answer = world.metadata.take_lease(other.clone()).await.unwrap();

@@ -1,4 +1,4 @@
-//! The worker over real metadata: a round, a restart in the middle, and what it says of itself.
+//! Tests of the worker with real metadata: a round, a restart in the middle, and its status text.
 
 use holdfast_metadata::lifecycle::{
     Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules,

@@ -1,4 +1,5 @@
-//! The drives' scrubs as background work: stepped, paced, shown, and what they find noted as debts.
+//! Runs each drive's scrub as a throttled background worker, and records its findings as pending
+//! repairs.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ pub struct DriveScrub {
 }
 
 impl DriveScrub {
-    /// One for each drive: one that hangs holds up only its own.
+    /// Creates the worker for one drive. Each drive has its own, so a hanging drive blocks no
+    /// other.
     #[must_use]
     pub fn new(scrub: Scrub, metadata: &Metadata, clock: &Arc<dyn Clock>) -> Self {
         Self {
@@ -40,7 +42,7 @@ impl Worker for DriveScrub {
         "scrub"
     }
 
-    /// A drive is one process's, which has it locked.
+    /// Needs no lease, because only the process that has locked a drive uses it.
     fn leased(&mut self) -> Option<&mut Metadata> {
         None
     }
@@ -68,7 +70,7 @@ impl Worker for DriveScrub {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         match self.scrub.step(&self.notes).await {
-            // Its pace is its own: each piece is followed by a pause.
+            // The scrub throttles itself, with a pause after each piece.
             Ok(ScrubStep::More | ScrubStep::Done | ScrubStep::Away) => Ok(Progress::Idle),
             Err(NotTaken(reason)) => Err(WorkError::Metadata(
                 self.notes
@@ -107,7 +109,8 @@ impl Worker for DriveScrub {
     }
 }
 
-/// Notes findings as debts. The metadata takes only those whose placement still names the drive.
+/// Records findings as debts. The metadata accepts only those whose placement still names the
+/// drive.
 struct Notes {
     metadata: Metadata,
     refused: Mutex<Option<MetadataError>>,

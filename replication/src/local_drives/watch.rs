@@ -1,5 +1,5 @@
-//! Looks after the drives every second: has each look at itself, says what changed, tells the
-//! metadata, and learns which file systems they are on.
+//! Monitors the drives every second: refreshes their states, logs changes, updates the metadata,
+//! and finds out which file systems they are on.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use holdfast_types::{Drive, DriveId, DriveState, FragmentStore};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The task that looks.
+/// The background task that checks the drives.
 pub struct DriveWatch {
     task: JoinHandle<()>,
     stop: CancellationToken,
 }
 
 impl DriveWatch {
-    /// Looks once, so that what is wrong at the start is said, and then every second.
+    /// Checks the drives once, so that problems at startup are logged, and then every second.
     #[boxed]
     pub async fn start(
         store: Arc<LocalStore>,
@@ -45,7 +45,7 @@ impl DriveWatch {
         Self { task, stop }
     }
 
-    /// Stops looking.
+    /// Stops the task.
     #[boxed]
     pub async fn stop(self) {
         self.stop.cancel();
@@ -58,7 +58,7 @@ impl DriveWatch {
     }
 }
 
-/// Follows drives that can't be read to the folders where they are now.
+/// Searches for unreadable drives in other folders, and switches to their new paths.
 async fn follow(store: &Arc<LocalStore>, whereabouts: &Whereabouts) {
     let drives = store.drives();
     if drives.iter().all(|drive| drive.state.readable()) {
@@ -66,7 +66,7 @@ async fn follow(store: &Arc<LocalStore>, whereabouts: &Whereabouts) {
     }
     let whereabouts = whereabouts.clone();
     let looking = tokio::task::spawn_blocking(move || whereabouts.moved(&drives));
-    // A disk that hangs holds up only the search.
+    // A hanging disk blocks only the search.
     let Ok(Ok(moved)) = tokio::time::timeout(SEARCH_PATIENCE, looking).await else {
         return;
     };
@@ -98,14 +98,14 @@ async fn look(
     }
 }
 
-/// What was seen last, and what the metadata was told last.
+/// The drives' last observed states, and their rows as last saved in the metadata.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     states: HashMap<DriveId, (DriveState, String)>,
     told: HashMap<DriveId, Drive>,
 }
 
-/// A drive that is not as it was.
+/// A drive whose state has changed.
 #[derive(Debug, PartialEq, Eq)]
 struct Changed {
     drive: Drive,
@@ -134,14 +134,15 @@ impl Changed {
 }
 
 impl Seen {
-    /// Says which drives are in another state than last time.
+    /// Logs the drives whose state has changed.
     pub(crate) fn log_changes(&mut self, drives: &[Drive]) {
         for change in self.changes(drives) {
             change.log();
         }
     }
 
-    /// Drives whose state is another than last time; at the first look those that are not online.
+    /// Returns the drives whose state has changed. The first call returns those that are not
+    /// online.
     fn changes(&mut self, drives: &[Drive]) -> Vec<Changed> {
         let mut changes = Vec::new();
         for drive in drives {
@@ -158,8 +159,8 @@ impl Seen {
         changes
     }
 
-    /// Whether the metadata's rows are near enough: the same but for free space, and that within
-    /// a part of the capacity.
+    /// Returns whether the metadata's rows are up to date. Free space may differ by a small
+    /// fraction of the capacity.
     pub(crate) fn is_told(&self, drives: &[Drive]) -> bool {
         drives.len() == self.told.len()
             && drives.iter().all(|drive| {
@@ -186,13 +187,13 @@ fn is_near(told: &Drive, drive: &Drive) -> bool {
         && told.free_bytes.abs_diff(drive.free_bytes) <= drive.capacity_bytes / FREE_SPACE_PARTS
 }
 
-/// How often drives are looked at: a pulled drive is a state within a second.
+/// Interval between checks, so a removed drive is noticed within a second.
 const EVERY: Duration = Duration::from_secs(1);
-/// The metadata is told of free space in steps of this part of the capacity.
+/// Free space is saved in the metadata when it changes by more than the capacity divided by this.
 const FREE_SPACE_PARTS: u64 = 100;
 /// How long one search through the folders may take.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(2);
-/// A look may hang with a drive.
+/// How long `stop` waits, because a check may hang on a drive.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

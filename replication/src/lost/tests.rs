@@ -1,5 +1,5 @@
-//! A drive is removed while something that had chosen it is under way. Whatever comes after the
-//! removal, and after the search for what was on the drive, no fragment is missed in silence.
+//! Tests in which a drive is removed while an operation that chose it is in flight. Even if the
+//! operation finishes after the removal and after the walk, every missing fragment must get a debt.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::testing::{HOUR_MS, World, rounds};
 
 fn lost_drives(world: &World) -> LostDrives {
     let store = Arc::new(world.store.clone());
-    // Nothing is lost but what is removed.
+    // With this delay, only removed drives count as lost.
     LostDrives::new(world.metadata.clone(), store, Duration::MAX)
 }
 
@@ -33,7 +33,7 @@ async fn repair(world: &World) {
     rounds(&mut repairer).await;
 }
 
-/// A world with one drive more than fragments, so that one can go.
+/// Creates a world with one drive more than a blob has fragments, so that one can be removed.
 async fn world_of_seven() -> World {
     let world = World::new().await;
     let seventh = Drive {
@@ -46,7 +46,7 @@ async fn world_of_seven() -> World {
     world
 }
 
-/// As `admin drive remove` ends: nobody asks the drive for anything any more.
+/// Removes a drive as the last step of `admin drive remove` does. It gets no more requests.
 async fn remove(world: &World, drive: DriveId) {
     let from = [DriveDuty::InUse, DriveDuty::Draining];
     let duty = world
@@ -57,8 +57,7 @@ async fn remove(world: &World, drive: DriveId) {
     world.store.set_state(drive, DriveState::Missing, "removed");
 }
 
-/// The search for what was on the drive is over, by as many processes as there ever will be, and
-/// all time has passed that anybody may have counted on.
+/// Completes the walk for the removed drive, and advances the clock beyond any timeout.
 async fn search(world: &World) {
     rounds(&mut lost_drives(world)).await;
     world.clock.advance_ms(1000 * HOUR_MS);
@@ -68,7 +67,7 @@ async fn debts(world: &World) -> u64 {
     world.metadata.totals().await.unwrap().debts
 }
 
-/// Everything is owed that is not there, and then is there.
+/// Runs the repair, and asserts that every blob is intact without the removed drive.
 async fn assert_made_whole(world: &World, removed: DriveId) {
     repair(world).await;
     assert_eq!(debts(world).await, 0);
@@ -157,7 +156,8 @@ async fn a_part_that_had_chosen_a_removed_drive_owes_its_fragment_and_is_complet
     assert_made_whole(&world, drive).await;
 }
 
-/// A fragment of a whole blob, and a drive that has none of it.
+/// Creates an intact blob. Returns its location, the drive of its first fragment, and an unused
+/// drive.
 async fn placed(world: &World) -> (BlobLocation, DriveId, DriveId) {
     let blob = world.put("film").await;
     let placed = world.metadata.placement(blob, Generation(0)).await.unwrap();
@@ -186,7 +186,7 @@ async fn a_repair_never_settles_on_a_drive_that_was_removed() {
             }],
         })
     };
-    // It was written and is to be settled when its drive goes.
+    // The fragment's new drive is removed after the write and before the placement is updated.
     let reserve = ReserveTargets {
         blob,
         region: world.region.clone(),
@@ -203,7 +203,7 @@ async fn a_repair_never_settles_on_a_drive_that_was_removed() {
     let refused = Settlement::Made(vec![false]);
     assert_eq!(settle(from, to).await.unwrap(), refused);
 
-    // It was found whole where it was, and the drive goes then: the debt must stay.
+    // The fragment is found intact on its old drive, which is then removed. The debt must stay.
     let drive = Drive {
         id: DriveId::generate(),
         ..world.store.drives().remove(0)
@@ -293,7 +293,7 @@ async fn a_drive_that_is_to_be_emptied_and_is_away_is_owed_at_once_and_counts_if
 #[tokio::test]
 async fn a_zone_is_waited_for_longer_than_a_drive() {
     let world = World::new().await;
-    // Not before: a database that is being opened is waited for.
+    // Pause time only now, because opening the database needs real waits.
     tokio::time::pause();
     let mut drives = world.store.drives();
     for (drive, zone) in drives.iter_mut().zip(["a", "a", "b", "b", "c", "c"]) {
@@ -312,7 +312,7 @@ async fn a_zone_is_waited_for_longer_than_a_drive() {
     assert_eq!(lost.unreadable(), BTreeSet::new());
     tokio::time::advance(minutes).await;
     assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
-    // With one drive back, the other one of its zone is a drive that is away like any other.
+    // With one drive of the zone back, the other counts as an ordinary offline drive.
     away(ids[0], DriveState::Online);
     assert_eq!(lost.unreadable(), BTreeSet::from([ids[1], ids[2]]));
     away(ids[0], DriveState::NotResponding);

@@ -1,4 +1,5 @@
-//! Carries out steps on two stores, in place of clients, operators and workers, and shows each result to the oracle.
+//! Runs steps on two stores, acting as their clients, operators and workers, and passes each result
+//! to the oracle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::steps::Side::{Here, There};
 use crate::steps::{Change, Fault, KEYS, Key, Kind, Setup, Side, Step};
 use crate::store::{BUCKET, LINK, Line, Store, name, run_routes};
 
-/// More than the second to which HTTP rounds dates.
+/// Time between steps. It exceeds the one-second resolution of HTTP dates.
 const STEP_MS: u64 = 2500;
 const RETENTION_MS: u64 = 86_400_000;
 
@@ -71,7 +72,7 @@ impl World {
         }
     }
 
-    /// The error describes the whole run.
+    /// Runs the steps. The error describes the whole run.
     pub(crate) async fn play(&mut self, steps: &[Step]) -> Checked {
         let mut result = self.play_and_settle(steps).await;
         if let Err(text) = &mut result {
@@ -104,7 +105,8 @@ impl World {
         result
     }
 
-    /// Clients that move once see one store, and cause no conflict.
+    /// Runs a migration, and checks that clients that switch once see a single store and cause no
+    /// conflict.
     pub(crate) async fn play_move(&mut self, steps: &[Step]) -> Checked {
         let mut objects = BTreeMap::new();
         let last_sync = Step::Sync {
@@ -158,7 +160,8 @@ impl World {
         Ok(())
     }
 
-    /// Whatever has happened, an operator can get to the end. Some differences allow only one choice.
+    /// Runs the steps, and checks that an operator can always resolve all differences. Some
+    /// differences allow only one choice.
     async fn play_and_settle(&mut self, steps: &[Step]) -> Checked {
         for &step in steps {
             self.step(step).await?;
@@ -443,7 +446,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns the phase in which the import comes to rest, unless the order is refused.
+    /// Runs an operator's command. Returns the phase in which the import stops, or `None` if the
+    /// command is refused.
     async fn order(&mut self, step: ImportStep) -> Option<ImportPhase> {
         let planned = self.stores[0]
             .engine

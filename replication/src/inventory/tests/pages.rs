@@ -1,4 +1,4 @@
-//! Ids that were listed long before their page, and restarts.
+//! Tests with ids that were listed long before their page, and with restarts.
 
 use super::*;
 use crate::inventory::checkpoint::SAVE_EVERY_MS;
@@ -6,7 +6,8 @@ use crate::inventory::walk::OLDEST;
 use crate::sweep::Sweeper;
 use crate::testing::rounds;
 
-/// A page of blobs and three more, on seven drives: one list has all the ids of a drive.
+/// Creates a page of blobs and three more, on seven drives. One listing returns all the ids of a
+/// drive.
 async fn two_pages() -> (World, Vec<BlobId>) {
     let world = world().await;
     seventh_drive(&world).await;

@@ -1,4 +1,4 @@
-//! The upkeep merges the files of a real chain on drives in memory.
+//! Tests that the maintenance worker merges the files of a real chain on in-memory drives.
 
 use std::collections::BTreeMap;
 use std::io;
