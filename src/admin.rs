@@ -23,7 +23,7 @@ use crate::block_on;
 use crate::cli::{AdminArgs, AdminCommand, ConnectionArgs};
 use crate::start::{ACCESS_KEY, SECRET_KEY, read_root_key, root_key_file};
 
-/// Runs one command; fails if it was not done.
+/// Runs one admin command.
 pub(crate) fn run(args: AdminArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,8 +1,9 @@
 //! `holdfast bench`: a load generator for any S3 endpoint that checks every byte it reads.
 //!
-//! One run is: prepare (if asked), the workload itself, which alone is measured, clean up (if
-//! asked), the figures. Objects follow from their names (`content`), so that nothing has to be
-//! remembered to check them. A run in which anything failed fails: its figures are none.
+//! A run optionally prepares objects, runs the workload, optionally cleans up, and prints the
+//! results. Only the workload is measured. An object's content is derived from its name
+//! (`content`), so checking it needs no stored state. If any operation fails, the run fails and its
+//! figures are not valid.
 
 mod args;
 mod connection;
@@ -40,7 +41,7 @@ use crate::admin::key_from_data;
 use crate::block_on;
 use crate::start::{ACCESS_KEY, SECRET_KEY, process};
 
-/// Runs one bench; fails if any operation failed.
+/// Runs one benchmark. Fails if any operation failed.
 pub(crate) fn run(args: BenchArgs) -> anyhow::Result<()> {
     if let Err(wrong) = args.check() {
         bail!(wrong);
@@ -119,7 +120,7 @@ impl Bench {
     async fn workload(&self) -> anyhow::Result<Outcome> {
         let args = &self.args;
         let count = match args.workload {
-            // Each can be deleted once.
+            // Each object can be deleted only once.
             Workload::Delete => Some(args.count.unwrap_or(args.objects).min(args.objects)),
             _ => args.count,
         };
@@ -147,7 +148,7 @@ impl Bench {
         load.run(name, self.args.json).await
     }
 
-    /// Puts what the workload reads or deletes.
+    /// Uploads the objects that the workload reads or deletes.
     async fn make_objects(&self) -> anyhow::Result<()> {
         if matches!(self.args.workload, Workload::Put | Workload::Multipart) {
             return Ok(());
@@ -168,7 +169,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Does the same to objects 0 to `count`.
+    /// Runs one operation on each of the first `count` objects.
     async fn each(
         &self,
         workload: Workload,
@@ -202,7 +203,7 @@ impl Bench {
         }
     }
 
-    /// One request about the bucket itself.
+    /// Sends one request for the bucket itself.
     async fn ask(&self, call: Call<'_>, expected: StatusCode) -> Result<(), Failure> {
         let mut connection = Connection::new(Arc::clone(&self.endpoint), None);
         match timeout(BUCKET_DEADLINE, connection.send(call, expected)).await {
@@ -213,7 +214,7 @@ impl Bench {
         }
     }
 
-    /// Whether the bucket was made, and not there already.
+    /// Creates the bucket unless it exists. Returns whether it was created.
     async fn make_bucket(&self) -> anyhow::Result<bool> {
         match self
             .ask(Call::new(Method::HEAD, None), StatusCode::OK)
@@ -224,7 +225,7 @@ impl Bench {
             Err(failure) => return Err(failure).context("can't check whether the bucket exists"),
         }
         let mut call = Call::new(Method::PUT, None);
-        // S3 wants the region said everywhere but in its first one.
+        // S3 requires a location constraint in every region except us-east-1.
         if self.args.region != "us-east-1" {
             call = call.text(format!(
                 "<CreateBucketConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
@@ -262,7 +263,7 @@ fn none_failed(outcome: &Outcome) -> anyhow::Result<()> {
     }
 }
 
-/// The flags' key, else the environment's, else that of the data folder.
+/// Returns the key from the flags, or else the environment, or else the data folder.
 fn credentials(args: &BenchArgs) -> anyhow::Result<Key> {
     if let (Some(access_key), Some(file)) = (&args.access_key, &args.secret_key_file) {
         return Ok(Key {
@@ -298,5 +299,5 @@ fn own_cpu_seconds() -> f64 {
     cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9
 }
 
-/// For one small request.
+/// Timeout for one bucket request.
 const BUCKET_DEADLINE: Duration = Duration::from_secs(60);

@@ -27,7 +27,7 @@ pub(crate) struct CheckConfigArgs {
     role: Option<Role>,
 }
 
-/// Prints the warnings and that the file is good, or fails with the problems.
+/// Prints the warnings and confirms that the file is valid, or fails with the errors.
 pub(crate) fn run(args: &CheckConfigArgs) -> anyhow::Result<()> {
     let (name, report) = (args.file.display(), check(args)?);
     for warning in &report.warnings {
@@ -82,7 +82,7 @@ fn check(args: &CheckConfigArgs) -> anyhow::Result<Report> {
         Some(role) => {
             warnings.extend(role.unused(&settings_in(&text)));
             errors.extend(problems);
-            // It would only repeat a missing folder.
+            // Otherwise the role check would report a missing folder a second time.
             if errors.is_empty() {
                 errors.extend(check_role(&config, role).err().map(|it| format!("{it:#}")));
             }
@@ -92,7 +92,8 @@ fn check(args: &CheckConfigArgs) -> anyhow::Result<Report> {
     Ok(Report { warnings, errors })
 }
 
-/// Reads the pair as a start does, so a key that does not match is found. Returns a warning if it expires soon.
+/// Loads the certificate and key as a server start does, which detects a mismatched key. Returns a
+/// warning if the certificate expires soon.
 fn check_tls(config: &Config) -> anyhow::Result<Option<String>> {
     let served = Https::load(config.tls.files().ok().flatten(), &config.cluster.data)?.report();
     let Some(expiry) = served.and_then(|it| {
@@ -111,7 +112,7 @@ fn check_tls(config: &Config) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// What the role requires of the file itself.
+/// Checks the settings that the role requires.
 fn check_role(config: &Config, role: Role) -> anyhow::Result<()> {
     let node = &config.storage_node;
     if matches!(role, Role::StorageNode | Role::Cluster) {

@@ -1,8 +1,7 @@
-//! The command line: what can be asked for, and nothing else.
+//! Defines the command line. The commands are implemented elsewhere.
 //!
-//! Every flag of `serve` has an environment variable and a place in the configuration file; the
-//! flag wins over the variable, the variable over the file, the file over the default. Commands
-//! exist here only once they do something.
+//! Every flag of `serve` has an environment variable and a setting in the configuration file. The
+//! order of precedence is flag, variable, file, default.
 
 mod examples;
 
@@ -39,8 +38,8 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Reads the command line and the environment; ends the process where they are wrong. A variable
-    /// that is set to nothing says nothing: so compose passes those that are not set.
+    /// Parses the command line and the environment, and exits if they are invalid. An empty
+    /// variable counts as unset, because Docker Compose passes unset variables as empty ones.
     pub(crate) fn read() -> Self {
         let matches = without_empty_variables(Self::with_examples()).get_matches();
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
@@ -68,7 +67,7 @@ fn without_empty_variables(mut line: Line) -> Line {
     line
 }
 
-/// A folder that may be below `~`.
+/// Parses a folder path and expands a leading `~`.
 pub(crate) fn folder() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(with_home)
 }

@@ -1,7 +1,8 @@
-//! The processes of a cluster: `holdfast gateway`, `worker` and `storage-node` run one role, `cluster run` all three.
+//! The processes of a cluster. `holdfast gateway`, `worker` and `storage-node` run one role, and
+//! `cluster run` runs all three.
 //!
-//! Gateways and workers share a PostgreSQL database, which says who belongs to the cluster; storage
-//! nodes have the drives. What each role does is the same code as in `serve`.
+//! Gateways and workers share a PostgreSQL database, which lists the cluster's members. Storage
+//! nodes own the drives. Each role runs the same code as in `serve`.
 
 mod cut_off;
 mod folder_use;
@@ -106,7 +107,7 @@ fn run(role: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         .build()
         .context("can't start the runtime")?;
     let served = block_on(&runtime, role);
-    // Disk calls of a drive that hangs must not keep the process alive.
+    // Blocked I/O on a hung drive must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_secs(5));
     served
 }
@@ -117,10 +118,10 @@ async fn listen(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> 
         .with_context(|| format!("can't serve {what} on {address}"))
 }
 
-/// Says on standard output that a process serves, for those who start it by hand.
+/// Prints a startup line to standard output, for an operator who starts the process by hand.
 fn announce(line: &str) {
     use std::io::Write as _;
     let mut output = std::io::stdout().lock();
-    // A server serves whether or not anyone reads what it says.
+    // A closed standard output must not stop the server.
     let _nobody_reads = writeln!(output, "{line}").and_then(|()| output.flush());
 }

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Body, Client, Error, xml};
 
-/// A page of 1,000 versions with the longest keys, encoded, has 4 MB.
+/// Maximum size of a response document. A page of 1,000 versions with the longest keys, encoded, is
+/// 4 MB.
 const MAX_DOCUMENT_LEN: usize = 16 << 20;
 const MAX_MESSAGE_CHARS: usize = 300;
 /// The pauses before the retries of a read. They are short, because a client may be waiting.
@@ -48,14 +49,15 @@ pub struct Request {
 
 /// A successful response.
 pub struct Response {
-    /// Its headers.
+    /// The response headers.
     pub headers: HeaderMap,
-    /// Its body. It ends with an error if it is cut off.
+    /// The response body. A truncated body ends with an error.
     pub body: Body,
 }
 
 impl Client {
-    /// A request for an object; with an empty key for the bucket, and with an empty bucket for the service.
+    /// Starts a request for an object. An empty key addresses the bucket, and an empty bucket
+    /// addresses the service.
     pub fn request(&self, method: Method, bucket: &str, key: &str) -> Request {
         let mut target = format!("/{}", encode(bucket));
         for segment in key.split('/').filter(|_| !key.is_empty()) {
@@ -96,10 +98,11 @@ impl Request {
         self
     }
 
-    /// Sends it without a body. Only GET and HEAD are retried: a repeated write can add a second version.
+    /// Sends the request without a body. Only GET and HEAD are retried, because a repeated write
+    /// can add a second version.
     ///
     /// # Errors
-    /// Any status but 2xx is one.
+    /// Any status other than 2xx is an error.
     #[boxed]
     pub async fn send(self) -> Result<Response, Error> {
         if !self.method.is_safe() {
@@ -107,7 +110,8 @@ impl Request {
             return self.exchange(len, stream::empty().boxed()).await;
         }
         match self.read().await {
-            // Not sent at first, because it would let a proxy compress other objects.
+            // The first request omits this header, because it would let a proxy compress other
+            // objects.
             Ok(response) if response.was_decompressed() => {
                 drop(response);
                 self.header("accept-encoding", "gzip").read().await
@@ -116,16 +120,18 @@ impl Request {
         }
     }
 
-    /// Sends it with a small body. It must be idempotent, because it is repeated after throttling.
+    /// Sends the request with a small body. The request must be idempotent, because it is retried
+    /// after throttling.
     ///
     /// # Errors
-    /// Any status but 2xx is one.
+    /// Any status other than 2xx is an error.
     #[boxed]
     pub async fn send_document(self, document: Bytes) -> Result<Response, Error> {
         self.retried(Some(document)).await
     }
 
-    /// The 400 of a HEAD has no code. A GET shows whether it means throttling, an expired key or a refusal.
+    /// Sends a read. A 400 response to a HEAD has no error code, so a GET finds out whether it
+    /// means throttling, an expired key or a rejected request.
     async fn read(&self) -> Result<Response, Error> {
         match self.retried(None).await {
             Err(error) if self.method == Method::HEAD && error.status() == Some(400) => {
@@ -163,7 +169,7 @@ impl Request {
                     | Error::Expired,
                     _,
                 ) => return Err(error),
-                // Not after a timeout, which would multiply the wait.
+                // Don't retry after a timeout, which would multiply the wait.
                 (_, Some(ms)) if error.is_transient() && began.elapsed().as_secs() < 4 => {
                     sleep(Duration::from_millis(*ms)).await;
                 }
@@ -172,16 +178,17 @@ impl Request {
         }
     }
 
-    /// Sends it once, with a body of `len` bytes.
+    /// Sends the request once, with a body of `len` bytes.
     ///
     /// # Errors
-    /// Any status but 2xx is one.
+    /// Any status other than 2xx is an error.
     #[boxed]
     pub async fn send_body(self, len: u64, body: Body) -> Result<Response, Error> {
         self.exchange(Some(len), body).await
     }
 
-    /// Waits here and not in a transport, so that a wrapper's checks come after the wait.
+    /// Sends one attempt. The backoff wait is here and not in a transport, so that a transport
+    /// wrapper's checks run after it.
     async fn exchange(&self, len: Option<u64>, body: Body) -> Result<Response, Error> {
         let Client {
             backoff,
@@ -232,8 +239,8 @@ impl Request {
 }
 
 impl Response {
-    /// Whether the service has unpacked an object that it stores with gzip. A weak ETag also shows a changed body,
-    /// except that of a listing, which has no date.
+    /// Returns whether the service decompressed an object that it stores with gzip. A weak ETag
+    /// also indicates a changed body, except on a listing, which has no `Last-Modified`.
     fn was_decompressed(&self) -> bool {
         self.header("content-encoding").is_none()
             && (self.header("x-goog-stored-content-encoding") == Some("gzip")
@@ -241,13 +248,13 @@ impl Response {
                     && self.header("last-modified").is_some())
     }
 
-    /// A header, if it is ASCII.
+    /// Returns a header's value, if it is ASCII.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// A header that is a number.
+    /// Returns a header's value as a number.
     #[must_use]
     pub fn number(&self, name: &str) -> Option<u64> {
         self.header(name)?.parse().ok()
@@ -256,7 +263,8 @@ impl Response {
     /// Reads the body as a document.
     ///
     /// # Errors
-    /// Also for an `Error` document, which CompleteMultipartUpload can send after its 200.
+    /// The body can't be read, or is an `Error` document, which CompleteMultipartUpload can send
+    /// after status 200.
     #[boxed]
     pub async fn text(self) -> Result<String, Error> {
         let text = read_text(self.body).await?;
@@ -284,7 +292,7 @@ pub(crate) async fn read_text(mut body: Body) -> Result<String, Error> {
     String::from_utf8(bytes).map_err(|_| Error::invalid("the response is not UTF-8"))
 }
 
-/// The status that an error inside a 200 would have had.
+/// Returns the HTTP status that corresponds to an error code inside a 200 response.
 fn status_of(code: &str) -> StatusCode {
     match code {
         "EntityTooSmall" | "InvalidPart" | "InvalidPartOrder" => StatusCode::BAD_REQUEST,

@@ -18,15 +18,15 @@ pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// An access key.
 #[derive(Clone)]
 pub struct Key {
-    /// Its public half.
+    /// The access key id.
     pub access_key: String,
-    /// Its secret.
+    /// The secret access key.
     pub secret_key: String,
 }
 
 /// The inputs of a signature, besides the request's method and headers.
 pub struct Signing<'a> {
-    /// The encoded path and query. It needs a host unless the request has the header.
+    /// The encoded path and query. It must include the host unless the request has a `Host` header.
     pub url: &'a str,
     /// The body's SHA-256 in hex, or a name such as [`UNSIGNED_PAYLOAD`].
     pub payload_hash: &'a str,
@@ -34,15 +34,15 @@ pub struct Signing<'a> {
     pub service: &'a str,
     /// The server's region.
     pub region: &'a str,
-    /// The time by the server's clock.
+    /// The current time on the server's clock.
     pub now: SystemTime,
 }
 
 impl Key {
-    /// Signs the headers that `request` has so far.
+    /// Signs `request`, covering the headers that it has so far.
     ///
     /// # Errors
-    /// `Invalid` for the URL, or for a key or region that a header can't hold.
+    /// `Invalid` for a malformed URL, or for a key or region that is not a valid header value.
     pub fn sign<B>(&self, request: &mut Request<B>, signing: &Signing<'_>) -> Result<(), Error> {
         let mut settings = SigningSettings::default();
         settings.percent_encoding_mode = PercentEncodingMode::Single;

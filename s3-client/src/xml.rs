@@ -36,10 +36,10 @@ pub fn texts(document: &str, root: &str, name: &str) -> Result<Vec<String>, Erro
         .collect())
 }
 
-/// The keys and values of a `Tagging` document.
+/// Returns the keys and values of a `Tagging` document.
 ///
 /// # Errors
-/// `Invalid`.
+/// `Invalid` unless the text is a `Tagging` document.
 pub fn tags(document: &str) -> Result<Vec<(String, String)>, Error> {
     let document = parse(document, "Tagging")?;
     let tags = document

@@ -1,5 +1,5 @@
-//! `holdfast admin certs`: makes what the processes of a cluster prove themselves with. Works on a folder
-//! and needs no server: [`folder`] says what is in it.
+//! `holdfast admin certs`: creates the certificates and secrets with which a cluster's processes
+//! authenticate. It works on a folder and needs no server. [`folder`] describes the contents.
 
 pub(crate) mod folder;
 mod holder;
@@ -103,7 +103,7 @@ enum ReplaceCommand {
     Finish,
 }
 
-/// Runs one command. Gives what to tell: what was done, and what is to be done next.
+/// Runs one command. Returns the message for the user: what was done, and the next step.
 pub(super) fn run(args: &CertsArgs, as_json: bool) -> anyhow::Result<String> {
     let named = args.folder.clone().unwrap_or_else(|| DEFAULT_FOLDER.into());
     let is_planned = args.folder.is_none() && !named.exists() && Path::new(PLANNED_FOLDER).exists();
@@ -140,7 +140,8 @@ pub(super) fn run(args: &CertsArgs, as_json: bool) -> anyhow::Result<String> {
     }
 }
 
-/// How changed files reach the machines, where that is not a plain copy.
+/// Returns instructions for delivering changed files to the machines, if a plain copy is not the
+/// way.
 fn delivery(path: &Path, folder: &CertsFolder) -> anyhow::Result<String> {
     let mut text = String::new();
     if let Some(out) = path.parent().filter(|it| it.join("plan.toml").exists()) {
@@ -233,7 +234,7 @@ fn revoke(folder: &CertsFolder, target: &str) -> anyhow::Result<String> {
             "This folder has no certificate for {target}: check the name with `holdfast admin certs list`.\n"
         ));
     }
-    // A thief of one of a machine's keys has the other too.
+    // Both keys of a machine are in one folder, so they are stolen together.
     for holder in &holders {
         let partner = |it: &&Holder| it.folder == holder.folder && it.peer != holder.peer;
         if let Some(partner) = holders.iter().find(partner)
@@ -279,7 +280,7 @@ struct CertificateView {
     peer: String,
     /// `None` for a process that has only a key.
     serial: Option<String>,
-    /// In seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     ends: Option<i64>,
     state: &'static str,
     /// The folder to copy; `None` for the authority.
@@ -359,5 +360,5 @@ fn now() -> i64 {
 }
 
 const DEFAULT_FOLDER: &str = "holdfast-certs";
-/// Where `holdfast cluster init` puts it by default.
+/// The default location of the folder that `holdfast cluster init` creates.
 const PLANNED_FOLDER: &str = "holdfast-cluster/certs";

@@ -24,7 +24,7 @@ use crate::start::{ACCESS_KEY, SECRET_KEY, read_root_key, root_key_file};
 
 type Variables = BTreeMap<String, String>;
 
-/// What this machine says about its server.
+/// The local settings from which the server and a key are found.
 pub(super) struct Local<'a> {
     args: &'a ConnectionArgs,
     variables: Variables,
@@ -32,12 +32,12 @@ pub(super) struct Local<'a> {
     service: Option<Service>,
 }
 
-/// A server's configuration file, and the file `environment` beside it that systemd reads.
+/// A server's configuration file, and the `environment` file next to it that systemd reads.
 struct Service {
     config: Config,
     environment_file: PathBuf,
     variables: Variables,
-    /// Whether it is the package's, which the user did not name.
+    /// Whether this is the package's default configuration, used because the user named none.
     is_implied: bool,
     /// Why one of the two files could not be used.
     problems: Vec<String>,
@@ -62,7 +62,8 @@ impl<'a> Local<'a> {
         let has_own_store = args.data.is_some() || root_key_file(&default_data).exists();
         let service = match &args.config {
             Some(file) => {
-                // HOLDFAST_CONFIG may be meant for a server in another container. A flag is meant for this command.
+                // Fail on an invalid file only if a flag named it. HOLDFAST_CONFIG may be meant for
+                // a server in another container.
                 if variables.get("HOLDFAST_CONFIG").map(Path::new) != Some(file) {
                     Config::read(file)?;
                 }
@@ -79,8 +80,8 @@ impl<'a> Local<'a> {
         })
     }
 
-    /// The endpoint that was given, or else the admin listener of this machine's server.
-    /// Where a file says which certificates are trusted, the one in `also` is trusted too.
+    /// Returns the given endpoint, or else the admin listener of this machine's server. If the
+    /// trusted certificates come from a file, the certificate in `also` is trusted too.
     pub(super) fn endpoint_trusting(&self, also: Option<&Path>) -> anyhow::Result<Endpoint> {
         let ca_file = self.args.ca_file.as_deref();
         let endpoint =
@@ -106,7 +107,8 @@ impl<'a> Local<'a> {
     /// The listener's URL, and its certificate if it has HTTPS.
     fn listener(&self, is_open: impl FnOnce(SocketAddr) -> bool) -> (String, Option<PathBuf>) {
         let (mut address, mut certificate) = self.listener_of(self.service.as_ref());
-        // A key in the environment may be that of a second server, which runs beside the package's.
+        // A key in the environment may belong to a second server that runs alongside the packaged
+        // one.
         let is_implied = self.service.as_ref().is_some_and(|it| it.is_implied);
         if is_implied && self.variables.contains_key(ACCESS_KEY) {
             let other = self.listener_of(None);
@@ -131,7 +133,7 @@ impl<'a> Local<'a> {
         (reachable(address), tls.cert)
     }
 
-    /// The first key that is found.
+    /// Returns the first key that is found.
     pub(super) fn credentials(&self) -> anyhow::Result<Credentials> {
         let mut problems = Vec::new();
         let source = format!("{ACCESS_KEY} and {SECRET_KEY}");
@@ -165,7 +167,7 @@ impl<'a> Local<'a> {
                 }
             }
         }
-        // Late, because they are often the key of another service.
+        // The AWS variables come late, because they often hold the key of another service.
         if let Some(key) = pair(&self.variables, AWS)? {
             let source = format!("{} ({})", AWS.join(" and "), problems.join("; "));
             let token = self.variables.get("AWS_SESSION_TOKEN").cloned();

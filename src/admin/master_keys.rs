@@ -74,7 +74,8 @@ fn export(args: &ExportArgs, data: &Path, as_json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The keys in a data folder, on the drives that it leads to, and on those in `folders`.
+/// Reads the keys in a data folder, on the drives that it refers to, and on the drives in
+/// `folders`.
 pub(super) fn stored_keys(data: &Path, folders: &[PathBuf]) -> anyhow::Result<StoredKeys> {
     let mut found = identities(data)?;
     for folder in folders {

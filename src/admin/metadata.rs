@@ -1,4 +1,5 @@
-//! `holdfast admin metadata`: backups while it is served, and what is done with one while it is not.
+//! `holdfast admin metadata`: backups of a running store, and offline commands such as verify and
+//! restore.
 
 mod access;
 mod take_over;
@@ -153,7 +154,8 @@ async fn restore_into(
     let content = open(&args.file)?;
     let is_into_postgres = args.into.is_some();
     let root = data;
-    // Held to the end: nobody serves it meanwhile. The metadata of a cluster goes without.
+    // The lock is held to the end, so that no server starts meanwhile. A cluster's metadata needs
+    // no data folder.
     let mut data = match root.exists() || !is_into_postgres {
         true => Some(DataFolder::take(root)?),
         false => None,
@@ -188,7 +190,8 @@ async fn restore_into(
     })
     .await?;
     progress.stop();
-    // From now on a start asks for this database and for no other. Only a cluster has nodes.
+    // Record the restored database, so that later starts accept no other. Only a cluster's metadata
+    // has nodes.
     let mut tables = restored.info.tables.iter();
     let is_of_cluster = tables.any(|(name, rows, _)| name == "nodes" && *rows > 0);
     if let (Some(cluster), false) = (restored.info.cluster, is_of_cluster) {

@@ -1,7 +1,8 @@
-//! A backup that was put into a bucket, read off the drives without any metadata.
+//! Reads a metadata backup that was stored in a bucket directly from the drives, without any
+//! metadata.
 //!
-//! Its slip says of which blobs it is; where their fragments lie, and in which layout, the drives
-//! say. Nothing is changed on them.
+//! The backup's manifest lists its blobs. The location and layout of their fragments are found by
+//! searching the drives. Nothing on the drives is changed.
 
 pub(super) mod command;
 mod nodes;
@@ -35,9 +36,9 @@ use crate::start::{DataFolder, closed_shelves, look};
 
 /// The drives of a store whose metadata is lost.
 pub(super) enum Drives {
-    /// Below a data folder, which nobody else has meanwhile.
+    /// Drives below a data folder, which stays locked meanwhile.
     Here(DataFolder),
-    /// On storage nodes.
+    /// Drives on storage nodes.
     OnNodes(Nodes),
 }
 
@@ -63,7 +64,7 @@ impl Drives {
         )
     }
 
-    /// What they say of backups.
+    /// Reads the backup manifests from the drives.
     pub(super) async fn slips(&self) -> anyhow::Result<Slips> {
         let shelves = match self {
             Self::Here(data) => closed_shelves(data, ShelfFolder::Backups).await?,
@@ -72,7 +73,7 @@ impl Drives {
         Ok(tokio::task::spawn_blocking(move || Slips::read(&shelves)).await?)
     }
 
-    /// Their files of PostgreSQL's journal.
+    /// Returns the drives' files of the PostgreSQL journal, and a survey of them.
     async fn journal(&self) -> anyhow::Result<(Arc<dyn JournalStore>, Survey)> {
         let (drives, files): (_, Arc<dyn JournalStore>) = match self {
             Self::Here(data) => {
@@ -106,7 +107,7 @@ impl Drives {
     }
 }
 
-/// Reads a backup into a new file, which gets its name when it is whole and durable.
+/// Reads a backup into a new file, which gets its final name once it is complete and durable.
 pub(super) async fn backup_from_drives(
     drives: &Drives,
     slip: &Slip,
@@ -152,11 +153,11 @@ pub(super) async fn backup_from_drives(
         .with_context(|| format!("can't create {}", to.display()))
 }
 
-/// A run locks its partial file, so that another run can tell it from a leftover. A file system without locks does not
-/// prevent a recovery.
+/// Creates the partial output file and locks it, so that another run can distinguish it from a
+/// leftover. A file system without locks does not prevent a recovery.
 pub(super) fn create_output(to: &Path) -> anyhow::Result<NewFile> {
     let partial = to.with_added_extension("partial");
-    // Orders runs that start at the same moment.
+    // This lock serializes runs that start at the same moment.
     let _folder = File::open(to.with_file_name(".")).inspect(|it| drop(it.lock()));
     if let Ok(Err(TryLockError::WouldBlock)) = File::open(&partial).map(|it| it.try_lock_shared()) {
         bail!(
@@ -172,7 +173,7 @@ pub(super) fn create_output(to: &Path) -> anyhow::Result<NewFile> {
         .with_context(|| format!("can't write {}", partial.display()))
 }
 
-/// Drives without metadata.
+/// Reads blobs from the drives without metadata.
 struct Source {
     store: Arc<dyn FragmentStore>,
     blobs: Blobs,
@@ -180,7 +181,8 @@ struct Source {
 }
 
 impl Source {
-    /// Appends a piece's content to `file`. Of several generations any that can be read serves.
+    /// Appends a piece's content to `file`. If the blob has several generations, any readable one
+    /// is used.
     async fn read(&self, piece: &SlipPiece, file: &mut File) -> anyhow::Result<()> {
         let key = self.key(piece)?;
         let begin = file.stream_position()?;
@@ -238,12 +240,12 @@ impl Source {
             .map_err(|_| anyhow::anyhow!("its wrapped key is damaged"))
     }
 
-    /// Where a blob is, newest generation first, as far as enough fragments are there.
+    /// Returns the blob's locations that have enough fragments, newest generation first.
     async fn locate(&self, blob: BlobId) -> Vec<BlobLocation> {
         let mut found: BTreeMap<(Region, Generation), Vec<(FragmentIndex, DriveId)>> =
             BTreeMap::new();
         for drive in self.store.drives() {
-            // What a drive can't tell is looked for on the others.
+            // Skip a drive that can't be listed. The others may have enough fragments.
             for id in self.fragments(drive.id, blob).await.unwrap_or_default() {
                 let place = found.entry((id.region, id.generation)).or_default();
                 place.push((id.index, drive.id));
@@ -296,7 +298,7 @@ impl Source {
         None
     }
 
-    /// The fragments of a blob on a drive.
+    /// Lists a blob's fragments on a drive.
     async fn fragments(&self, drive: DriveId, blob: BlobId) -> anyhow::Result<Vec<FragmentId>> {
         let mut after = just_before(blob)?;
         let mut found = Vec::new();
@@ -319,7 +321,7 @@ impl Source {
     }
 }
 
-/// An id that all fragments of a blob come after.
+/// Returns an id that sorts just before all fragments of a blob.
 fn just_before(blob: BlobId) -> anyhow::Result<FragmentId> {
     let before = u128::from_be_bytes(*blob.as_bytes()).saturating_sub(1);
     Ok(FragmentId {
@@ -343,7 +345,7 @@ where
     Ok(())
 }
 
-/// Fragments that are listed at once.
+/// Fragments per list request.
 const PAGE: usize = 64;
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! `holdfast admin metadata move`: a stopped store's metadata goes to PostgreSQL or back, or the store into a
-//! cluster. The steps are in `start/relocation.rs`; what is asked and said is here.
+//! `holdfast admin metadata move`: moves a stopped store's metadata to PostgreSQL or back, or
+//! converts the store into a cluster. The steps are in `start/relocation.rs`. This module has the
+//! arguments and the output.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -39,14 +40,14 @@ pub(crate) struct MoveArgs {
     address: Option<NodeAddress>,
 }
 
-/// What was done, for programs.
+/// The result, as JSON output.
 #[derive(Debug, Default, Serialize)]
 struct Done {
-    /// Rows that were copied; `None`: an earlier try had done that.
+    /// Number of rows copied; `None` if an earlier attempt had already copied them.
     rows: Option<u64>,
-    /// What was there before, and what is left of the old database.
+    /// The databases that were moved aside: the destination's previous content, and the source.
     set_aside: Vec<String>,
-    /// The storage node that has the drives now.
+    /// The storage node that now owns the drives.
     node: Option<NodeView>,
 }
 
@@ -60,13 +61,13 @@ struct NodeView {
     shared_disk: bool,
 }
 
-/// Moves, and says what it does.
+/// Runs the move and prints each step.
 pub(super) async fn run(args: MoveArgs, data: &Path, as_json: bool) -> anyhow::Result<()> {
     let node = new_node(&args)?;
     if !has_store(data) {
         bail!("there is no store in {}", data.display());
     }
-    // Held to the end: nobody serves it meanwhile.
+    // The lock is held to the end, so that no server starts meanwhile.
     let data = DataFolder::take(data)?;
     let rows = Rows::default();
     let progress = show(rows.clone(), as_json);
@@ -188,7 +189,7 @@ fn view(it: HandedOver) -> NodeView {
     }
 }
 
-/// What has to be written into which configuration.
+/// Returns instructions for configuring each process of the new cluster.
 fn cluster(it: &HandedOver, url: &PostgresUrl, data: &Path) -> String {
     let HandedOver {
         region,

@@ -1,4 +1,4 @@
-//! What a bench can be told, and that it makes sense.
+//! The arguments of `holdfast bench`, and their validation.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -143,7 +143,7 @@ pub(crate) enum Workload {
     Mixed,
 }
 
-/// Shares of a mixed workload, of the sum of all.
+/// The relative weights of the operations in a mixed workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Mix {
     pub(crate) get: u32,
@@ -153,7 +153,7 @@ pub(crate) struct Mix {
 }
 
 impl BenchArgs {
-    /// The sizes, or the workload's default.
+    /// Returns the object sizes, or the workload's default.
     pub(crate) fn sizes(&self) -> Vec<u64> {
         match (self.size.as_slice(), self.workload) {
             ([], Workload::Range | Workload::Multipart) => vec![64 << 20],
@@ -162,7 +162,7 @@ impl BenchArgs {
         }
     }
 
-    /// When to stop if the count does not say it.
+    /// Returns the time limit. The default applies only if no count is given.
     pub(crate) fn duration(&self) -> Option<Duration> {
         match (self.duration, self.count) {
             (None, None) => Some(DEFAULT_DURATION),
@@ -170,7 +170,7 @@ impl BenchArgs {
         }
     }
 
-    /// What clap can't check.
+    /// Validates the combinations of arguments that clap can't check.
     pub(crate) fn check(&self) -> Result<(), String> {
         let sizes = self.sizes();
         match self.workload {
@@ -198,7 +198,7 @@ impl BenchArgs {
     }
 }
 
-/// Bytes a second, of `256kbit`, `1.5Mbit/s`, `10KiB/s`.
+/// Parses a rate such as `256kbit`, `1.5Mbit/s` or `10KiB/s` into bytes per second.
 fn stream_rate(text: &str) -> Result<NonZeroU64, String> {
     let text = text.strip_suffix("/s").unwrap_or(text);
     let bytes = match text.strip_suffix("bit") {
@@ -220,7 +220,7 @@ fn stream_rate(text: &str) -> Result<NonZeroU64, String> {
     })
 }
 
-/// A duration of a millisecond to 30 days.
+/// Parses a duration between a millisecond and 30 days.
 fn duration(text: &str) -> Result<Duration, String> {
     match units::duration(text)? {
         duration if duration.as_millis() == 0 => Err("must be at least 1ms".to_owned()),
@@ -229,7 +229,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Characters that mean themselves in a path, a query and XML.
+/// Parses a key prefix. Accepts only characters that need no escaping in a path, a query or XML.
 fn prefix(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._/".contains(c);
     let text = text.trim_end_matches('/');
@@ -242,7 +242,7 @@ fn prefix(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// `get=45,put=15`; what is not named has no share.
+/// Parses a mix such as `get=45,put=15`. Operations that are not named have weight 0.
 fn mix(text: &str) -> Result<Mix, String> {
     let mut mix = Mix::default();
     let mut named = BTreeSet::new();
@@ -277,7 +277,7 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3600);
 const MIN_PART_LEN: u64 = 5 << 20;
 const MAX_PARTS: u64 = 10_000;
-/// Leaves room for size and number below the 1024 bytes of a key.
+/// Leaves space for the size and the number within the 1024 bytes of a key.
 const MAX_PREFIX_LEN: usize = 512;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! One connection to an S3 endpoint, and signed requests over it, one after the other.
+//! One connection to an S3 endpoint, which sends signed requests sequentially.
 //!
-//! Straight on hyper's HTTP/1.1 connection: a pool and its locks would be measured too. A
-//! connection that failed, or that the server closed, is opened again for the next request; what
-//! failed is never sent a second time, because a bench counts failures.
+//! It uses hyper's HTTP/1.1 connection directly, because a pool and its locks would distort the
+//! measurement. A connection that failed or was closed by the server is reopened for the next
+//! request. A failed request is never retried, because the benchmark counts failures.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -23,13 +23,13 @@ use sha2::{Digest, Sha256};
 use super::content::ContentBody;
 use super::throttle::Throttled;
 
-/// Where the bucket is and who asks for it.
+/// The bucket's address, and the credentials for it.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
-    /// `host:port`, as it is connected to.
+    /// The `host:port` to connect to.
     address: String,
     wire: Wire,
-    /// As it stands in `Host`.
+    /// The value of the `Host` header.
     host: String,
     /// The path of the bucket itself.
     bucket_path: String,
@@ -38,12 +38,12 @@ pub(crate) struct Endpoint {
     pub(crate) payload: PayloadSigning,
 }
 
-/// Whether bodies are signed by their hash.
+/// How request bodies are signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PayloadSigning {
     Unsigned,
     Hashed,
-    /// Unsigned chunks, and a CRC32 behind them.
+    /// Unsigned chunks, followed by a CRC32 trailer.
     Trailer,
 }
 
@@ -54,17 +54,17 @@ pub(crate) enum Addressing {
     VirtualHost,
 }
 
-/// A request that is yet to be signed.
+/// A request before signing.
 pub(crate) struct Call<'a> {
     pub(crate) method: Method,
-    /// The object, or none for the bucket.
+    /// The object's key, or `None` for a bucket request.
     pub(crate) key: Option<&'a str>,
-    /// `name=value` pairs, encoded, in order of their names.
+    /// Encoded `name=value` pairs, sorted by name.
     pub(crate) query: String,
-    /// The first and the last byte wanted.
+    /// The first and last byte to request.
     pub(crate) range: Option<(u64, u64)>,
     pub(crate) body: Outgoing,
-    /// The body's SHA-256, where it is to be signed by it.
+    /// The body's SHA-256, if the signature covers it.
     pub(crate) body_sha256: Option<String>,
 }
 
@@ -74,23 +74,23 @@ pub(crate) type Outgoing = Either<Full<Bytes>, ContentBody>;
 /// Why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The server answered with an error.
+    /// The server responded with an error.
     #[error("{status} {code}: {message}")]
     Refused {
         status: u16,
         code: String,
         message: String,
     },
-    /// The server answered with what is not so.
+    /// The response had incorrect content.
     #[error("{0}")]
     Wrong(String),
-    /// There was no answer, or not all of it.
+    /// There was no response, or an incomplete one.
     #[error("{0}")]
     NoAnswer(String),
 }
 
 impl Failure {
-    /// What it is counted under.
+    /// Returns the code under which the failure is counted.
     pub(crate) fn code(&self) -> &str {
         match self {
             Self::Refused { code, .. } => code,
@@ -103,12 +103,13 @@ impl Failure {
 /// A connection to one endpoint, opened when it is needed.
 pub(crate) struct Connection {
     endpoint: Arc<Endpoint>,
-    /// Bytes a second; `None`: as fast as possible.
+    /// Rate limit in bytes per second, or `None` for no limit.
     rate: Option<NonZeroU64>,
     sender: Option<http1::SendRequest<Outgoing>>,
 }
 
-/// Trusts the authority that the `root-key.env` of a cluster names, or else those of this machine.
+/// Returns a TLS configuration that trusts the authority in `HOLDFAST_CA_FILE`, which a cluster's
+/// `root-key.env` sets, or else the system's authorities.
 fn tls(host: &str) -> anyhow::Result<Wire> {
     let trust = match std::env::var_os("HOLDFAST_CA_FILE").filter(|it| !it.is_empty()) {
         Some(file) => Trust::of_file(file.as_ref()).context("HOLDFAST_CA_FILE")?,
@@ -167,7 +168,7 @@ impl Endpoint {
         })
     }
 
-    /// The path of a request: keys consist of characters that mean themselves.
+    /// Returns a request's path. The benchmark's keys need no escaping.
     fn path(&self, key: Option<&str>) -> String {
         match key {
             Some(key) => format!("{}/{key}", self.bucket_path),
@@ -272,7 +273,7 @@ impl Connection {
         self.endpoint.payload
     }
 
-    /// Sends `call` and gives the answer's head once it is `expected`.
+    /// Sends `call` and returns the response if it has the `expected` status.
     pub(crate) async fn send(
         &mut self,
         call: Call<'_>,
@@ -286,12 +287,12 @@ impl Connection {
             self.sender = Some(sender);
             return Ok(answer);
         }
-        // The connection is not kept: the server may have answered before it had the whole body.
+        // Drop the connection, because the server may have responded before reading the entire
+        // body.
         Err(refusal(answer).await)
     }
 
-    /// The connection if it still is one, else a new one. It is taken out: only an exchange that
-    /// went well puts it back.
+    /// Takes the open connection, or opens a new one. Only a successful exchange puts it back.
     async fn sender(&mut self) -> Result<http1::SendRequest<Outgoing>, Failure> {
         if let Some(mut sender) = self.sender.take()
             && sender.ready().await.is_ok()
@@ -308,13 +309,13 @@ impl Connection {
         Ok(opened.map_err(|error| no_answer(&error))?.0)
     }
 
-    /// Forgets the connection: what it still carries belongs to an operation that failed.
+    /// Drops the connection, because any data still in flight belongs to a failed operation.
     pub(crate) fn close(&mut self) {
         self.sender = None;
     }
 }
 
-/// The rest of an answer, which is small.
+/// Reads a small response body.
 pub(crate) async fn small_body(answer: Response<Incoming>) -> Result<Bytes, Failure> {
     match Limited::new(answer.into_body(), MAX_SMALL_BODY_LEN)
         .collect()
@@ -327,7 +328,7 @@ pub(crate) async fn small_body(answer: Response<Incoming>) -> Result<Bytes, Fail
     }
 }
 
-/// The text of the first element `name`, which has no attributes.
+/// Returns the text of the first element `name`, which must have no attributes.
 pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(text, _)| text)
@@ -353,9 +354,9 @@ async fn refusal(answer: Response<Incoming>) -> Failure {
     }
 }
 
-/// What answers that are not so are counted under.
+/// The code under which incorrect responses are counted.
 pub(crate) const WRONG: &str = "(wrong answer)";
-/// A page of 1,000 keys of 1,024 bytes, each encoded, is below.
+/// Large enough for a page of 1,000 encoded keys of 1,024 bytes.
 const MAX_SMALL_BODY_LEN: usize = 8 << 20;
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(5);
 

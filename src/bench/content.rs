@@ -1,11 +1,11 @@
-//! What the objects are made of: bytes that follow from key and length alone, so that any reader
-//! can check any byte of them, and that cost the client next to nothing.
+//! Generates object content from the key and length alone, so that any reader can check any byte at
+//! almost no cost to the client.
 //!
-//! An object is a stamp of 32 bytes (a magic, the length, the key's fingerprint) and then a window
-//! into one shared pattern of pseudo-random bytes, wrapping around; where the window begins follows
-//! from the fingerprint. The pattern's length is a prime, so that blocks which change places, at
-//! any distance that a store might be wrong by, do not fit. Bodies are slices of the pattern:
-//! nothing is copied to send them, and a comparison is all it takes to check them.
+//! An object is a 32-byte header (a magic, the length and the key's fingerprint), followed by a
+//! window into one shared, cyclic pattern of pseudo-random bytes. The fingerprint determines where
+//! the window starts. The pattern's length is prime, so swapped blocks are detected at any distance
+//! by which a store might plausibly be off. Bodies are slices of the pattern, so sending needs no
+//! copy and checking needs only a comparison.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use sha2::{Digest, Sha256};
 
-/// The bytes that all objects are cut from.
+/// The pseudo-random bytes of which all objects are slices.
 #[derive(Debug, Clone)]
 pub(crate) struct Pattern(Bytes);
 
@@ -34,7 +34,7 @@ impl Pattern {
         Self(Bytes::from(bytes))
     }
 
-    /// What the object `key` of `len` bytes consists of.
+    /// Returns the content of the object `key` with `len` bytes.
     pub(crate) fn object(&self, key: &str, len: u64) -> Content {
         let digest = Sha256::digest(key.as_bytes());
         let fingerprint: [u8; 8] = digest[..8].try_into().expect("a SHA-256 has 32 bytes");
@@ -56,7 +56,7 @@ impl Pattern {
 pub(crate) struct Content {
     pattern: Bytes,
     stamp: Arc<[u8; STAMP_LEN]>,
-    /// Where in the pattern the object's byte 0 would be.
+    /// The offset in the pattern that corresponds to byte 0 of the object.
     begins_at: u64,
     len: u64,
 }
@@ -82,7 +82,7 @@ impl Content {
         hex::encode(hasher.finalize())
     }
 
-    /// The next piece of `rest`, which it is taken off.
+    /// Returns the next piece of the range `rest`, and advances the range.
     fn take(&self, rest: &mut Range<u64>) -> Option<Bytes> {
         if rest.is_empty() {
             return None;
@@ -100,7 +100,7 @@ impl Content {
         Some(piece)
     }
 
-    /// Checks what arrives of the bytes in `range`.
+    /// Returns a checker for the received bytes of `range`.
     pub(crate) fn check(&self, range: Range<u64>) -> Check<'_> {
         Check {
             content: self,
@@ -109,7 +109,7 @@ impl Content {
     }
 }
 
-/// Compares arriving bytes with what they must be.
+/// Compares received bytes with the expected content.
 #[derive(Debug)]
 pub(crate) struct Check<'a> {
     content: &'a Content,
@@ -117,7 +117,7 @@ pub(crate) struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// The next bytes that arrived; fails with what is wrong about them.
+    /// Checks the next received bytes. The error describes the mismatch.
     pub(crate) fn next(&mut self, mut arrived: &[u8]) -> Result<(), String> {
         while !arrived.is_empty() {
             let mut within = self.rest.start
@@ -140,7 +140,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// All that arrived was right; was it all?
+    /// Checks that all expected bytes were received.
     pub(crate) fn end(&self) -> Result<(), String> {
         if self.rest.is_empty() {
             Ok(())
@@ -158,12 +158,12 @@ impl Check<'_> {
 pub(crate) struct ContentBody {
     content: Content,
     rest: Range<u64>,
-    /// All frames of a body in chunks; `rest` is then empty.
+    /// All frames of a chunked body. If there are any, `rest` is empty.
     framed: VecDeque<Bytes>,
 }
 
 impl ContentBody {
-    /// Turns it into `aws-chunked` with a CRC32 in the trailer. Returns the length that it had.
+    /// Converts the body to `aws-chunked` with a CRC32 trailer. Returns the decoded length.
     pub(crate) fn add_trailer(&mut self) -> u64 {
         let len = self.rest.end - self.rest.start;
         let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32IsoHdlc);
@@ -212,8 +212,8 @@ impl Body for ContentBody {
     }
 }
 
-/// The next of a sequence of well mixed numbers.
-/// Source: Steele, Lea, Flood, "Fast splittable pseudorandom number generators" (2014).
+/// Returns the next number of a SplitMix64 sequence. Source: Steele, Lea, Flood, "Fast splittable
+/// pseudorandom number generators" (2014).
 pub(crate) fn split_mix(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mut mixed = *state;
@@ -224,13 +224,13 @@ pub(crate) fn split_mix(state: &mut u64) -> u64 {
 
 /// The first prime above 4 MiB.
 const PATTERN_LEN: usize = 4_194_319;
-/// Large enough to cost few calls, small enough to go into a socket's buffer.
+/// Maximum frame size: large enough to need few calls, small enough to fit a socket's buffer.
 const PIECE_LEN: usize = 256 << 10;
-/// As long as botocore's chunks.
+/// The chunk size of botocore.
 const CHUNK_LEN: u64 = 1 << 20;
 const STAMP_LEN: usize = 32;
 const MAGIC: &[u8; 16] = b"holdfast-bench-1";
-/// Part of the format: objects of one run are checked by the next.
+/// Must not change, because one run checks the objects of an earlier run.
 const PATTERN_SEED: u64 = 0x686f_6c64_6661_7374;
 
 #[cfg(test)]
@@ -268,7 +268,8 @@ mod tests {
         );
         let longer = bytes_of(&pattern.object("k", 100_001), 0..100_000);
         assert_ne!(one, longer, "the stamp knows the length");
-        // Kept, so that a later version can check the objects of an earlier one.
+        // The content must stay stable, so that a later version can check the objects of an earlier
+        // one.
         assert_eq!(
             pattern.object("k", 100_000).sha256_hex(0..100_000),
             hex::encode(Sha256::digest(&one))

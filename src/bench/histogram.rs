@@ -52,7 +52,8 @@ impl Histogram {
         self.sum_us.checked_div(self.count()).unwrap_or(0)
     }
 
-    /// The value that `per_mille` thousandths of all values do not exceed. 0 if there is none.
+    /// Returns the value that `per_mille` thousandths of all values do not exceed, or 0 if there
+    /// are no values.
     pub(crate) fn percentile_us(&self, per_mille: u32) -> u64 {
         let quantile = f64::from(per_mille) / 1000.0;
         self.counts.value_at_quantile(quantile).min(self.max_us)

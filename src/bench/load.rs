@@ -1,5 +1,5 @@
-//! Many workers, each with a connection of its own, carry out operations until the count or the
-//! time is reached, or somebody says stop. What is under way then is finished and counted.
+//! Runs operations on many workers, each with its own connection, until the count or time limit is
+//! reached or the user interrupts. Operations in progress are then finished and counted.
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::operation::Operator;
 use super::progress;
 use super::stats::Stats;
 
-/// What all workers of one run share.
+/// The state shared by all workers of one run.
 pub(crate) struct Load {
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) pattern: Pattern,
@@ -27,9 +27,9 @@ pub(crate) struct Load {
     pub(crate) part_len: u64,
     pub(crate) page: u64,
     pub(crate) concurrency: u16,
-    /// Operations a second; `None`: as many as can be.
+    /// Operations per second, or `None` for no limit.
     pub(crate) rate: Option<NonZeroU32>,
-    /// Bytes a second of each connection; `None`: as many as can be.
+    /// Bytes per second on each connection, or `None` for no limit.
     pub(crate) stream_rate: Option<NonZeroU64>,
     /// How long each download is paused.
     pub(crate) pause: Option<Duration>,
@@ -44,7 +44,7 @@ pub(crate) struct Until {
     pub(crate) duration: Option<Duration>,
 }
 
-/// What can be seen while it runs.
+/// Live counters of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     begun: AtomicU64,
@@ -54,10 +54,10 @@ pub(crate) struct Counters {
     stopped: AtomicBool,
 }
 
-/// What came of it.
+/// The result of a run.
 pub(crate) struct Outcome {
     pub(crate) stats: Stats,
-    /// From the first request to the last answer.
+    /// The time from the first request to the last response.
     pub(crate) took: Duration,
     /// How many object numbers may have been used.
     pub(crate) used: u64,
@@ -132,7 +132,7 @@ impl Load {
         stats
     }
 
-    /// How long an operation may take, with the time that it is slowed down on purpose.
+    /// Returns the timeout of an operation, including deliberate throttling and pauses.
     fn deadline(&self) -> Duration {
         let throttled = self
             .stream_rate
@@ -140,7 +140,8 @@ impl Load {
         OPERATION_DEADLINE + Duration::from_secs(2 * throttled) + self.pause.unwrap_or_default()
     }
 
-    /// When the operation's latency begins: time that it has waited for a free connection counts.
+    /// Waits until the operation is due. Returns the start time for its latency, which includes any
+    /// wait for a free connection.
     async fn wait_until_due(&self, number: u64, began: Instant) -> Instant {
         let Some(rate) = self.rate else {
             return Instant::now();
@@ -153,7 +154,7 @@ impl Load {
         Instant::now()
     }
 
-    /// The number of the next operation, unless it is time to stop.
+    /// Returns the number of the next operation, or `None` if it is time to stop.
     fn next(&self, began: Instant) -> Option<u64> {
         let counters = &self.counters;
         let is_over = self
@@ -170,7 +171,7 @@ impl Load {
             .then_some(number)
     }
 
-    /// A run in which nothing goes well is not worth its time.
+    /// Counts a failure, and stops a run in which no operation succeeds.
     fn failed(&self) {
         let failed = self.counters.failed.fetch_add(1, Ordering::Relaxed) + 1;
         if failed >= HOPELESS && self.counters.done.load(Ordering::Relaxed) == 0 {
@@ -179,9 +180,9 @@ impl Load {
     }
 }
 
-/// Of a whole operation: an upload of 5 TiB in parts would be no benchmark.
+/// Timeout for an entire operation, including all parts of a multipart upload.
 const OPERATION_DEADLINE: Duration = Duration::from_secs(600);
-/// So that an endpoint which is down is not asked a hundred thousand times a second.
+/// Avoids sending a hundred thousand requests per second to an endpoint that is down.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-/// Failures without a success after which a run gives up.
+/// Number of failures without any success after which a run stops.
 const HOPELESS: u64 = 100;

@@ -1,5 +1,5 @@
-//! Which objects there are, and which one is next: in turn, at random, each once, or as a mix that
-//! never meets an object which is just being deleted.
+//! Names the objects and chooses the next one: round-robin, at random, each once, or in a mix that
+//! never uses an object while it is being deleted.
 
 use parking_lot::Mutex;
 
@@ -18,7 +18,7 @@ pub(crate) struct Object {
 pub(crate) struct Objects {
     prefix: String,
     sizes: Vec<u64>,
-    /// How many there are to read: numbers from 0.
+    /// Number of objects available for reading, numbered from 0.
     pub(crate) count: u64,
 }
 
@@ -29,14 +29,14 @@ pub(crate) enum Step {
     Get(u64),
     /// The object and where the range begins.
     Range(u64, u64),
-    /// The object behind which the page begins.
+    /// The object after which the page begins.
     List(u64),
     Head(u64),
     Delete(u64),
     Multipart(u64),
 }
 
-/// Gives out what is to be done.
+/// Chooses the operations of a run.
 #[derive(Debug)]
 pub(crate) enum Chooser {
     /// All operations are of one kind.
@@ -44,7 +44,7 @@ pub(crate) enum Chooser {
     Mixed(Mix, Mutex<Pool>),
 }
 
-/// The objects of a mixed workload that nobody is working on.
+/// The objects of a mixed workload that no operation is using.
 #[derive(Debug)]
 pub(crate) struct Pool {
     at_rest: Vec<u64>,
@@ -74,7 +74,7 @@ impl Objects {
         }
     }
 
-    /// What the keys of all objects of one size begin with.
+    /// Returns the key prefix of all objects of one size.
     pub(crate) fn folder(&self, len: u64) -> String {
         format!("{}/{len}/", self.prefix)
     }
@@ -94,7 +94,7 @@ impl Chooser {
         }
     }
 
-    /// What operation `number` of the run does.
+    /// Returns the step for operation `number` of the run.
     pub(crate) fn choose(&self, number: u64, objects: &Objects, range_len: u64) -> Step {
         let mut random = number;
         let random = split_mix(&mut random);
@@ -117,7 +117,7 @@ impl Chooser {
         }
     }
 
-    /// The operation is over: its object may be worked on again, if there still is one.
+    /// Returns a finished operation's object to the pool, if the object still exists.
     pub(crate) fn done(&self, step: Step, went_well: bool) {
         let Self::Mixed(_, pool) = self else {
             return;
@@ -131,7 +131,8 @@ impl Chooser {
         pool.at_rest.push(number);
     }
 
-    /// How many numbers may have been used, of a run that began `operations`.
+    /// Returns how many object numbers may have been used by a run that started `operations`
+    /// operations.
     pub(crate) fn used(&self, operations: u64, objects: &Objects) -> u64 {
         match self {
             Self::One(Workload::Put | Workload::Multipart) => operations,
@@ -142,7 +143,7 @@ impl Chooser {
 }
 
 impl Pool {
-    /// A step of the kind that `random` falls on; a put while no object is at rest.
+    /// Returns a step of the kind that `random` selects, or a put if no object is available.
     fn choose(&mut self, mix: Mix, random: u64) -> Step {
         let [get, head, put, delete] = [mix.get, mix.head, mix.put, mix.delete].map(u64::from);
         let fell_on = (random >> 32) % (get + head + put + delete);

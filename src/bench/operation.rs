@@ -1,4 +1,4 @@
-//! The operations: each sends what S3 wants, and believes no answer that it has not checked.
+//! The benchmark's operations. Each sends its S3 requests and validates every response.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use super::content::{Content, Pattern};
 use super::objects::{Object, Objects, Step};
 use super::stats::{Kind, Stats};
 
-/// Carries out steps over one connection.
+/// Executes steps over one connection.
 pub(crate) struct Operator<'a> {
     pub(crate) connection: Connection,
     pub(crate) pattern: &'a Pattern,
@@ -27,7 +27,7 @@ pub(crate) struct Operator<'a> {
 }
 
 impl Step {
-    /// What the step is counted as.
+    /// Returns the kind under which the step is counted.
     pub(crate) fn kind(self) -> Kind {
         match self {
             Self::Put(_) => Kind::Put,
@@ -42,8 +42,8 @@ impl Step {
 }
 
 impl Operator<'_> {
-    /// Carries out `step` and gives the objects' bytes that were moved. Requests within a step are
-    /// recorded in `stats`, the step itself is not.
+    /// Executes `step` and returns the number of object bytes transferred. Requests within the step
+    /// are recorded in `stats`, but the step itself is not.
     pub(crate) async fn carry_out(
         &mut self,
         step: Step,
@@ -94,7 +94,7 @@ impl Operator<'_> {
         Ok(self.range_len)
     }
 
-    /// While a body is not polled, hyper reads no more of it.
+    /// Pauses a download. hyper stops reading a body while it is not polled.
     async fn pause(&mut self) {
         if let Some(pause) = self.pause {
             tokio::time::sleep(pause).await;
@@ -122,7 +122,7 @@ impl Operator<'_> {
         Ok(0)
     }
 
-    /// One page of what follows object `number`.
+    /// Lists one page of the keys after object `number`.
     async fn list(&mut self, number: u64) -> Result<u64, Failure> {
         let object = self.objects.object(number);
         let query = format!(
@@ -145,7 +145,8 @@ impl Operator<'_> {
         Ok(0)
     }
 
-    /// Begins an upload, sends its parts one after the other, completes it. A failed one is aborted.
+    /// Creates an upload, sends its parts sequentially and completes it. A failed upload is
+    /// aborted.
     async fn multipart(&mut self, object: &Object, stats: &mut Stats) -> Result<u64, Failure> {
         let call = Call::new(Method::POST, Some(&object.key)).query("uploads=".to_owned());
         let answer = self.connection.send(call, StatusCode::OK).await?;
@@ -158,7 +159,8 @@ impl Operator<'_> {
             self.connection.close();
             let call =
                 Call::new(Method::DELETE, Some(&object.key)).query(format!("uploadId={upload}"));
-            // What failed is told by `done`; parts that stay behind are the bucket's to expire.
+            // `done` reports the failure. If the abort fails too, the bucket must expire the
+            // leftover parts.
             self.connection
                 .send(call, StatusCode::NO_CONTENT)
                 .await
@@ -206,7 +208,7 @@ impl Operator<'_> {
         let answer = self.connection.send(call, StatusCode::OK).await?;
         let body = small_body(answer).await?;
         let xml = String::from_utf8_lossy(&body);
-        // S3 may say 200 before it knows.
+        // S3 may send status 200 and then report an error in the body.
         if element(&xml, "ETag").is_none() {
             return Err(match element(&xml, "Code") {
                 Some(code) => Failure::Refused {
@@ -220,7 +222,7 @@ impl Operator<'_> {
         Ok(object.len)
     }
 
-    /// `call` with the bytes in `range` as its body.
+    /// Returns `call` with the bytes in `range` as its body.
     fn sending<'c>(
         &self,
         call: Call<'c>,
@@ -256,8 +258,8 @@ async fn check_body(
     check.end().map_err(wrong)
 }
 
-/// A page is whole, has at least the keys that there must be and at most what was asked for, and
-/// begins with the right one.
+/// Checks that a page is complete, has between `at_least` and `at_most` keys, and begins with
+/// `first`.
 fn check_page(page: &str, at_least: u64, at_most: u64, first: &str) -> Result<(), Failure> {
     let keys = page.matches("<Key>").count() as u64;
     if !page.trim_end().ends_with("</ListBucketResult>") {

@@ -49,7 +49,7 @@ fn rates(before: Seen, now: Seen) -> String {
     line
 }
 
-/// How far it is: by count or by time, whichever will end it first.
+/// Returns the fraction done, by count or by time, whichever limit is nearer.
 fn share_done(now: Seen, until: Until) -> Option<f64> {
     let by_count = until
         .count
@@ -64,7 +64,7 @@ fn share_done(now: Seen, until: Until) -> Option<f64> {
     Some(share.clamp(0.0, 1.0))
 }
 
-/// The resolution of the share that is done.
+/// The resolution of the progress fraction.
 const STEPS: u64 = 1_000_000;
 
 #[cfg(test)]

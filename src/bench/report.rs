@@ -1,4 +1,4 @@
-//! The figures of a run: as JSON for programs, as a table for people.
+//! Formats the results of a run as JSON or as a table.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::load::Outcome;
 use super::server_process::Usage;
 use super::stats::{Done, Kind, Stats};
 
-/// What was run, and on what.
+/// The parameters of a run.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Run {
     pub(crate) workload: String,
@@ -26,7 +26,7 @@ pub(crate) struct Report {
     #[serde(flatten)]
     run: Run,
     seconds: f64,
-    /// Those that went well, parts not counted.
+    /// Number of successful operations, not counting parts.
     operations: u64,
     bytes: u64,
     failed: u64,
@@ -72,7 +72,7 @@ struct ServerFigures {
     usage: Usage,
     #[serde(skip_serializing_if = "Option::is_none")]
     cpu_ms_per_operation: Option<f64>,
-    /// By the objects' bytes that went in or out; 10^9 bytes are a GB.
+    /// CPU seconds per GB (10^9 bytes) of object data transferred in either direction.
     #[serde(skip_serializing_if = "Option::is_none")]
     cpu_seconds_per_gb: Option<f64>,
     /// Bytes written to drives for each byte put.
@@ -113,7 +113,7 @@ impl Report {
         Ok(format!("{}\n", serde_json::to_string(self)?))
     }
 
-    /// For people.
+    /// Formats the results as a table.
     pub(crate) fn table(&self) -> String {
         let mut text = format!("{}\n", self.figures_table());
         text.push_str(&format!(

@@ -1,5 +1,5 @@
-//! What a run takes of the server's machine: CPU time, memory and writes of its processes, read
-//! from `/proc`.
+//! Measures the CPU time, memory and disk writes of the server's processes during a run, from
+//! `/proc`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use serde::Serialize;
 
-/// The server's processes, looked at before a run.
+/// The server's processes, and their usage before the run.
 #[derive(Debug)]
 pub(crate) struct Watch {
     processes: Vec<Process>,
     before: Taken,
-    /// Whether the kernel forgot the former peak, so that the peak is the run's own.
+    /// Whether the memory peak could be reset, so that it covers only this run.
     peak_is_ours: bool,
 }
 
@@ -27,22 +27,22 @@ struct Taken {
     written_bytes: Option<u64>,
 }
 
-/// What the processes took together during the run.
+/// The combined resource usage of the processes during the run.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Usage {
-    /// In user and kernel mode, of all threads.
+    /// User and system CPU time of all threads.
     pub(crate) cpu_seconds: f64,
     /// The sum of the processes' peaks of resident memory.
     pub(crate) peak_rss_bytes: u64,
-    /// False: the peaks are since the processes began, because they could not be reset.
+    /// False if the peaks could not be reset and cover the processes' entire lifetime.
     pub(crate) peak_is_of_this_run: bool,
-    /// What the processes caused to be written to drives; absent where the kernel does not say.
+    /// Bytes that the processes wrote to storage; absent if the kernel does not report them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) written_bytes: Option<u64>,
 }
 
 impl Watch {
-    /// Begins to watch `pids`; none is no watch.
+    /// Starts measuring `pids`. Returns `None` if there are none.
     pub(crate) fn begin(pids: &[u32]) -> anyhow::Result<Option<Self>> {
         if pids.is_empty() {
             return Ok(None);
@@ -62,7 +62,7 @@ impl Watch {
         }))
     }
 
-    /// What was taken since.
+    /// Returns the usage since the measurement started.
     pub(crate) fn end(&self) -> anyhow::Result<Usage> {
         let now = taken_by(&self.processes)?;
         let mut peak_rss_bytes = 0;
@@ -110,12 +110,12 @@ impl Process {
         }
     }
 
-    /// Needs the right to trace the process, or to be its user.
+    /// Requires permission to trace the process, or the same user.
     fn written_bytes(&self) -> Option<u64> {
         field(&self.read("io").ok()?, "write_bytes:")
     }
 
-    /// Sets the peak of resident memory to what it is now.
+    /// Resets the peak resident memory to the current value.
     fn forget_peak(&self) -> bool {
         fs::write(self.folder.join("clear_refs"), "5").is_ok()
     }
@@ -126,7 +126,8 @@ impl Process {
     }
 }
 
-/// User and system time out of `/proc/PID/stat`. The name, in brackets, may hold anything.
+/// Parses the user and system time from `/proc/PID/stat`. The name in parentheses may contain any
+/// character.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(11);
@@ -135,7 +136,7 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// The number behind `name` at a line's beginning.
+/// Parses the number on the line that starts with `name`.
 fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()

@@ -1,4 +1,4 @@
-//! What happened: counts, bytes and latencies by kind of operation, and failures by their code.
+//! Run statistics: counts, bytes and latencies by kind of operation, and failures by error code.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::connection::Failure;
 use super::histogram::Histogram;
 
-/// The kinds that are told apart in the figures.
+/// The kinds of operation that are reported separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Put,
@@ -15,20 +15,20 @@ pub(crate) enum Kind {
     List,
     Head,
     Delete,
-    /// A whole upload in parts.
+    /// An entire multipart upload.
     Multipart,
-    /// One part of it: its bytes are the upload's.
+    /// One part of a multipart upload. Its bytes are also counted for the upload.
     Part,
 }
 
-/// What one worker, or all of them, did.
+/// The statistics of one worker, or of all workers combined.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(crate) kinds: BTreeMap<Kind, Done>,
     pub(crate) failures: BTreeMap<(Kind, String), Failed>,
 }
 
-/// Operations of one kind that went well.
+/// Successful operations of one kind.
 #[derive(Debug, Default)]
 pub(crate) struct Done {
     pub(crate) latency: Histogram,
@@ -39,7 +39,7 @@ pub(crate) struct Done {
 #[derive(Debug)]
 pub(crate) struct Failed {
     pub(crate) count: u64,
-    /// The first one, in words.
+    /// The message of the first failure.
     pub(crate) example: String,
 }
 
@@ -57,7 +57,8 @@ impl Kind {
         }
     }
 
-    /// Whether it is a step of another operation, and not one of those that a run counts.
+    /// Returns whether this kind is part of another operation, and thus excluded from the run's
+    /// totals.
     pub(crate) fn is_within_another(self) -> bool {
         self == Self::Part
     }
@@ -96,17 +97,17 @@ impl Stats {
         }
     }
 
-    /// Operations that went well, parts of others not counted.
+    /// Returns the number of successful operations, not counting parts.
     pub(crate) fn operations(&self) -> u64 {
         self.whole().map(|(_, done)| done.latency.count()).sum()
     }
 
-    /// The objects' bytes that they moved.
+    /// Returns the object bytes transferred by successful operations.
     pub(crate) fn bytes(&self) -> u64 {
         self.whole().map(|(_, done)| done.bytes).sum()
     }
 
-    /// Of these, the bytes that were sent to be kept.
+    /// Returns the object bytes uploaded by successful operations.
     pub(crate) fn bytes_put(&self) -> u64 {
         self.whole()
             .filter(|(kind, _)| matches!(kind, Kind::Put | Kind::Multipart))

@@ -1,4 +1,4 @@
-//! A connection that moves a fixed number of bytes a second in each direction, like a slow link.
+//! Limits a connection to a fixed number of bytes per second in each direction, like a slow link.
 
 use std::io;
 use std::num::NonZeroU64;
@@ -10,7 +10,8 @@ use holdfast_runtime::TokenBucket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Bytes move in so many steps a second. More steps would cost the bench more CPU time than the server.
+/// Number of transfer steps per second. More steps would cost the benchmark more CPU time than the
+/// server uses.
 const STEPS_PER_SECOND: u32 = 8;
 const MAX_STEP_BYTES: u64 = 256 << 10;
 
@@ -43,7 +44,7 @@ impl<S> Throttled<S> {
 }
 
 impl Direction {
-    /// How many bytes may move now.
+    /// Returns how many bytes may be transferred now.
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<usize> {
         if self.next.deadline() > Instant::now() {
             ready!(self.next.as_mut().poll(cx));

@@ -10,7 +10,8 @@ use rustix::fs::{Access, access};
 use crate::config::{Config, DEFAULT_DATA, Destination, Role, given};
 use crate::start::root_key_file;
 
-/// The problems with the paths that `role` uses; with all that the file names if there is no role.
+/// Returns the problems with the paths that `role` uses, or with all configured paths if there is
+/// no role.
 pub(super) fn problems(config: &Config, role: Option<Role>) -> Vec<String> {
     let mut problems = Vec::new();
     let mut check = |setting: &str, check: &dyn Fn() -> anyhow::Result<()>| {
@@ -57,7 +58,7 @@ pub(super) fn problems(config: &Config, role: Option<Role>) -> Vec<String> {
     problems
 }
 
-/// A start creates the audit file, but not its folder.
+/// Checks the audit target. A server creates the audit file at startup, but not its folder.
 fn audit_target(config: &Config) -> anyhow::Result<()> {
     match config.audit.destination() {
         Ok(Some(Destination::File(file))) if file.is_dir() => {
@@ -73,7 +74,8 @@ fn audit_target(config: &Config) -> anyhow::Result<()> {
     }
 }
 
-/// A start creates the data folder, so one that is missing needs a writable parent.
+/// Checks the data folder. A server creates it at startup, so a missing folder needs a writable
+/// parent.
 fn data_folder(data: &Path) -> anyhow::Result<()> {
     let is_absent = |path: &Path| {
         let kind = path.symlink_metadata().err().map(|error| error.kind());

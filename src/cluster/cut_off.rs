@@ -9,12 +9,12 @@ use holdfast_types::FragmentStore as _;
 /// When a node stops or starts, the heartbeats of processes disagree for a few seconds.
 const REPORT_AFTER: Duration = Duration::from_secs(12);
 
-/// Since when each such node has been unreachable.
+/// The time since which each such node has been unreachable.
 #[derive(Default)]
 pub(super) struct CutOff(BTreeMap<String, Instant>);
 
 impl CutOff {
-    /// The nodes to report. Call it for each heartbeat.
+    /// Returns the nodes to report. Must be called for each heartbeat.
     pub(super) fn update(&mut self, store: &RemoteStore) -> Vec<String> {
         let drives = store.known_drives();
         let nodes: BTreeSet<&String> = drives

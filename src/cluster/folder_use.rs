@@ -9,12 +9,14 @@ use holdfast_metadata::cluster::FolderReport;
 pub(super) struct FolderUse {
     id: String,
     taken: Instant,
-    /// `None` if the file system keeps no times of creation. The folder then never counts as new.
+    /// `None` if the file system does not record creation times. The folder then never counts as
+    /// new.
     age_when_taken: Option<Duration>,
 }
 
 impl FolderUse {
-    /// The first process in a folder creates its `lock` file, and no process replaces it.
+    /// Identifies the folder by its `lock` file, which the first process creates and no process
+    /// replaces.
     pub(super) fn begin(lock: &Metadata) -> Self {
         let created = lock.created().ok();
         let origin = match created.and_then(|it| it.duration_since(UNIX_EPOCH).ok()) {

@@ -1,4 +1,5 @@
-//! Detects that a process's region was removed with `region forget`: at its start, or while it was cut off or frozen.
+//! Detects that a process's region was removed with `region forget`, either before the process
+//! started or while it was cut off or frozen.
 
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use crate::start::first_start::{self, Fixed};
 /// Stops the process when its region is forgotten.
 pub(super) struct ForgottenWatch {
     region: Region,
-    /// Ends when the process stops; whether it was this task that stopped it.
+    /// Ends when the process stops. Its result is whether this task stopped the process.
     task: AbortOnDropHandle<bool>,
 }
 
 impl ForgottenWatch {
-    /// Only a `forget` from now on counts: a region may be set up again under its old name.
+    /// Starts watching. Only a later `forget` counts, because a region may be set up again under
+    /// its old name.
     pub(super) async fn start(
         metadata: &Metadata,
         stop: &CancellationToken,
@@ -37,7 +39,7 @@ impl ForgottenWatch {
         Ok(Self { region, task })
     }
 
-    /// An error if the process stopped because its region was given up.
+    /// Stops watching. Fails if the process stopped because its region was forgotten.
     pub(super) async fn end(self) -> anyhow::Result<()> {
         self.task.abort();
         if self.task.await.unwrap_or(false) {
@@ -51,10 +53,10 @@ impl ForgottenWatch {
     }
 }
 
-/// The region that a starting process is in. Fails if that region is unknown or forgotten.
+/// Returns the region of a starting process. Fails if that region is unknown or forgotten.
 ///
-/// A machine with empty drives may set up the forgotten first region again. A gateway or worker has no drives that show
-/// whether it is new, so it needs `region add` first, as in any other region.
+/// A machine with empty drives may set up the forgotten first region again. A gateway or worker has
+/// no drives that show whether it is new, so it needs `region add` first, as in any other region.
 pub(super) async fn admitted_region(
     metadata: &Metadata,
     fixed: &Fixed,

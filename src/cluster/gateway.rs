@@ -1,4 +1,4 @@
-//! The gateway of a cluster process: the S3 listener, and the front of the admin API.
+//! The gateway role of a cluster process: the S3 listener and the front end of the admin API.
 
 use std::sync::Arc;
 
@@ -27,11 +27,11 @@ use crate::roles::console::Addresses;
 use crate::roles::gateway::Gateway;
 use crate::start::Settings;
 
-/// What a gateway serves.
+/// The components that a gateway needs to serve requests.
 pub(super) struct Served<'a> {
     pub(super) settings: &'a Settings,
     pub(super) cluster: &'a Cluster,
-    /// Its id in the table of processes. It has none without a leader.
+    /// The gateway's id in the process table. `None` if it started without a database leader.
     pub(super) id: Option<Uuid>,
     pub(super) facts: &'a AdminFacts,
     pub(super) nodes: &'a Nodes,

@@ -1,4 +1,5 @@
-//! A gateway or worker joins its cluster: the database, what is fixed in it, the keys, and the nodes.
+//! Joins a gateway or worker to its cluster: opens the database, checks the cluster's fixed
+//! settings, loads the keys and connects to the storage nodes.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
@@ -41,16 +42,16 @@ use crate::start::{
     DataFolder, MachineClock, RunRecord, Settings, first_start, lifecycle_day, root_key,
 };
 
-/// All that can be checked and loaded before the database is needed.
+/// Everything that can be validated and loaded before the database is needed.
 #[derive(Clone)]
 pub(super) struct Joining {
-    /// The process has a row in the table of processes for each, as separate processes would.
+    /// The process's roles. Each has its own row in the process table, as separate processes would.
     roles: &'static [ProcessRole],
     url: PostgresUrl,
     config: MetadataConfig,
     planned: Fixed,
     pub(super) root: KeyPair,
-    /// Ends before the folder is unlocked.
+    /// Declared before `data`, so that it is dropped before the folder is unlocked.
     run: Arc<RunRecord>,
     pub(super) data: Arc<DataFolder>,
     peers: PeerIdentity,
@@ -114,7 +115,7 @@ impl Joining {
         })
     }
 
-    /// Opens the database. After an error it can be tried again.
+    /// Opens the database. May be retried after an error.
     pub(super) async fn open(&self) -> Result<Metadata, OpenError> {
         self.open_in(self.planned.region.clone()).await
     }
@@ -137,33 +138,34 @@ impl Joining {
         self.peers.clone()
     }
 
-    /// The error with the database's address.
+    /// Adds the database's address to an error.
     pub(super) fn explain(&self, error: &OpenError) -> anyhow::Error {
         anyhow!("{}: {error}", self.url)
     }
 }
 
-/// See the module.
+/// A process that has joined its cluster.
 pub(super) struct Joined {
-    /// Nobody else may have the folder, which has this process's keys.
+    /// The exclusive lock on the data folder, which holds this process's keys.
     data: Arc<DataFolder>,
     pub(super) cluster: Cluster,
     pub(super) master_keys: Arc<MasterKeys>,
     pub(super) nodes: Nodes,
     pub(super) marker: RunningMarker,
     pub(super) facts: AdminFacts,
-    /// The worker's id in the table of processes, if this process has a worker.
+    /// The worker's id in the process table, if this process has a worker.
     pub(super) worker_id: Option<Uuid>,
-    /// The same of its gateway.
+    /// The gateway's id in the process table, if this process has a gateway.
     pub(super) gateway_id: Option<Uuid>,
-    /// Once it is set, heartbeats report the failures of outside services, and slow drives.
+    /// Once this is set, heartbeats report slow drives and the failures of external services.
     pub(super) reported: Arc<OnceLock<Reported>>,
     sharing: Option<SoleServer>,
     presence: KeptPresence,
 }
 
 impl Joined {
-    /// `admin` is where this process's admin listener is. `metadata` is replaced if it was opened for another region.
+    /// Joins the cluster. `admin` is the address of this process's admin listener. `metadata` is
+    /// replaced if it was opened for another region.
     pub(super) async fn join(
         settings: &Settings,
         joining: &Joining,
@@ -203,7 +205,8 @@ impl Joined {
             .await
             .context("can't read the list of storage nodes")?;
         nodes.store.set_own_node(own_node);
-        // Before the marker, which needs a drive: all that a backup knows may have been replaced.
+        // This must precede the marker, which needs a drive. After a restore, all drives in the
+        // backup may have been replaced.
         DriveSet::adopt_from_nodes(&metadata, &nodes.store, fixed.cluster).await?;
         let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks())
             .with_journal(nodes.store.journal());
@@ -238,7 +241,8 @@ impl Joined {
         let reported = Arc::default();
         let needs_renewal = renewal::is_expired(&peers);
         if !needs_renewal {
-            // Before it serves or reports a certificate that was replaced while it was off.
+            // Fetch the current HTTPS certificate first, so that the process never serves or
+            // reports one that was replaced while it was down.
             https.catch_up(&metadata).await;
         }
         let requests = RequestHealth::new(this_process(), settings.alerts.delay())
@@ -258,7 +262,7 @@ impl Joined {
             master_keys: Arc::clone(&master_keys),
             is_upgraded: false,
         };
-        // Nothing is encrypted before it is known by which key.
+        // Register first, because that determines the master key to encrypt with.
         let announced = presence.announce().await;
         announced.context("can't register this process in the database")?;
         root_key::record_in_cluster(&metadata, &root, clock.now_ms()).await?;
@@ -294,7 +298,8 @@ impl Joined {
         })
     }
 
-    /// Stops the process when a server has the database that does not share it, or another database has the drives.
+    /// Stops the process if another server takes exclusive use of the database, or another database
+    /// claims the drives.
     pub(super) fn stop_when_lost(&self, stop: &CancellationToken) {
         self.marker.stop_when_refused(stop);
         let Some(sharing) = &self.sharing else {
@@ -307,7 +312,8 @@ impl Joined {
         });
     }
 
-    /// Leaves the cluster, after everything else has stopped. An error if it had to.
+    /// Leaves the cluster, after everything else has stopped. Returns an error if the process was
+    /// forced to stop.
     pub(super) async fn leave(self) -> anyhow::Result<()> {
         let is_lost = self
             .sharing
@@ -346,7 +352,7 @@ pub(super) fn facts_of(cluster: &Cluster, settings: &Settings, root: KeyPair) ->
     }
 }
 
-/// Says what a cluster of several regions goes without under this `[metadata] servers`.
+/// Warns of the guarantees that a multi-region cluster lacks with this `[metadata] servers`.
 async fn warn_of_servers(
     metadata: &Metadata,
     servers: &[DatabaseServer],
@@ -368,8 +374,8 @@ async fn warn_of_servers(
     Ok(())
 }
 
-/// Where other processes reach a listener of this one: at its address, or if it listens on all
-/// addresses by the host's name.
+/// Returns the URL at which other processes reach a listener. It uses the listener's address, or
+/// the host's name if it listens on all addresses.
 pub(super) fn address_of(listener: SocketAddr, is_https: bool) -> String {
     let scheme = if is_https { "https" } else { "http" };
     let port = listener.port();
@@ -388,10 +394,11 @@ pub(super) fn address_of(listener: SocketAddr, is_https: bool) -> String {
     }
 }
 
-/// The parts of a gateway whose state its heartbeats carry.
+/// The gateway components whose state is reported in heartbeats.
 type Reported = (AuditLog, RecentFailure, Arc<Issuers>, Blobs);
 
-/// Says every few seconds that this process runs and which master keys it has, and learns which are in use.
+/// Sends a heartbeat every few seconds with this process's master keys, and learns which keys are
+/// in use.
 struct Presence {
     requests: RequestHealth,
     https: Https,
@@ -478,7 +485,7 @@ impl KeptPresence {
     async fn end(self, metadata: &Metadata) {
         self.stop.cancel();
         let left = async {
-            // What it still says would come after that it has left.
+            // Wait for the task, so that no heartbeat arrives after the deregistration.
             self.task.await.ok();
             for id in self.ids {
                 metadata.leave(id).await?;

@@ -19,7 +19,8 @@ pub(super) fn read(data: &Path) -> Option<LogPosition> {
     text.parse::<SessionToken>().ok()?.position
 }
 
-/// Runs until it is dropped. Writes nothing where the region has no server.
+/// Saves the position periodically until dropped. Writes nothing if the region has no database
+/// server.
 pub(super) async fn keep(metadata: Metadata, data: PathBuf) {
     let mut saved = None;
     loop {
@@ -33,7 +34,8 @@ pub(super) async fn keep(metadata: Metadata, data: PathBuf) {
     }
 }
 
-/// After a failure the file is removed, because an old position would admit an old standby.
+/// Saves the position. On failure the file is removed, because an outdated position would admit an
+/// outdated standby.
 fn save(path: &Path, position: LogPosition) {
     let token = SessionToken::NEW.advanced_to(Some(position));
     if let Err(error) = durable::replace(path, format!("{token}\n").as_bytes(), 0o644) {

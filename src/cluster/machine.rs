@@ -25,8 +25,8 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
     let region = share_location(&mut settings)?;
     let node = &settings.storage_node;
     settings.peers.require_machine(&node.node)?;
-    // A port that is taken is reported now. Until S3 can be served, connections to it are refused, so that clients
-    // and load balancers go to another machine.
+    // Bind briefly, to report a port conflict now. Until S3 can be served, connections to the port
+    // are refused, so that clients and load balancers go to another machine.
     drop(listen(settings.listen, "S3").await?);
     // The gateway and the node each get half of the process's files and memory.
     let listeners = Listeners::open(&settings, process::limits_of_part(2)).await?;
@@ -98,10 +98,10 @@ fn may_pass(error: &OpenError) -> bool {
     }
 }
 
-/// PostgreSQL's SQLSTATE.
+/// PostgreSQL's SQLSTATE for a wrong password.
 const INVALID_PASSWORD: &str = "28P01";
-/// For other machines' transfers. It comes after the gateway's and the worker's deadlines, and the sum has to stay
-/// below the service's `TimeoutStopSec`.
+/// How long the stopping node waits for other machines' transfers. This follows the gateway's and
+/// the worker's deadlines, and the sum must stay below the service's `TimeoutStopSec`.
 const NODE_STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The storage nodes as this process sees them.
+//! This process's view of the storage nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use tokio_util::task::AbortOnDropHandle;
 use super::SavedCertificate;
 use super::renewal::{self, Renewal, Requests};
 
-/// See the module.
+/// The client for the storage nodes, and the tasks that keep its view current.
 pub(super) struct Nodes {
     pub(super) store: RemoteStore,
     tasks: [AbortOnDropHandle<()>; 4],
 }
 
 impl Nodes {
-    /// Looks once, so that requests find drives, and then every second. `zone`: this process's, if it has one.
+    /// Polls the nodes once, so that requests find drives, and then every second. `zone` is this
+    /// process's zone, if it has one.
     pub(super) async fn start(
         metadata: &Metadata,
         peers: PeerIdentity,
@@ -37,7 +38,7 @@ impl Nodes {
             peers: peers.clone(),
             store: store.clone(),
         };
-        // Its first pass logs a failure.
+        // A failure is logged by the renewal loop's first pass.
         renewal.renew_own().await.ok();
         let (requests, requested) = watch::channel(Requests::new());
         let renew = AbortOnDropHandle::new(tokio::spawn(renewal.run(requested)));
@@ -49,7 +50,7 @@ impl Nodes {
                 looking.look().await;
             }
         });
-        // Apart from the looks: a database that is away changes nothing about the nodes.
+        // A separate task, so that a database outage does not affect the polling of the nodes.
         let read = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(EVERY).await;
@@ -68,7 +69,7 @@ impl Nodes {
         })
     }
 
-    /// The drives as those see them who read and write fragments.
+    /// Returns the nodes' drives as a fragment store.
     pub(super) fn fragments(&self) -> Arc<dyn FragmentStore> {
         Arc::new(self.store.clone())
     }

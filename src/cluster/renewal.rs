@@ -1,8 +1,10 @@
 //! Renews the peer certificates of a cluster's members.
 //!
-//! A process with a renewer serves the storage nodes in the database, and the gateways and workers whose heartbeat
-//! carries a request. It records each renewal in the database. Gateways and workers read theirs from there, and nodes
-//! are sent theirs. Several workers may renew one certificate at once: its holder keeps the later end.
+//! A process with a renewer renews the certificates of the storage nodes in the database, and of
+//! the gateways and workers whose heartbeat carries a request. It records each renewal in the
+//! database. Gateways and workers read their new certificates from there, and nodes are sent
+//! theirs. If several workers renew one certificate at once, its holder keeps the one that expires
+//! later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +17,7 @@ use holdfast_net::peers::{Peer, PeerCertificate, PeerIdentity, PeerRole};
 use holdfast_remote::{Member, RemoteStore};
 use tokio::sync::watch;
 
-/// Holders, such as `gateway/g1`, and their chains.
+/// Renewal requests: each holder, such as `gateway/g1`, with its certificate chain.
 pub(super) type Requests = BTreeSet<(String, String)>;
 
 /// The renewal loop of a gateway or worker.
@@ -26,7 +28,7 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Makes a pass after each read of the membership, so that it acts on no outdated list.
+    /// Runs a pass after each read of the membership, so that it never acts on an outdated list.
     pub(super) async fn run(self, mut requests: watch::Receiver<Requests>) {
         let mut logged = BTreeMap::new();
         while requests.changed().await.is_ok() {
@@ -46,7 +48,8 @@ impl Renewal {
         let Some(own) = self.peers.certificate_status() else {
             return BTreeMap::new();
         };
-        // First, because nodes accept no request with an expired certificate.
+        // Renew this process's certificate first, because nodes reject requests with an expired
+        // one.
         let mut results = vec![(own.peer.to_string(), self.renew_own().await)];
         if own.has_renewer {
             for (peer, chain) in requests {
@@ -110,7 +113,8 @@ impl Renewal {
         Ok(())
     }
 
-    /// The record also serves a process that has lost its copy, and whose original expired too long ago.
+    /// Renews a certificate and records the result. The record also helps a process that has lost
+    /// its renewed copy, and whose original expired too long ago to be renewed.
     async fn renew(&self, peer: &Peer, chain: &str) -> anyhow::Result<String> {
         let name = record_name(chain)?;
         let recorded = self.metadata.setting(&name).await?;
@@ -128,7 +132,7 @@ fn record_name(chain: &str) -> anyhow::Result<String> {
     Ok(format!("renewed-certificate/{serial}"))
 }
 
-/// For this process's heartbeat.
+/// Returns the certificate's state for this process's heartbeat.
 pub(super) fn report(peers: &PeerIdentity) -> Option<CertificateReport> {
     let own = peers.certificate_status()?;
     let is_waiting = own.wants_renewal && !own.has_renewer;
@@ -165,5 +169,5 @@ pub(super) async fn wait_while_expired(peers: &PeerIdentity) -> bool {
     tokio::time::timeout(START_DEADLINE, renewed).await.is_ok()
 }
 
-/// Several passes of a worker.
+/// Long enough for several renewal passes of a worker.
 const START_DEADLINE: Duration = Duration::from_secs(10);

@@ -25,7 +25,8 @@ struct Place {
 }
 
 impl SavedCertificate {
-    /// Gives `peers` the newest copy. Blocks for at most [`READ_DEADLINE`], even if a drive hangs.
+    /// Loads the newest saved copy into `peers`. Blocks for at most [`READ_DEADLINE`], even if a
+    /// drive hangs.
     pub(crate) fn load(peers: &PeerIdentity, data: Option<&Path>, drives: &[PathBuf]) -> Self {
         let place = |folder: &Path, is_drive| Place {
             folder: folder.to_owned(),

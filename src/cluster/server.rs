@@ -1,4 +1,5 @@
-//! The life of a process with a gateway, a worker, or both, from joining the cluster to leaving it.
+//! The lifecycle of a process with a gateway, a worker, or both, from joining the cluster to
+//! leaving it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -56,14 +57,15 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
     }
 }
 
-/// The admin listener, and what it has in common with the S3 listener.
+/// The admin listener, and the settings that it shares with the S3 listener.
 pub(super) struct Listeners {
     pub(super) admin: TcpListener,
     pub(super) admin_address: SocketAddr,
     pub(super) https: Https,
     pub(super) limits: Limits,
     proxies: Proxies,
-    /// They run for as long as the admin listener, whose response tells other processes to leave the posting to this one.
+    /// The alerts run as long as the admin listener, whose response tells other processes that this
+    /// process posts them.
     pub(super) alerts: Option<Alerts>,
 }
 
@@ -82,7 +84,8 @@ impl Listeners {
         })
     }
 
-    /// The same socket, for a service that runs until the process has joined. The alerts stay with the original.
+    /// Duplicates the listeners for a service that runs until the process has joined. The alerts
+    /// stay with the original.
     pub(super) fn share(&self) -> io::Result<Self> {
         Ok(Self {
             admin: share(&self.admin)?,
@@ -130,7 +133,8 @@ pub(super) struct Roles {
 }
 
 impl Roles {
-    /// After an error nothing of them runs, so it can be tried again with another handle.
+    /// Starts the roles. After an error none of them is running, so the call can be retried with
+    /// another handle.
     pub(super) async fn start(
         settings: &Settings,
         joining: &Joining,
@@ -145,7 +149,8 @@ impl Roles {
         let gateway = start_gateway(settings, &joined).await?;
         let mut worker = None;
         if joined.worker_id.is_some() {
-            // Before the worker deletes anything: it records from when on the clock is trusted.
+            // This must start before the worker deletes anything, because it records since when the
+            // clock is trusted.
             let clock_watch = ClockWatch::start(metadata.clone()).await;
             match ClusterWorker::start(settings, &joined, &gateway).await {
                 Ok(started) => worker = Some((started, clock_watch)),
@@ -261,7 +266,7 @@ async fn start_gateway(settings: &Settings, joined: &Joined) -> anyhow::Result<G
     Ok(gateway)
 }
 
-/// For a gateway, which writes its region's journal while no worker does.
+/// Returns the journal writer of a gateway, which writes its region's journal while no worker does.
 fn journal_writer(joined: &Joined) -> JournalWriter {
     let store = joined.nodes.store.in_region(joined.cluster.region.clone());
     let region = JournalDrives {

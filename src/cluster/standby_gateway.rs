@@ -1,8 +1,9 @@
-//! The gateway of a process that has found no leader since it started.
+//! The gateway of a process that has found no database leader since it started.
 //!
-//! Joining the cluster needs writes. So this gateway takes the cluster's settings, keys and nodes from the region's
-//! standby, and serves the reads that their mode allows there. Its own metadata handle refuses everything else. The
-//! ordinary gateway replaces it once there is a leader.
+//! Joining the cluster needs writes. This gateway instead takes the cluster's settings, keys and
+//! nodes from the region's standby, and serves the reads whose read mode allows a standby. Its
+//! metadata handle rejects everything else. The ordinary gateway replaces it once there is a
+//! leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ use crate::roles::worker::this_process;
 use crate::start::first_start::Fixed;
 use crate::start::{Settings, root_key};
 
-/// See the module.
+/// A gateway that serves local reads from the standby.
 pub(super) struct StandbyGateway {
     settings: Settings,
     cluster: Cluster,
@@ -42,11 +43,11 @@ pub(super) struct StandbyGateway {
     gateway: Gateway,
 }
 
-/// The conditions under which it may serve.
+/// The conditions under which the standby gateway may serve.
 pub(super) struct Checks<'a> {
     settings: &'a Settings,
     own_drives: Option<&'a [DriveId]>,
-    /// Its queries fail once the standby has restarted.
+    /// A handle whose queries fail once the standby has restarted.
     standby: Metadata,
     marker: Marker,
 }
@@ -177,5 +178,6 @@ const NO_STANDBY: &str = "this region's PostgreSQL server is offline, or lacks c
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Downloads continue after the ordinary gateway has taken over. A stop of the process has its own deadline.
+/// How long downloads may continue after the ordinary gateway has taken over. A process shutdown
+/// has its own deadline.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(24 * 3600);

@@ -16,7 +16,8 @@ use crate::cli::RoleArgs;
 use crate::config::{Config, PeersConfig, Role, StorageNodeConfig, reachable};
 use crate::start::{process, stop};
 
-/// The Helm chart sets it. It is no setting, because older releases refuse a file with an unknown one.
+/// Set by the Helm chart. It is a variable because older releases reject a configuration file with
+/// an unknown setting.
 const REPLACE_EMPTY_DRIVES: &str = "HOLDFAST_REPLACE_EMPTY_DRIVES";
 
 /// Runs `holdfast storage-node`.
@@ -80,7 +81,8 @@ impl OpenNode {
         })
     }
 
-    /// For the gateway and worker of the same process. It does not keep the drives open.
+    /// Returns a weak reference for the gateway and worker of the same process. It does not keep
+    /// the drives open.
     pub(super) fn api(&self) -> Weak<NodeApi> {
         Arc::downgrade(&self.api)
     }
@@ -96,7 +98,7 @@ impl OpenNode {
     /// Serves until `stop`, then closes the drives.
     pub(super) async fn serve(self, mut limits: Limits, stop: CancellationToken) {
         let renewing = tokio::spawn(self.saved.watch());
-        // The write of a fragment has one file open, not all of an object's.
+        // A fragment write needs only one open file, unlike an object write.
         limits.max_writes = limits.max_requests;
         self.api.serve(self.listener, limits, stop).await;
         renewing.abort();

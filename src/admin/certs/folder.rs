@@ -1,21 +1,21 @@
-//! The folder from which the processes of a cluster get what proves them.
+//! The folder that holds the credentials of a cluster's processes.
 //!
 //! ```text
-//! authority-key.pem        the authority that issues, with its key
-//! authority-key-next.pem   the one that will replace it
-//! authority-old.pem        the one that it replaced, without its key
+//! authority-key.pem        the current certificate authority, with its key
+//! authority-key-next.pem   the authority that will replace it
+//! authority-old.pem        the previous authority, without its key
 //! authority-lost           exists while `cluster apply` must replace an authority whose key is lost
 //! secret, secret-next, secret-old     the same for the cluster's secret
-//! revoked                  who is not trusted any more
+//! revoked                  revoked processes and serial numbers
 //! replaced                 lines of `NEW OLD`: the serial numbers of certificates and of their predecessors
 //! intermediate/            a folder like this one, with an intermediate authority in place of the root
-//! node-n1/                 what the node n1 needs, and nothing else
+//! node-n1/                 the files that node n1 needs, and nothing else
 //! machine-m1/              the files of the node m1 and the gateway m1, for `holdfast cluster run`
 //! ```
 //!
-//! A cluster has an authority, a secret, or both. Every file is written whole or not at all, and each
-//! command can be repeated after it was interrupted. Whoever reads a process's folder in the middle of a
-//! change finds a certificate without its key at worst, and looks again.
+//! A cluster has an authority, a secret, or both. Every file is written atomically, and an
+//! interrupted command can be repeated. A process that reads its folder during a change at worst
+//! finds a certificate without its key, and retries.
 
 mod delegation;
 mod lost;
@@ -33,7 +33,7 @@ use uuid::Uuid;
 use self::delegation::add_renewer;
 use super::holder::{Holder, MACHINE};
 
-/// A folder that `certs init` or `certs secret` began.
+/// A folder initialized by `certs init` or `certs secret`.
 pub(crate) struct CertsFolder(PathBuf);
 
 /// Whether a command had to do anything.
@@ -44,12 +44,12 @@ pub(crate) enum Done {
 }
 
 impl CertsFolder {
-    /// A folder that may not be there yet.
+    /// Refers to a folder that may not exist yet.
     pub(crate) const fn new(folder: PathBuf) -> Self {
         Self(folder)
     }
 
-    /// A folder that was begun.
+    /// Opens an initialized folder.
     pub(super) fn open(folder: PathBuf) -> anyhow::Result<Self> {
         let it = Self(folder);
         if !it.at(AUTHORITY).exists() && !it.at(SECRET).exists() {
@@ -62,7 +62,7 @@ impl CertsFolder {
         Ok(it)
     }
 
-    /// Makes the authority, and certificates for the processes that are there.
+    /// Creates the authority, and certificates for the existing processes.
     pub(crate) fn make_authority(&self) -> anyhow::Result<Done> {
         let cluster = format!("holdfast-{}", &Uuid::new_v4().simple().to_string()[..8]);
         let made = self.begin(AUTHORITY, || Ok(Authority::create(&cluster)?.to_string()))?;
@@ -70,7 +70,7 @@ impl CertsFolder {
         Ok(made)
     }
 
-    /// Makes the secret, and keys for the processes that are there.
+    /// Creates the secret, and keys for the existing processes.
     pub(super) fn make_secret(&self) -> anyhow::Result<Done> {
         let made = self.begin(SECRET, || Ok(ClusterSecret::generate().line().to_string()))?;
         self.share_with_all()?;
@@ -93,7 +93,7 @@ impl CertsFolder {
         Ok(Done::Made)
     }
 
-    /// The authority that issues, where there is one.
+    /// Returns the issuing authority, if there is one.
     pub(super) fn authority(&self) -> anyhow::Result<Option<Authority>> {
         self.authority_in(AUTHORITY)
     }
@@ -167,8 +167,8 @@ impl CertsFolder {
         self.share_with(holder)
     }
 
-    /// Issues certificates to holders that have none or whose certificate `is_due`, and adds missing renewers.
-    /// Returns the holders whose folders changed.
+    /// Issues certificates to holders that have none or whose certificate `is_due`, and adds
+    /// missing renewers. Returns the holders whose folders changed.
     pub(super) fn renew(
         &self,
         is_due: impl Fn(&PeerCertificate) -> bool,
@@ -201,7 +201,8 @@ impl CertsFolder {
         write(&files.cert, &issued.certificate, PUBLIC)
     }
 
-    /// A serial number and those that it replaced. A machine that never got the newer files still renews the older.
+    /// Returns a serial number and those of its predecessors. A machine that never received the
+    /// newer files still renews an older certificate.
     fn with_predecessors(&self, serial: String) -> anyhow::Result<Vec<String>> {
         let (mut serials, replaced) = (vec![serial], self.read(REPLACED)?.unwrap_or_default());
         // The newest line comes first.
@@ -246,7 +247,7 @@ impl CertsFolder {
         let mut revoked = self.revoked()?;
         for entry in entries {
             if !revoked.lines().any(|line| line == entry) {
-                // An editor may have left the last line without its end.
+                // An editor may have left the last line without a newline.
                 if !revoked.is_empty() && !revoked.ends_with('\n') {
                     revoked.push('\n');
                 }
@@ -258,7 +259,7 @@ impl CertsFolder {
         self.share_with_all()
     }
 
-    /// Processes and serial numbers that are not trusted any more.
+    /// Returns the revoked processes and serial numbers.
     pub(super) fn revocations(&self) -> anyhow::Result<Vec<String>> {
         let revoked = self.revoked()?;
         let entry = |line: &str| revocable(line.split('#').next()?.trim());
@@ -271,7 +272,7 @@ impl CertsFolder {
             .unwrap_or_else(|| REVOKED_HEAD.to_owned()))
     }
 
-    /// Makes another authority and another secret, which are trusted and not used yet.
+    /// Creates the next authority and the next secret, which are trusted but not used yet.
     pub(super) fn begin_replacement(&self) -> anyhow::Result<()> {
         for old in [AUTHORITY_OLD, SECRET_OLD] {
             if self.at(old).exists() {
@@ -297,7 +298,7 @@ impl CertsFolder {
         self.share_with_all()
     }
 
-    /// Uses the next authority and the next secret, and trusts the old ones still.
+    /// Switches to the next authority and the next secret. The old ones remain trusted.
     pub(super) fn switch_replacement(&self) -> anyhow::Result<()> {
         let has_begun = self.at(AUTHORITY_NEXT).exists() || self.at(SECRET_NEXT).exists();
         if !has_begun && !self.is_half_switched()? {
@@ -333,7 +334,7 @@ impl CertsFolder {
         Ok(false)
     }
 
-    /// Trusts only what is in use.
+    /// Stops trusting every authority and secret except the current ones.
     pub(super) fn finish_replacement(&self) -> anyhow::Result<()> {
         if self.is_half_switched()? {
             bail!(
@@ -352,7 +353,8 @@ impl CertsFolder {
         holders.iter().try_for_each(|it| self.share_with(it))
     }
 
-    /// Gives a process what all have in common: whom to trust, and its part of the secret.
+    /// Writes the shared files into a holder's folder: the trusted authorities, the revocations,
+    /// and its secret or derived key.
     fn share_with(&self, holder: &Holder) -> anyhow::Result<()> {
         let (folder, peer, files) = (&holder.folder, &holder.peer, holder.files());
         if let Some(authority) = self.authority()? {
@@ -405,7 +407,7 @@ impl CertsFolder {
     }
 }
 
-/// `None` where there is no file.
+/// Reads a file. Returns `None` if it does not exist.
 pub(crate) fn read(file: &Path) -> anyhow::Result<Option<String>> {
     match fs::read_to_string(file) {
         Ok(text) => Ok(Some(text)),
@@ -429,7 +431,7 @@ pub(crate) fn write_changed(file: &Path, text: &str, mode: u32) -> anyhow::Resul
     write(file, text, mode)
 }
 
-/// Writes a file whole or not at all. A private one is never readable by others, not even for a moment.
+/// Writes a file atomically. A private file is never readable by others, even briefly.
 fn write(file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     durable::replace(file, text.as_bytes(), mode)
         .with_context(|| format!("can't write {}", file.display()))
@@ -446,7 +448,7 @@ const SECRET_NEXT: &str = "secret-next";
 const SECRET_OLD: &str = "secret-old";
 const REVOKED: &str = "revoked";
 const REPLACED: &str = "replaced";
-/// In the folder of an intermediate authority.
+/// The trusted roots, in the folder of an intermediate authority.
 const TRUSTED: &str = "authority.pem";
 
 const REVOKED_HEAD: &str =

@@ -1,7 +1,7 @@
-//! The holder of a certificate, and where its files are.
+//! The holder of a certificate, and the location of its files.
 //!
-//! A process's folder has one holder. A machine's folder has two, because a node's certificate is for a server and
-//! a gateway's for a client: that way every release accepts both.
+//! A process's folder has one holder. A machine's folder has two, because a node needs a server
+//! certificate and a gateway a client certificate. Every release accepts these two kinds.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use holdfast_net::peers::{Peer, PeerFiles, PeerNameError, PeerRole};
 
 use crate::config::{MACHINE_GATEWAY_SECRET, machine_gateway_files};
 
-/// See the module.
+/// A node, gateway or worker that has a certificate, and its folder.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Holder {
     pub(super) folder: PathBuf,
@@ -39,7 +39,8 @@ impl Holder {
         Ok([holder(PeerRole::Node)?, holder(PeerRole::Gateway)?])
     }
 
-    /// The holders of the entry `entry` of `root`; none if it is not the folder of a process or a machine.
+    /// Returns the holders in the subfolder `entry` of `root`, or none if it is not the folder of a
+    /// process or a machine.
     pub(super) fn in_entry(root: &Path, entry: &str) -> Vec<Self> {
         match entry.split_once('-') {
             Some((MACHINE, name)) => Self::machine(root, name).map_or(Vec::new(), Vec::from),
@@ -51,7 +52,7 @@ impl Holder {
         }
     }
 
-    /// Whose folder it is: `node/n1` or `machine/m1`.
+    /// Returns the folder's owner, such as `node/n1` or `machine/m1`.
     pub(super) fn owner(&self) -> String {
         if self.is_machine {
             format!("{MACHINE}/{}", self.peer.name)

@@ -1,4 +1,4 @@
-//! The commands as they are typed, and processes that use what they make.
+//! Tests the commands from their command lines, with processes that use the resulting files.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use super::run;
 use crate::cli::{AdminCommand, Cli, Command};
 
-/// A folder with an authority or a secret, and the machines that got something from it.
+/// A folder with an authority or a secret, and the machines that received files from it.
 struct Trial(tempfile::TempDir);
 
 impl Trial {
@@ -28,7 +28,7 @@ impl Trial {
         Self(tempfile::tempdir().unwrap())
     }
 
-    /// `holdfast admin certs WORDS`.
+    /// Runs `holdfast admin certs WORDS`.
     fn certs(&self, words: &str) -> anyhow::Result<String> {
         let folder = self.folder();
         let line = [
@@ -52,7 +52,7 @@ impl Trial {
         self.0.path().join("certs")
     }
 
-    /// Copies what was made for a process to its machine.
+    /// Copies a process's files to its machine.
     fn copy(&self, process: &str) {
         let machine = self.machine(process);
         fs::create_dir_all(&machine).unwrap();
@@ -66,7 +66,8 @@ impl Trial {
         self.0.path().join("machines").join(process)
     }
 
-    /// Whether the gateway `g1` can command the node `n1` with what their machines have.
+    /// Returns whether node `n1` accepts requests from gateway `g1`, using the files on their
+    /// machines.
     async fn works(&self) -> bool {
         let files = |process| PeerFiles::in_folder(&self.machine(process));
         let secret = |process| self.machine(process).join("secret");
@@ -87,7 +88,7 @@ impl Trial {
     }
 }
 
-/// Says yes to peers.
+/// A service that accepts requests from authenticated peers.
 struct Node(PeerIdentity);
 
 impl HttpService for Node {
@@ -151,7 +152,7 @@ async fn from_nothing_to_a_cluster_with_certificates() {
         assert_eq!(mode(&folder.join(private)), 0o600, "{private}");
     }
     assert_eq!(mode(&folder), 0o700);
-    // What goes to a machine says whom to trust, not how to become anybody.
+    // A machine gets the authority's certificate, but not its key.
     let trusted = fs::read_to_string(folder.join("node-n1/authority.pem")).unwrap();
     assert!(trusted.contains("CERTIFICATE") && !trusted.contains("KEY"));
 
@@ -171,7 +172,7 @@ async fn from_nothing_to_a_cluster_with_certificates() {
     let names: Vec<_> = names.flatten().collect();
     assert_eq!(names, ["authority", "gateway/g1", "worker/w1", "node/n1"]);
 
-    // Typed again, they change nothing.
+    // Repeating the commands changes nothing.
     for words in ["init", "gateway g1", "node n1", "renew"] {
         trial.certs(words).unwrap();
     }
@@ -203,7 +204,7 @@ async fn a_secret_goes_to_gateways_and_a_key_of_its_own_to_each_node() {
     assert!(refused.contains("replace its secret"), "{refused}");
 }
 
-/// Whichever machine gets its files first.
+/// The replacement must work whichever machine gets its files first.
 #[tokio::test]
 async fn an_authority_and_a_secret_are_replaced_step_by_step() {
     for order in [["gateway-g1", "node-n1"], ["node-n1", "gateway-g1"]] {
@@ -218,7 +219,7 @@ async fn an_authority_and_a_secret_are_replaced_step_by_step() {
         let read = |name: &str| fs::read_to_string(begun.join(name)).unwrap();
         let old = [read("authority.pem"), read("secret")];
         for step in ["begin", "switch", "finish"] {
-            // A command that was interrupted is typed again.
+            // An interrupted command can be repeated.
             trial.certs(&format!("replace {step}")).unwrap();
             for process in order {
                 trial.copy(process);
@@ -257,7 +258,7 @@ async fn a_revoked_gateway_commands_nobody() {
     trial.copy("gateway-g1");
     assert!(trial.works().await);
 
-    // Its name is revoked, whatever it shows.
+    // Revoking the name rejects the gateway with any certificate.
     trial.certs("revoke gateway/g1").unwrap();
     trial.certs("revoke gateway/g1").unwrap();
     trial.copy("node-n1");

@@ -32,7 +32,7 @@ impl FromStr for Place {
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) revocations: Revocations,
-    /// To be shown once the restore has succeeded.
+    /// The report to show once the restore has succeeded.
     pub(super) report: String,
 }
 
@@ -41,7 +41,8 @@ pub(in crate::admin) fn newest_beside(image: &Path) -> PathBuf {
     image.with_added_extension("newest")
 }
 
-/// Fails with a preview if the restore would open something that may have been revoked.
+/// Determines the revocations to keep. Fails with a preview if the restore would grant access that
+/// may have been revoked.
 pub(super) async fn plan(
     args: &RestoreArgs,
     mut backup: &File,
@@ -114,11 +115,11 @@ fn places(args: &RestoreArgs, data: Option<&DataFolder>) -> Vec<NewerState> {
     }
 }
 
-/// The databases that were at `database` before, the last first.
+/// Returns the earlier databases that were moved aside from `database`, newest first.
 fn set_aside(database: &Path) -> Vec<PathBuf> {
     let is_database = |path: &PathBuf| {
         let extension = path.extension().and_then(|it| it.to_str());
-        // The name of a log has a further `-`.
+        // Skip the write-ahead log files, whose names have another `-`.
         let id = extension.and_then(|it| it.strip_prefix("set-aside-"));
         id.is_some_and(|it| !it.contains('-'))
     };

@@ -1,4 +1,5 @@
-//! `holdfast admin metadata claim-drives`: gives the drives to a database that they refuse.
+//! `holdfast admin metadata claim-drives`: assigns the drives to a database that they currently
+//! reject.
 
 use std::sync::Arc;
 

@@ -148,7 +148,8 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     Ok(())
 }
 
-/// Each side of a break may have objects that the other lacks, so only the operator can choose.
+/// Returns the chosen restore point. The states before and after a loss of rows may each have
+/// objects that the other lacks, so only the operator can choose.
 fn choose_point<'p>(
     args: &RecoverArgs,
     points: &'p [RestorePoint],
@@ -162,7 +163,7 @@ fn choose_point<'p>(
         });
     }
     let has_chosen = args.latest || args.id.is_some() || args.until.is_some();
-    // A `restore` or `take-over` was a choice too.
+    // A point caused by `restore` or `claim-drives` already reflects the operator's choice.
     let is_decided = |it: &RestorePoint| !it.is_open || it.cause == Cause::Replaced;
     if has_chosen || points.iter().all(is_decided) {
         return Ok(None);
@@ -237,7 +238,7 @@ async fn recover_newest(
     if survey.newest_ms(u64::MAX) <= Some(recovered.taken_ms) {
         return Ok(());
     }
-    // It belongs to an earlier file of the same name.
+    // An existing file is left over from an earlier recovery to the same name.
     if to.exists() {
         std::fs::remove_file(to)?;
     }
@@ -251,7 +252,8 @@ async fn recover_newest(
     Ok(new.finish()?)
 }
 
-/// The end of the journal leaves no gap if all its holders are missing.
+/// Warns if some nodes were not read. If all drives with the end of the journal are missing, no gap
+/// reveals that.
 fn warn_of_unread_nodes(drives: &Drives, info: &ImageInfo) {
     let known = info
         .tables

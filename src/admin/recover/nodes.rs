@@ -1,5 +1,5 @@
-//! The storage nodes of a cluster whose metadata is lost: who they are has to be said, because the database
-//! that knows it is gone.
+//! Connects to the storage nodes of a cluster whose metadata is lost. The operator must name them,
+//! because the database that listed them is gone.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -27,7 +27,7 @@ pub(crate) struct NodesArgs {
     config: Option<PathBuf>,
 }
 
-/// A node as the command line names it.
+/// A node as given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NamedNode(Member);
 
@@ -46,15 +46,16 @@ impl FromStr for NamedNode {
     }
 }
 
-/// The nodes that were named, and the drives that those have which answer.
+/// The named nodes, and the drives of those that respond.
 pub(crate) struct Nodes {
     pub(super) store: RemoteStore,
-    /// The file of the master keys.
+    /// The path of the master key file.
     pub(super) master_keys: PathBuf,
 }
 
 impl Nodes {
-    /// `None` if no node is named: then the drives are below a data folder.
+    /// Connects to the named nodes. Returns `None` if none is named, in which case the drives are
+    /// below a data folder.
     pub(crate) async fn of(args: &NodesArgs) -> anyhow::Result<Option<Self>> {
         let mut nodes: Vec<Member> = args.nodes.iter().map(|node| node.0.clone()).collect();
         if let Some(file) = &args.cluster_file {

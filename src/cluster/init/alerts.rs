@@ -9,7 +9,7 @@ use super::secrets::{ENVIRONMENT, Secrets, read_existing};
 use crate::admin::certs::folder::{PRIVATE, write_changed};
 use crate::config::ALERTS_WEBHOOK;
 
-/// The line of the environment file. Empty to remove the webhook.
+/// Returns the line for the environment file, which is empty if the webhook is to be removed.
 pub(super) fn line(url: &str) -> anyhow::Result<String> {
     let url = url.trim();
     if url == "none" {

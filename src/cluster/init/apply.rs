@@ -1,8 +1,9 @@
-//! `holdfast cluster apply`: brings the machines to the state of the folder, and to this command's release.
+//! `holdfast cluster apply`: updates the machines to the state of the folder and to this command's
+//! release.
 //!
-//! It first examines all machines, and changes none if one is unreachable or has a newer plan. Then it takes one
-//! machine at a time. Each step is derived from the machines and the folder, so after any failure the same command
-//! continues. `install.sh` does the work on a machine.
+//! It first examines all machines, and changes none if one is unreachable or has a newer plan. It
+//! then updates one machine at a time. Each step is derived from the machines and the folder, so
+//! after any failure the same command resumes. `install.sh` does the work on each machine.
 
 mod database_secrets;
 mod may_stop;
@@ -64,7 +65,7 @@ pub(crate) struct ApplyArgs {
 struct Run<'a> {
     args: &'a ApplyArgs,
     plan: &'a Plan,
-    /// In the order of installation.
+    /// The machines, in the order of installation.
     targets: Vec<Target<'a>>,
 }
 
@@ -109,7 +110,7 @@ fn lock(out: &Path) -> anyhow::Result<File> {
          first. If the folder is lost, `holdfast cluster recover MACHINE` rebuilds it"
     );
     let folder = File::open(out).with_context(|| format!("can't open {name}"))?;
-    // Some network file systems have no locks. Each machine has one of its own.
+    // Some network file systems don't support locks. Each machine also has its own lock.
     if let Err(std::fs::TryLockError::WouldBlock) = folder.try_lock() {
         bail!("another `holdfast cluster apply` is using {name}");
     }
@@ -154,9 +155,10 @@ impl<'a> Run<'a> {
                 || targets.iter().any(Target::is_installed),
             "no machine is installed, so there is no database to join: add --new-database"
         );
-        // A machine that the last run broke comes first, so that the same change breaks no other. Then come those that
-        // are down or have missed a change, because the others may have to wait for them.
-        // After a takeover, the surviving database server must know the new ones before they know it.
+        // A machine that the last run broke comes first, so that the same change breaks no other.
+        // Machines that are down or have missed a change come next, because the others may have to
+        // wait for them. After a takeover, the surviving database server must learn of the new
+        // servers before they learn of it.
         targets.sort_by_key(|it| {
             let is_up = it.is_running() || it.machine.is_witness();
             (
@@ -191,7 +193,8 @@ impl<'a> Run<'a> {
         say!("\nNo machine was changed (--dry-run).");
     }
 
-    /// No machine may get a new certificate before all trust its authority.
+    /// Makes all machines trust the new authority, which must happen before any gets a new
+    /// certificate.
     fn trust_new_authority(&self) -> anyhow::Result<()> {
         let is_target = |name: &String| self.targets.iter().any(|it| it.machine.name == *name);
         if let Some(name) = self.online_nodes().iter().find(|it| !is_target(it)) {
@@ -233,7 +236,7 @@ impl<'a> Run<'a> {
             );
             self.wait_until_it_may_stop(target, target.restarts_holdfast())?;
             self.targets[at].install_package()?;
-            // The folder may have the correction for a broken machine.
+            // Don't wait for a broken machine, because the folder may contain its fix.
             if !self.targets[at].installation.is_broken {
                 self.wait_until_it_serves_again(&self.targets[at])?;
             }
@@ -275,7 +278,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// An empty database beside used drives.
+    /// Returns whether the database is new although the drives hold data, so the metadata must be
+    /// restored first.
     fn awaits_restore(&self) -> bool {
         self.args.new_database
             && self
@@ -284,8 +288,9 @@ impl<'a> Run<'a> {
                 .any(|it| it.installation.has_used_drives)
     }
 
-    /// Only after a change of the plan: otherwise it would undo changes made with `holdfast admin`. The machines
-    /// record the last applied plan. If none has a record, the folder knows whether it has changed.
+    /// Returns whether the plan has changed since the cluster file was last applied. Applying it
+    /// again otherwise would undo changes made with `holdfast admin`. The machines record the last
+    /// applied plan. If none has a record, a marker file in the folder decides.
     fn must_apply_cluster_file(&self) -> bool {
         let records = Vec::from_iter(
             self.targets
@@ -301,7 +306,7 @@ impl<'a> Run<'a> {
 
     /// Each region adds its own nodes, and the first region adds the other regions.
     fn apply_cluster_file(&self) -> anyhow::Result<()> {
-        // The earlier plan no longer holds, even if this run stops halfway.
+        // Invalidate the record of the earlier plan first, in case this run stops halfway.
         for target in self.targets.iter().filter(|it| it.is_node(self.plan)) {
             target.host.query(&["note_applied", "partly"], &[])?;
         }
@@ -327,7 +332,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Checks that all machines serve. One that is skipped, or has unmerged files, may still need the cluster file.
+    /// Checks that all machines serve, and records the plan as applied. It is not recorded while a
+    /// machine is skipped or has unmerged files, because that machine may still need the cluster
+    /// file.
     fn confirm(&self) -> anyhow::Result<()> {
         let is_complete =
             self.skipped().is_empty() && self.targets.iter().all(|it| it.check.unmerged.is_empty());
@@ -365,7 +372,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Waits until there is no obstacle. Returns the last one if the time runs out.
+    /// Polls until `obstacle` returns `None`. Returns the last obstacle on timeout.
     fn wait(
         &self,
         mut obstacle: impl FnMut() -> anyhow::Result<Option<String>>,

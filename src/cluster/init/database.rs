@@ -1,8 +1,10 @@
-//! PostgreSQL under Patroni and etcd, on some of the machines: their secrets and their files.
+//! Generates the secrets and files for PostgreSQL under Patroni and etcd, which run on some of the
+//! machines.
 //!
-//! etcd and Patroni obey anyone with a certificate of their authority, so it is not the authority of Holdfast's own
-//! processes. It signs once, and its key is discarded. Servers that are added later get a further authority, and
-//! `authority.pem` holds all of them.
+//! etcd and Patroni accept commands from anyone with a certificate from their authority, so that
+//! authority is separate from the one for Holdfast's own processes. It signs once, and its key is
+//! then discarded. Servers that are added later get an additional authority, and `authority.pem`
+//! holds all of them.
 
 pub(super) mod replacement;
 
@@ -100,7 +102,7 @@ impl DatabaseSecrets {
         Ok(())
     }
 
-    /// [`Self::read`] has validated it.
+    /// Returns the replacement state, which [`Self::read`] has validated.
     fn replacement(&self) -> Replacement {
         let text = self.0.get(replacement::FILE).map(String::as_str);
         Replacement::parse(text).unwrap_or_default()
@@ -202,7 +204,8 @@ pub(super) fn url(plan: &Plan, secrets: &DatabaseSecrets) -> String {
     )
 }
 
-/// `url` with the planned servers. A joining server reads `application_name` to see that all machines know it.
+/// Returns `url` with the planned servers as its hosts. A joining server reads `application_name`
+/// to check that all machines know about it.
 pub(super) fn with_servers(url: &str, plan: &Plan) -> Option<String> {
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let (user, rest) = address.rsplit_once('@')?;
@@ -278,7 +281,7 @@ fn certificates(servers: &[&Machine]) -> anyhow::Result<BTreeMap<String, String>
 fn certificate_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     let now = OffsetDateTime::now_utc();
-    // Also valid on a machine whose clock is behind.
+    // Backdated, so that it is also valid on a machine whose clock is behind.
     params.not_before = now - Duration::days(1);
     params.not_after = now + CERTIFICATE_LIFETIME;
     params.distinguished_name = DistinguishedName::new();

@@ -54,12 +54,12 @@ pub(super) struct Edge {
     /// Whether HTTPS uses the cluster's own authority.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     own_https: bool,
-    /// The time of the last `--own-https`, which ends an earlier `admin https set`.
+    /// The time of the last `--own-https`, which overrides an earlier `admin https set`.
     #[serde(skip_serializing_if = "Option::is_none")]
     own_https_ms: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     minio_compat: bool,
-    /// By region.
+    /// The S3 address of each region.
     #[serde(rename = "address", skip_serializing_if = "BTreeMap::is_empty")]
     addresses: BTreeMap<String, Address>,
     /// The user's certificate and its key.
@@ -67,13 +67,14 @@ pub(super) struct Edge {
     pem: Option<String>,
     #[serde(skip)]
     own: Option<OwnAuthority>,
-    /// A name in the certificate, if it lacks the first machine's IP address.
+    /// A name from the certificate, if the certificate does not cover the first machine's IP
+    /// address.
     #[serde(skip)]
     certified_name: Option<String>,
 }
 
 impl Edge {
-    /// The settings in `saved`, with the changes of this run.
+    /// Combines the settings in `saved` with the changes of this run.
     pub(super) fn new(
         saved: Option<&Plan>,
         plan: &Plan,
@@ -139,14 +140,16 @@ impl Edge {
         Ok(edge)
     }
 
-    /// The DNS names of the own certificates. `localhost` serves an SSH tunnel.
+    /// Returns the DNS names for certificates from the cluster's own authority. `localhost` is for
+    /// access through an SSH tunnel.
     fn domains(&self) -> Vec<String> {
         let named = self.addresses.values().filter(|it| it.has_name());
         let names = named.map(|it| it.host.as_str()).chain(["localhost"]);
         Vec::from_iter(BTreeSet::from_iter(names.map(str::to_owned)))
     }
 
-    /// A machine serves the names of all regions, because a dead region's name may be pointed at it.
+    /// Returns the hosts for a machine's certificate. They include the names of all regions,
+    /// because a failed region's name may be pointed at this machine.
     fn own_hosts(&self, machine: &Machine) -> Vec<String> {
         let mut hosts = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
         hosts.insert(machine.address.to_string());
@@ -166,7 +169,8 @@ impl Edge {
             })
         };
         let [cert, key] = &args.https[..] else {
-            // It may have expired: a new machine fetches the current one from the others before it serves S3.
+            // The saved certificate may have expired. A new machine fetches the current one from
+            // the others before it serves S3.
             let saved = self.https.then(|| read(&out.join(PAIR), &out.join(PAIR)));
             return saved
                 .transpose()
@@ -197,7 +201,7 @@ impl Edge {
         self.addresses.get(region.as_str())
     }
 
-    /// The end of `[gateway]`, and the section `[tls]`.
+    /// Returns the last lines of `[gateway]`, and the section `[tls]`.
     pub(super) fn settings(&self, region: &Region) -> String {
         let mut text = self
             .address(region)
@@ -292,7 +296,7 @@ pub(super) fn endpoint(plan: &Plan) -> String {
     format!("{}://{host}:9000", scheme(edge.https))
 }
 
-/// For the proposal: how the clients of a saved plan must change.
+/// Returns a warning for the proposal if clients of the saved plan must change their protocol.
 pub(super) fn warning(plan: &Plan, saved: Option<&Plan>) -> &'static str {
     let protocol = |it: &Plan| (it.edge.https, it.edge.own_https);
     match protocol(plan) {
@@ -309,7 +313,7 @@ pub(super) fn warning(plan: &Plan, saved: Option<&Plan>) -> &'static str {
     }
 }
 
-/// The remaining steps outside the machines.
+/// Describes the steps that the user must still take outside the machines.
 pub(super) fn next_steps(out: &Path, plan: &Plan) -> String {
     let (edge, mut text) = (&plan.edge, String::new());
     for region in plan.regions() {

@@ -29,9 +29,9 @@ impl Files {
         self.0.insert(path.to_owned(), text.to_owned());
     }
 
-    /// Returns whether the machine must be installed again. A new cluster file is no reason: it is applied from
-    /// one machine only. Neither is a new node in [`MEMBERSHIP`], whose other changes show in other files too,
-    /// nor a new copy of the plan.
+    /// Writes the files, and returns whether the machine must be reinstalled. Changes to three
+    /// files don't count: the cluster file, which is applied from one machine only; the copy of the
+    /// plan; and [`MEMBERSHIP`], whose changes other than a new node also show in other files.
     fn write(&self, folder: &Path) -> anyhow::Result<bool> {
         let mut is_changed = false;
         for (path, text) in &self.0 {
@@ -167,8 +167,8 @@ certs = "/etc/holdfast/peers"
     )
 }
 
-/// The pool size of each machine, so that all pools fit into the database's limit. It shrinks by halves, since
-/// each change restarts every machine.
+/// Returns a pool size per machine such that all pools fit within the database's connection limit.
+/// It shrinks only by halves, because each change restarts every machine.
 fn connections(plan: &Plan) -> usize {
     // A process opens two connections beside its pool. Patroni and the operator need some too.
     // With several sites, it has a second pool for reads in its own region.
@@ -181,7 +181,7 @@ fn connections(plan: &Plan) -> usize {
     }
 }
 
-/// Differs between two plans if `holdfast admin apply` has something to do.
+/// Returns a digest that differs between two plans if `holdfast admin apply` has changes to make.
 pub(super) fn cluster_digest(plan: &Plan) -> String {
     let drives = plan
         .nodes()

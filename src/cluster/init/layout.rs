@@ -1,8 +1,8 @@
-//! Proposes a layout for a set of machines, and says which failures it survives.
+//! Proposes a layout for a set of machines, and reports which failures it survives.
 //!
-//! The answers come from [`WhatIf`], which runs the code that places writes and also serves `admin policy check`.
-//! The policy protects nodes or zones: an acknowledged write must survive the loss of any one. The sizes
-//! of the drives are unknown here, so all count as equal.
+//! The results come from [`WhatIf`], which runs the real placement code and also serves
+//! `admin policy check`. The policy protects nodes or zones: an acknowledged write must survive the
+//! loss of any one of them. Drive sizes are unknown here, so all drives count as equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,9 @@ use holdfast_types::{
 
 use super::machine::Machine;
 
-/// Layouts to propose, cheapest first, and among equally cheap ones the more durable first. Each survives two
-/// drives, and three if it is wider than six. The last one works on any three machines.
+/// Layouts to propose, cheapest first, and more durable first among equally cheap ones. Each
+/// survives the loss of two drives, or three if it is wider than six. The last one works on any
+/// three machines.
 const CANDIDATES: [&str; 9] = [
     "8+3", "6+3", "4+2", "5+3", "3+2", "4+3", "3+3", "2+2", "copies:3",
 ];
@@ -36,7 +37,7 @@ pub(super) fn protected_domain(text: &str) -> Result<FailureDomain, &'static str
     }
 }
 
-/// What fails at the same time.
+/// A combination of components that fail at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Failure {
     Drive,
@@ -51,7 +52,8 @@ pub(super) enum Failure {
 /// The worst case of a [`Failure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Effect {
-    /// Every object can be read. If not, data may be lost unless the failed parts return.
+    /// Whether every object stays readable. If not, data may be lost unless the failed components
+    /// return.
     pub(super) reads: bool,
     pub(super) writes: bool,
 }
@@ -91,8 +93,9 @@ impl<'a> Topology<'a> {
         }
     }
 
-    /// The layout that stores the most among those that keep reading and writing with one machine down, and with
-    /// one zone down if there are three or more. Three zones get [`THREE_ZONES`] if it qualifies.
+    /// Returns the layout with the highest capacity among those that allow reads and writes with
+    /// one machine down, and with one zone down if there are three or more. Three zones get
+    /// [`THREE_ZONES`] if it qualifies.
     pub(super) fn propose(&self) -> Layout {
         let candidates =
             CANDIDATES.map(|it| it.parse::<Layout>().expect("the candidates are valid"));
@@ -140,7 +143,7 @@ impl<'a> Topology<'a> {
         effect
     }
 
-    /// How many drives' worth of objects fit.
+    /// Returns the usable capacity, in units of one drive's size.
     pub(super) fn capacity_in_drives(&self, layout: Layout) -> f64 {
         self.capacity_bytes(layout) as f64 / DRIVE_BYTES as f64
     }
@@ -169,7 +172,7 @@ impl<'a> Topology<'a> {
         room(&nodes, layout, self.protect)
     }
 
-    /// Large objects, and small ones, which are stored as copies.
+    /// Returns the cases for large objects and for small objects, which are stored as copies.
     fn cases(&self, layout: Layout) -> [WhatIf<'_>; 2] {
         [layout, SizeRule::new(layout).layout_for(1)].map(|layout| WhatIf {
             drives: &self.drives,
@@ -209,8 +212,8 @@ impl<'a> Topology<'a> {
         ways
     }
 
-    /// The drives of two machines of each kind. They stand for all others, whose pairs would take minutes in a
-    /// cluster of a hundred machines.
+    /// Returns the drives of two machines of each kind. They represent all other drives, because
+    /// checking every pair would take minutes in a cluster of a hundred machines.
     fn sample_drives(&self) -> BTreeSet<DriveId> {
         let mut seen = BTreeMap::new();
         let mut samples = BTreeSet::new();
@@ -226,7 +229,8 @@ impl<'a> Topology<'a> {
         samples
     }
 
-    /// A commit is on two servers, so only one may fail. The servers do not use the drives.
+    /// A commit is stored on two servers, so at most one may fail. The database servers do not use
+    /// the drives.
     fn database_survives(&self, failed: &[Unit]) -> bool {
         let is_down = |machine: &&Machine| {
             failed.iter().any(|unit| match unit.kind {

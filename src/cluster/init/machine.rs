@@ -24,7 +24,7 @@ pub(super) struct Machine {
     pub(super) region: Region,
     pub(super) zone: String,
     pub(super) drives: Vec<String>,
-    /// Whether it runs PostgreSQL, Patroni and etcd.
+    /// Whether the machine runs PostgreSQL, Patroni and etcd.
     pub(super) database: bool,
 }
 
@@ -39,7 +39,7 @@ impl Machine {
         self.name.to_lowercase().replace(['-', '.'], "_")
     }
 
-    /// The address as it stands before `:PORT`.
+    /// Returns the address in the form used before `:PORT`.
     pub(super) fn host(&self) -> String {
         match self.address {
             IpAddr::V4(address) => address.to_string(),
@@ -48,7 +48,7 @@ impl Machine {
     }
 }
 
-/// What the command line says about one machine.
+/// One machine as given on the command line.
 #[derive(Debug, Clone)]
 pub(super) struct MachineArg {
     pub(super) name: String,
@@ -132,7 +132,8 @@ pub(super) fn region_name(text: &str) -> Result<Region, String> {
     }
 }
 
-/// Names go into certificates, file names and the configuration of etcd and Patroni.
+/// Validates a name, which is used in certificates, file names and the configuration of etcd and
+/// Patroni.
 pub(super) fn checked_name(kind: &str, name: &str) -> Result<String, String> {
     match Peer::new(PeerRole::Node, name) {
         Ok(peer) => Ok(peer.name),

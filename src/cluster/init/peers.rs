@@ -9,7 +9,8 @@ use time::OffsetDateTime;
 use crate::admin::certs::CertsFolder;
 use crate::admin::certs::folder::{PUBLIC, read, write_changed};
 
-/// A removed machine could renew its own certificates, so they are revoked. Returns the text for the user.
+/// Revokes the certificates of removed machines, which could otherwise keep renewing them. Returns
+/// the message for the user.
 pub(super) fn revoke_removed(certs: &CertsFolder, names: &[String]) -> anyhow::Result<String> {
     let mut text = String::new();
     for name in names {
@@ -36,7 +37,7 @@ pub(super) fn write_revision(folder: &Path) -> anyhow::Result<()> {
     if recorded == digest {
         return Ok(());
     }
-    // The time also orders the changes to a folder that was restored from a backup.
+    // Using the time keeps revisions increasing even if the folder was restored from a backup.
     let next = number.parse::<i64>().unwrap_or(0).saturating_add(1);
     let next = next.max(OffsetDateTime::now_utc().unix_timestamp());
     write_changed(&file, &format!("{next} {digest}\n"), PUBLIC)

@@ -19,7 +19,7 @@ use crate::admin::certs::folder::{PRIVATE, read, write_changed};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Plan {
-    /// Lets a machine refuse the folder of another cluster.
+    /// The cluster's id, which lets a machine reject the folder of another cluster.
     pub(super) id: Uuid,
     /// The first region, for which all clients may sign.
     pub(super) region: Region,
@@ -32,7 +32,7 @@ pub(super) struct Plan {
     pub(super) shared_disk: bool,
     #[serde(default, skip_serializing_if = "Edge::is_unused")]
     pub(super) edge: Edge,
-    /// Of the regions that don't use `layout`.
+    /// The layouts of the regions that don't use `layout`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) region_layouts: BTreeMap<String, RegionLayout>,
     #[serde(default)]
@@ -42,7 +42,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// The saved plan, or `None` if `out` can take a new cluster.
+    /// Reads the saved plan. Returns `None` if `out` is unused and can hold a new cluster.
     pub(super) fn read(out: &Path) -> anyhow::Result<Option<Self>> {
         let file = out.join(FILE);
         let Some(text) = read(&file)? else {
@@ -54,7 +54,8 @@ impl Plan {
             .map(Some)
     }
 
-    /// In the plans of earlier releases, machines have no region of their own.
+    /// Parses a plan. In plans from earlier releases machines have no region, so they get the
+    /// plan's.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let mut plan: toml::Table = toml::from_str(text)?;
         let region = plan.get("region").context("it has no region")?.clone();
@@ -148,14 +149,14 @@ impl Plan {
         nodes.filter(|it| it.region == *region).collect()
     }
 
-    /// In the order in which they were named.
+    /// Returns the regions in the order in which they were named.
     pub(super) fn regions(&self) -> Vec<&Region> {
         let mut seen = BTreeSet::new();
         let all = self.nodes().into_iter().map(|it| &it.region);
         all.filter(|it| seen.insert(it.as_str())).collect()
     }
 
-    /// Empty with `--database`.
+    /// Returns the machines that run the database. There are none with `--database`.
     pub(super) fn database_machines(&self) -> Vec<&Machine> {
         self.machines.iter().filter(|it| it.database).collect()
     }
@@ -165,7 +166,7 @@ const fn default_protection() -> FailureDomain {
     FailureDomain::Node
 }
 
-/// The region of a new machine that names none. `None` if it must name one.
+/// Returns the default region for a new machine, or `None` if the machine must name one.
 fn usual_region(saved: Option<&Plan>, args: &InitArgs) -> anyhow::Result<Option<Region>> {
     Ok(match (saved, &args.region) {
         (Some(saved), Some(region)) if saved.region != *region => bail!(

@@ -1,8 +1,9 @@
-//! The copy of the folder that each machine keeps, and the history that orders such copies.
+//! The copy of the folder that each machine keeps, and the history that orders these copies.
 //!
-//! A machine's copy has the plan, and only secrets whose rights that machine has anyway. None has an authority's key.
-//! The history has a digest of each state of the folder, oldest first. A folder may change a machine if its history
-//! continues that of the machine's copy. So an old backup, or a second operator's folder, can't undo a change.
+//! A machine's copy has the plan, and only those secrets that grant no rights beyond what the
+//! machine already has. No copy has an authority's key. The history lists a digest of each state of
+//! the folder, oldest first. A folder may change a machine only if its history extends that of the
+//! machine's copy. An old backup or a second operator's folder therefore can't undo a change.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,7 +26,7 @@ pub(super) struct PlanCopy {
     /// The length of the history, on the first line for `install.sh`.
     revision: usize,
     pub(super) history: Vec<String>,
-    /// By their path in the folder.
+    /// The file contents, keyed by their path in the folder.
     pub(super) files: BTreeMap<String, String>,
 }
 
@@ -64,7 +65,8 @@ impl PlanCopy {
         Plan::parse(text.with_context(|| format!("/{ON_MACHINE} has no plan"))?)
     }
 
-    /// Any certificate of the database's authority gives full access to it, so a server may keep those of the others.
+    /// Returns the copy for one machine. Any certificate from the database's authority gives full
+    /// access to the database, so a server may also keep those of the other servers.
     pub(super) fn text_for(&self, machine: &Machine) -> anyhow::Result<String> {
         let mut copy = self.clone();
         copy.files.retain(|path, _| match path.split_once('/') {

@@ -1,6 +1,8 @@
-//! `holdfast cluster recover`: rebuilds a lost folder from the copies on the machines, and changes none of them.
+//! `holdfast cluster recover`: rebuilds a lost folder from the copies on the machines, without
+//! changing any machine.
 //!
-//! No machine has the key of the authority. The folder gets a new authority, which `cluster apply` then introduces.
+//! No machine has the key of the authority. The folder gets a new authority, which `cluster apply`
+//! then distributes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -39,7 +41,7 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
         out.display()
     );
     let sources = collect(&Ssh::new(&args.ssh)?, &args.machine)?;
-    // The folder appears complete or not at all.
+    // Build the folder in a staging area, so that it appears atomically.
     let parent = out
         .parent()
         .filter(|it| *it != Path::new(""))
@@ -53,7 +55,7 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     let plan = super::rewrite(&folder)
         .context("the machines that were reached do not have the whole plan")?;
     fs::rename(&folder, out).with_context(|| format!("can't create {}", out.display()))?;
-    // root-key.env has the folder's path.
+    // Rewrite after the rename, because root-key.env contains the folder's path.
     super::rewrite(out)?;
     let names = Vec::from_iter(plan.machines.iter().map(|it| it.name.as_str()));
     say!(
@@ -71,7 +73,8 @@ pub(crate) fn run(args: &RecoverArgs) -> anyhow::Result<()> {
 struct Source {
     name: String,
     copy: PlanCopy,
-    /// These are the files in use, which may have been edited. A witness has none.
+    /// This and the following fields are the files in use on the machine, which may have been
+    /// edited. A witness has none.
     environment: String,
     authorities: String,
     revoked: String,
@@ -93,7 +96,7 @@ impl Source {
     }
 }
 
-/// All machines that can be reached, those with the newest plan first.
+/// Collects the copies of all reachable machines, newest plan first.
 fn collect(ssh: &Ssh, destination: &str) -> anyhow::Result<Vec<Source>> {
     let host = ssh.connect(destination)?;
     let installation = host.installation("-", &[])?;
@@ -163,7 +166,8 @@ fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
             sources[0].name
         );
     }
-    // Halfway through a replacement of the authority, the machines differ.
+    // Merge all machines' files, because they differ halfway through a replacement of the
+    // authority.
     let authorities = distinct(
         sources
             .iter()
@@ -177,7 +181,8 @@ fn write(folder: &Path, sources: &[Source]) -> anyhow::Result<()> {
     )
 }
 
-/// The root key of the newest machine, and the master keys of all.
+/// Returns `environment` with the root key of the machine with the newest plan, and the master keys
+/// of all machines.
 fn with_keys_in_use(environment: &str, sources: &[Source]) -> String {
     let mut used = Vec::from_iter(
         sources
@@ -201,7 +206,7 @@ fn with_keys_in_use(environment: &str, sources: &[Source]) -> String {
     }
 }
 
-/// Trimmed, and in the order of their first appearance.
+/// Returns the distinct trimmed texts, in order of first appearance.
 fn distinct<'a>(texts: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut seen = BTreeSet::from([""]);
     texts.map(str::trim).filter(|it| seen.insert(it)).collect()

@@ -175,7 +175,8 @@ fn failures(plan: &Plan, layout: Layout, topology: &Topology<'_>) -> String {
     )
 }
 
-/// For a layout that was given, or that is from before the cluster grew.
+/// Suggests a better layout than one that the user gave, or that was chosen before the cluster
+/// grew.
 fn layout_advice(
     layout: Layout,
     topology: &Topology<'_>,
@@ -199,7 +200,8 @@ fn layout_advice(
     }
 }
 
-/// With so few machines, each takes a fragment of every object, however small it is.
+/// Warns if a few machines have unequal drive counts. With so few, even the smallest machine stores
+/// a fragment of every object.
 fn unequal_machines(layout: Layout, machines: &[Machine]) -> Option<String> {
     let smallest = machines.iter().min_by_key(|it| it.drives.len())?;
     let is_larger = |it: &Machine| it.drives.len() > smallest.drives.len();

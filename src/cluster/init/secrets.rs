@@ -1,5 +1,6 @@
-//! The keys and passwords of a cluster. They are created before the plan is first saved, and never because they are missing:
-//! a new master key or authority would lock the cluster out of its own data.
+//! The keys and passwords of a cluster. They are created before the plan is first saved. A missing
+//! secret is never recreated, because a new master key or authority would lock the cluster out of
+//! its own data.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -130,7 +131,7 @@ pub(super) fn master_keys(environment: &str) -> impl Iterator<Item = &str> {
     keys.map(str::trim).filter(|it| !it.is_empty())
 }
 
-/// `environment` with another value for a variable that it has.
+/// Returns `environment` with a new value for an existing variable.
 pub(super) fn with_variable(environment: &str, name: &str, value: &str) -> String {
     let lines = environment.lines().map(|line| match line.split_once('=') {
         Some((key, _)) if key.trim() == name => format!("{name}={value}\n"),

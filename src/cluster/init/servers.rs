@@ -1,7 +1,8 @@
 //! Chooses the machines that run the database, and remembers those that ran it before.
 //!
-//! Patroni lets any standby confirm a commit. So with several sites, each has exactly one server: then every
-//! acknowledged commit is at two sites, and with three sites a majority of etcd survives any one.
+//! Patroni lets any standby confirm a commit. With several sites, each site therefore has exactly
+//! one server. Every acknowledged commit is then stored at two sites, and with three sites etcd
+//! keeps its majority if any one is lost.
 
 use anyhow::{bail, ensure};
 use holdfast_types::Region;
@@ -11,7 +12,7 @@ use super::InitArgs;
 use super::machine::{Machine, MachineArg};
 use super::plan::Plan;
 
-/// The least number of servers in a cluster with one site.
+/// The minimum number of servers in a cluster with one site.
 const SERVERS_IN_ONE_SITE: usize = 3;
 
 /// How the set of database servers has changed since the first plan.
@@ -20,14 +21,15 @@ const SERVERS_IN_ONE_SITE: usize = 3;
 pub(super) struct ServerChanges {
     /// The number of changes. After the first, a server without data joins the others and never creates a database.
     pub(super) revision: u32,
-    /// Kept until `--forget`, because only the machines know whether a change is complete.
+    /// Former servers. They are kept until `--forget`, because only the machines know whether a
+    /// change is complete.
     pub(super) former: Vec<FormerServer>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FormerServer {
-    /// Whether the other servers were at its site.
+    /// Whether the other servers were at the same site.
     pub(super) shared_site: bool,
     pub(super) machine: Machine,
 }
@@ -86,7 +88,8 @@ pub(super) fn check_forgotten(saved: Option<&Plan>, args: &InitArgs) -> anyhow::
     Ok(())
 }
 
-/// etcd knows a server by its address, and Patroni by its name.
+/// Checks that `machine` either is `server` or shares neither its name nor its address. etcd
+/// identifies a server by its address, and Patroni by its name.
 fn check_distinct(server: &Machine, machine: &Machine) -> anyhow::Result<()> {
     let Machine {
         name,
@@ -106,7 +109,7 @@ fn check_distinct(server: &Machine, machine: &Machine) -> anyhow::Result<()> {
 }
 
 impl Plan {
-    /// Whether `cluster init` installs the database, and at several sites.
+    /// Whether `cluster init` installs the database at more than one site.
     pub(super) fn has_database_sites(&self) -> bool {
         self.regions().len() > 1 && !self.database_machines().is_empty()
     }
@@ -117,7 +120,8 @@ impl Plan {
         self.database_machines().into_iter().chain(former).collect()
     }
 
-    /// Former servers that were removed from the cluster. They need a folder to leave the database in order.
+    /// Returns the former servers that were removed from the cluster. They still need a folder to
+    /// leave the database cleanly.
     pub(super) fn removed_servers(&self) -> Vec<&Machine> {
         let all = self.all_servers().into_iter();
         all.filter(|it| !self.has_machine(&it.name)).collect()

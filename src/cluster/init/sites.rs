@@ -4,7 +4,8 @@ use super::machine::{Machine, WITNESS};
 use super::plan::Plan;
 use super::report::table;
 
-/// Whether the database has only two servers, so that neither continues alone.
+/// Whether the database has only two servers, so that neither can continue without a manual
+/// takeover.
 pub(super) fn needs_takeover(plan: &Plan) -> bool {
     plan.database_machines().len() == 2
 }

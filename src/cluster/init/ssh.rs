@@ -31,7 +31,8 @@ pub(super) struct SshArgs {
 
 pub(super) struct Ssh {
     command: String,
-    /// For one shared connection to each machine, so that the operator logs in once.
+    /// The folder for the control sockets. Each machine has one shared connection, so that the
+    /// operator logs in only once.
     sockets: TempDir,
     /// The last password that `sudo` accepted.
     password: RefCell<Option<String>>,
@@ -41,23 +42,23 @@ pub(super) struct Ssh {
 pub(super) struct Host<'a> {
     ssh: &'a Ssh,
     pub(super) destination: String,
-    /// The start of a command that runs as root.
+    /// The prefix that runs a command as root.
     sudo: &'static str,
-    /// Empty if `sudo` needs none.
+    /// The password for `sudo`; empty if it needs none.
     password_line: String,
 }
 
 /// The state of Holdfast on a machine.
 #[derive(Debug, Default)]
 pub(super) struct Installation {
-    /// The id of its cluster, and its name there.
+    /// The id of the machine's cluster, and the machine's name in it.
     pub(super) identity: Option<(String, String)>,
     pub(super) version: Option<String>,
-    /// As in the names of Debian's packages.
+    /// The CPU architecture, as named by Debian's packages.
     pub(super) architecture: String,
     pub(super) is_running: bool,
     pub(super) has_used_drives: bool,
-    /// Whether it has not served since a run of `cluster apply` changed it.
+    /// Whether the machine has failed to serve since a run of `cluster apply` changed it.
     pub(super) is_broken: bool,
     /// The digest of the nodes, drives and layout that `cluster apply` last applied.
     pub(super) applied: Option<String>,
@@ -95,7 +96,8 @@ impl Ssh {
             .become_root()
     }
 
-    /// A name may lead to any machine. That must have `address`, if one is given, before it gets a secret.
+    /// Logs in to `destination`. A name may resolve to any machine, so if `address` is given, the
+    /// machine must have that address before it receives a secret.
     fn log_in(&self, destination: &str, address: &str) -> anyhow::Result<Host<'_>> {
         let mut host = Host {
             ssh: self,
@@ -145,7 +147,8 @@ impl Host<'_> {
                 format!("sudo on {destination} needs a password: run this command in a terminal")
             })?;
             self.password_line = format!("{password}\n");
-            // Without the script, which sudo would take for further attempts.
+            // Send only the password, because sudo would treat the script's lines as further
+            // attempts.
             let input = self.password_line.as_bytes();
             let output = self.call(&format!("{WITH_PASSWORD}true"), input, Stdio::piped)?;
             if output.status.success() {
@@ -190,7 +193,7 @@ impl Host<'_> {
         })
     }
 
-    /// The JSON of a `holdfast admin` command, whatever its exit code, or else why there is none.
+    /// Runs a `holdfast admin` command and parses its JSON output, regardless of the exit code.
     pub(super) fn admin<T: DeserializeOwned>(&self, words: &[&str]) -> anyhow::Result<T> {
         let output = self.capture(&[&["admin", "--json"], words].concat())?;
         let text = String::from_utf8_lossy(&output.stdout);

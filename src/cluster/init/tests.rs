@@ -79,7 +79,8 @@ impl Out {
 
 const THREE: &str = "m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --drive /srv/a --drive /srv/b";
 
-/// Machines with so many drives, spread over `zones` in turn. The first three run the database.
+/// Creates machines with these drive counts, assigned round-robin to `zones`. The first three run
+/// the database.
 fn machines(drives: &[usize], zones: usize) -> Vec<Machine> {
     let machine = |(at, count): (usize, &usize)| Machine {
         name: format!("m{at}"),

@@ -1,7 +1,8 @@
-//! The replacement of an authority whose key is lost.
+//! Replaces an authority whose key is lost.
 //!
-//! The folder starts as after `replace switch`: a new authority issues, and the lost one is still trusted. But the
-//! machines don't trust the new one yet. A marker file says so, until `holdfast cluster apply` has introduced it.
+//! The folder starts in the same state as after `replace switch`: a new authority issues
+//! certificates, and the lost one is still trusted. However, the machines don't trust the new
+//! authority yet. A marker file records that until `holdfast cluster apply` has distributed it.
 
 use anyhow::Context;
 use holdfast_net::peers::{Authority, PeerCertificate};
@@ -16,7 +17,7 @@ impl CertsFolder {
         Ok((self.trusted(&authority)?, self.revoked()?))
     }
 
-    /// Fills an empty folder from what the machines trust and have revoked.
+    /// Fills an empty folder from the machines' trusted authorities and revocations.
     pub(crate) fn replace_lost_authority(
         &self,
         trusted: &str,
@@ -35,7 +36,8 @@ impl CertsFolder {
         self.at(MARKER).exists()
     }
 
-    /// Call it once all machines have certificates of the new authority.
+    /// Stops trusting the lost authority. Call this once all machines have certificates from the
+    /// new one.
     pub(crate) fn drop_lost_authority(&self) -> anyhow::Result<()> {
         durable::remove_if_exists(&self.at(AUTHORITY_OLD))?;
         durable::remove_if_exists(&self.at(MARKER))?;

@@ -7,7 +7,7 @@ use crate::cluster::init::database::replacement::{Replacement, Stage};
 use crate::cluster::init::rewrite;
 
 impl Run<'_> {
-    /// Refuses the option before anything is changed.
+    /// Rejects the option, before anything is changed, if the secrets can't be replaced.
     pub(super) fn check_replacement(&self) -> anyhow::Result<()> {
         if !self.args.replace_database_secrets {
             return Ok(());
@@ -69,13 +69,15 @@ impl Run<'_> {
             }
             self.install_all()?;
         }
-        // The machines' copies of the plan must not bring the replacement back. This restarts nothing.
+        // Update the machines' copies of the plan, so that they can't restore the finished
+        // replacement. This restarts nothing.
         self.install_all()?;
         say!("\nThe database has new passwords and certificates. Back up the folder again.");
         Ok(())
     }
 
-    /// At once, because a standby with the old password can't follow a new leader.
+    /// Updates all database servers together, because a standby with the old password can't follow
+    /// a new leader.
     fn update_passwords_of_servers(&self) -> anyhow::Result<()> {
         let mut servers = self.targets.iter().filter(|it| it.machine.database);
         servers.try_for_each(|it| it.install(&self.args.out, &["--passwords"]))

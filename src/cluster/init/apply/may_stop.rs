@@ -1,4 +1,5 @@
-//! Asks the cluster whether a machine may restart its storage node and its member of etcd, or leave with its drives.
+//! Checks with the cluster whether a machine may restart its storage node and its etcd member, or
+//! be removed with its drives.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use super::target::Target;
 enum Answer {
     MayStop,
     MustWait(String),
-    /// No machine of the region could say, for this reason.
+    /// No machine of the region could respond, for this reason.
     Unknown(String),
 }
 
@@ -105,8 +106,9 @@ impl Run<'_> {
         members.any(|it| it.host.query(&["ready"], &[]).is_ok())
     }
 
-    /// The folder revokes a removed machine's certificates, and takes a removed drive out of its node's settings.
-    /// A stopped machine's drives may be intact, so they count too.
+    /// Fails if a machine or drive that was removed from the plan is still in use. Applying the
+    /// folder revokes a removed machine's certificates, and takes a removed drive out of its node's
+    /// settings. A stopped machine's drives may be intact, so they count too.
     pub(super) fn check_removals(&self) -> anyhow::Result<()> {
         let earlier = self.targets.iter().flat_map(|it| &it.earlier_machines);
         let removed = BTreeSet::from_iter(
@@ -150,7 +152,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The responses of the running machines to `KIND list`. Only --force may remove something without any.
+    /// Returns the responses of the running machines to `KIND list`. If none responds, a removal
+    /// requires --force.
     fn lists<T: DeserializeOwned>(&self, kind: &str, removed: &str) -> anyhow::Result<Vec<T>> {
         let lists = self.responses(kind);
         ensure!(
@@ -173,7 +176,8 @@ impl Run<'_> {
     }
 }
 
-/// For a node that `may-stop` does not know, because the cluster does not have it yet. It requires full redundancy.
+/// Returns why a node may not stop, if `may-stop` can't tell because the cluster does not know the
+/// node yet. This check requires full redundancy.
 fn obstacle_in(status: &StatusView, name: &str) -> Option<String> {
     if !status.nodes.iter().any(|it| it.name == name && it.online) {
         return None;

@@ -1,4 +1,5 @@
-//! One machine of a run: what it has, what it needs, and the steps that change it.
+//! One machine in a run of `cluster apply`: its installed state, the changes that it needs, and the
+//! steps that make them.
 
 use std::cmp::Ordering;
 use std::fs::File;
@@ -20,9 +21,9 @@ pub(super) struct Target<'a> {
     pub(super) host: Host<'a>,
     pub(super) installation: Installation,
     pub(super) check: Check,
-    /// The length of its plan's history when the run began.
+    /// The length of the machine's plan history when the run began.
     pub(super) revision: usize,
-    /// The machines of that plan.
+    /// The machines in the plan that this machine had when the run began.
     pub(super) earlier_machines: Vec<Machine>,
     /// The package to install, if the machine lacks this release.
     package: Option<PathBuf>,
@@ -33,9 +34,9 @@ pub(super) struct Target<'a> {
 pub(super) struct Check {
     restarts_holdfast: bool,
     pub(super) restarts_etcd: bool,
-    /// Why its member of etcd may not restart now.
+    /// The reason why the machine's etcd member may not restart now.
     pub(super) etcd_obstacle: Option<String>,
-    /// The former database servers that its settings still name.
+    /// The former database servers that the machine's settings still name.
     pub(super) leaving: Vec<String>,
     /// The new versions of files that were edited on the machine.
     pub(super) unmerged: Vec<String>,
@@ -90,7 +91,8 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
-    /// `install.sh` needs the package, so a machine without it is checked only later.
+    /// Runs `install.sh --check`. The script needs the package, so a machine without it is checked
+    /// later.
     pub(super) fn run_check(&self, out: &Path) -> anyhow::Result<Check> {
         if self.installation.version.is_none() {
             return Ok(Check::default());
@@ -118,7 +120,7 @@ impl<'a> Target<'a> {
         self.installation.identity.is_some()
     }
 
-    /// Whether Holdfast itself runs there.
+    /// Returns whether Holdfast is running on the machine.
     pub(super) const fn is_running(&self) -> bool {
         self.installation.is_running
     }
@@ -188,7 +190,9 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The folder may have settings that an older release refuses, and lack those that a newer one needs.
+/// Returns the package to install, unless the machine has this release. The releases must match,
+/// because the folder may have settings that an older release rejects, or lack settings that a
+/// newer one needs.
 fn package_for(
     name: &str,
     installation: &Installation,

@@ -1,7 +1,9 @@
-//! The state of a replacement of the database's passwords and certificates, in the file `database/replacement.json`.
+//! The state of a replacement of the database's passwords and certificates, in the file
+//! `database/replacement.json`.
 //!
-//! Machines at two neighbouring [stages](Stage) work together, so the cluster serves while each stage is installed on one
-//! machine at a time. The file is saved first, and the folder's other files are derived from it, so a run can end anywhere.
+//! Machines at adjacent [stages](Stage) are compatible, so the cluster keeps serving while each
+//! stage is installed on one machine at a time. This file is saved first and the folder's other
+//! files are derived from it, so a run can be interrupted at any point.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +21,8 @@ use crate::cluster::init::secrets::{
 
 pub(super) const FILE: &str = "replacement.json";
 
-/// A role has one password, so Holdfast logs in as this member of its role while that changes.
+/// A role has only one password, so Holdfast logs in as this member of its role while the password
+/// changes.
 const INTERIM_ROLE: &str = "holdfast_interim";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +37,7 @@ pub(in crate::cluster::init) enum Stage {
     Trust,
     /// The machines use the new passwords and certificates.
     Switch,
-    /// They trust only the new authority.
+    /// The machines trust only the new authority.
     Distrust,
 }
 
@@ -99,7 +102,7 @@ impl Replacement {
         })
     }
 
-    /// Saves the next stage. After [`Stage::Done`], that begins a replacement.
+    /// Saves the next stage. From [`Stage::Done`], this begins a new replacement.
     pub(in crate::cluster::init) fn advance(
         &mut self,
         out: &Path,

@@ -20,7 +20,7 @@ pub(super) struct Address {
     port: Option<NonZeroU16>,
     /// The IP address that moves between the machines. `None` with the user's own balancers.
     pub(super) shared: Option<IpAddr>,
-    /// The addresses from which those connect.
+    /// The source addresses of the user's own balancers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     balancers: Vec<IpAddr>,
 }
@@ -45,7 +45,7 @@ impl Address {
         }
     }
 
-    /// Lines for `[gateway]`.
+    /// Returns this address's settings for `[gateway]`.
     pub(super) fn settings(&self, is_https: bool) -> String {
         let proxies = self
             .shared
@@ -57,7 +57,8 @@ impl Address {
             true => format!("domains = [\"{}\"]\n", self.host),
             false => String::new(),
         };
-        // The machines may not resolve the name, or reach a balancer of the user's.
+        // Probe only a shared IP address. The machines may be unable to resolve the name or to
+        // reach the user's balancer.
         let probe = self.shared.map_or_else(String::new, |ip| {
             let address = SocketAddr::new(ip, self.port(is_https));
             format!("probe_url = \"{}://{address}\"\n", scheme(is_https))

@@ -1,8 +1,9 @@
 //! The configuration of HAProxy and keepalived.
 //!
-//! HAProxy passes TCP through, so TLS ends at the gateways, and names each client by the PROXY protocol. On the machines
-//! it connects from the shared address. Gateways then trust only that address: a new machine does not restart them, and
-//! programs on the machines can still use port 9000.
+//! HAProxy passes TCP through, so TLS ends at the gateways, and it forwards each client's address
+//! with the PROXY protocol. On the cluster's machines it connects from the shared address, and
+//! gateways trust only that address as a proxy. Adding a machine therefore does not restart them,
+//! and local programs can still use port 9000.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -19,7 +20,7 @@ pub(super) fn haproxy(plan: &Plan, region: &Region, address: &Address) -> String
         Some(ip) => format!(
             "bind {} transparent\n    source {}",
             SocketAddr::new(ip, port),
-            // HAProxy would take the end of an IPv6 address for a port.
+            // HAProxy would parse the end of an IPv6 address as a port.
             if ip.is_ipv6() {
                 format!("{ip}:")
             } else {
@@ -74,7 +75,8 @@ pub(super) fn add_files(plan: &Plan, machine: &Machine, files: &mut Files) {
         "usr/lib/holdfast/check-haproxy",
         include_str!("../templates/check-haproxy.sh"),
     );
-    // Standbys wait longer the lower their priority is, so two don't take over together. Neighbours differ by 37.
+    // A standby with a lower priority waits longer, so two never take over at once. The priorities
+    // of adjacent addresses differ by 37.
     let priority = 1 + u32::from(last_byte(machine.address)) * 37 % 254;
     let keepalived = include_str!("../templates/keepalived.conf")
         .replace("@ROUTER_ID@", &last_byte(ip).max(1).to_string())

@@ -12,11 +12,11 @@ use holdfast_net::server::TlsPair;
 use crate::admin::certs::folder::{PRIVATE, PUBLIC, read, write_changed};
 use crate::cluster::init::secrets::read_existing;
 
-/// The texts of the folder's files.
+/// The contents of the authority's files in the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct OwnAuthority {
     authority: String,
-    /// Only if the authority is new.
+    /// The authority's key, if the authority was just created.
     new_key: Option<String>,
     issuer: String,
 }
@@ -29,7 +29,7 @@ pub(super) enum Creation {
 }
 
 impl OwnAuthority {
-    /// Reads the folder, and creates in memory what it lacks to certify `domains`.
+    /// Reads the folder, and creates in memory any missing authority or issuer for `domains`.
     pub(super) fn load(
         out: &Path,
         cluster: &str,
@@ -79,7 +79,8 @@ impl OwnAuthority {
         [(AUTHORITY, &self.authority), (ISSUER, &self.issuer)]
     }
 
-    /// The key is first, so that the next run can complete an interrupted one.
+    /// Writes the files. The key is written first, so that the next run can complete an interrupted
+    /// one.
     pub(super) fn write(&self, out: &Path) -> anyhow::Result<()> {
         if let Some(key) = &self.new_key {
             write_changed(&out.join(AUTHORITY_KEY), key, PRIVATE)?;
@@ -88,8 +89,8 @@ impl OwnAuthority {
         write_changed(&out.join(ISSUER), &self.issuer, PRIVATE)
     }
 
-    /// A machine's certificate and key, and then the issuer's. The one in `file` is kept if it still fits, even if it has expired:
-    /// the machine renews it.
+    /// Returns a machine's certificate and key, followed by the issuer's. The certificate in `file`
+    /// is kept if it still matches, even if it has expired, because the machine renews it.
     pub(super) fn machine_pem(
         &self,
         file: &Path,
