@@ -32,8 +32,8 @@ use crate::remote::{Result, TransferError, retrying};
 /// Maximum number of keys by which the pass runs ahead of a slow key.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// The pauses, in seconds, between the attempts of a verification while this store responds with
-/// 503. They are limited, because a lost copy also gets 503 until its loss is recorded.
+/// The pauses, in seconds, between the attempts of a verification while this store is unavailable
+/// (503). They are limited, because a lost copy also gets 503 until its loss is recorded.
 const OUTAGE_PAUSES: [u64; 5] = [2, 4, 8, 16, 32];
 const MAX_LISTED_PROBLEMS: usize = 50;
 const MAX_AWAITED_KEYS: usize = 50;

@@ -1,8 +1,8 @@
 //! Replication to other buckets. See `docs/internals/adr/0027-links-replicate-state.md`.
 //!
-//! A *route* is a bucket and one destination. A *visit* brings one key up to date there. A
-//! *receipt* records the state of a version that the destination has acknowledged. "Here" means
-//! this store and "there" means the destination.
+//! A *route* is a bucket and one destination. A *visit* brings one key up to date there. Each
+//! version that the destination has acknowledged has a *receipt*, which records its state there.
+//! "Here" means this store and "there" means the destination.
 //!
 //! `route` processes a route's queue, and `visit` hands each key to `in_order`, `replicas` or
 //! `mirror`. Those change existing objects only through `current` and `tags_and_lock`, which
