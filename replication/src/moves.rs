@@ -1,8 +1,10 @@
-//! Repairs and moves fragments of live blobs, a batch at a time: plan, reserve, write, read back, settle.
+//! Repairs and moves fragments of live blobs in batches. The steps are: plan, reserve, write, read
+//! back, and *settle* (update the placements).
 //!
-//! Each target is a recorded stray before the first byte is written there, and one transaction puts the targets into
-//! the placements if these are still as they were read. The old fragment stays as a stray until the grace is over and
-//! the new one was read again. So whatever dies between two steps, each placement names drives that have its fragments.
+//! Each target is recorded as a stray (an orphan) before its first byte is written. One transaction
+//! then puts the targets into the placements, if those are unchanged since they were read. The old
+//! fragment stays as a stray until the grace period is over and the new one has been read again. So
+//! after a crash between any two steps, each placement names drives that have its fragments.
 
 mod chunks;
 mod old_copy;
@@ -31,9 +33,9 @@ pub(crate) use self::chunks::{Chunks, Targets, chunk_bytes, is_large_cluster};
 pub(crate) use self::selection::Selection;
 pub(crate) use self::write::{check_new, read_back_result};
 
-/// The lease of the workers that move fragments: repair, drain, rebalance and spread. A late delete could hit what
-/// another process has just put there, so only the holder deletes, and drives remember the generation under which
-/// they were written to.
+/// The lease of the workers that move fragments: repair, drain, rebalance and spread. A late delete
+/// could remove a fragment that another process has just written. So only the holder deletes, and
+/// drives remember the lease generation under which they were written.
 pub const MOVING: &str = "moving";
 
 /// Bytes in flight in one task. Over a network more are needed to keep the links busy.
@@ -42,9 +44,11 @@ const REMOTE_WINDOW_BYTES: usize = 128 << 20;
 /// At full pace the window grows with the drives, so that all have work and the files on one drive share their syncs.
 const WINDOW_BYTES_PER_DRIVE: usize = 24 << 20;
 const MAX_WINDOW_BYTES: usize = 512 << 20;
-/// What one blob counts in the window. A larger one is read in runs of at most this size.
+/// The most that one blob counts towards the window. A larger blob is read in runs of at most this
+/// size.
 const MOST_BLOB_BYTES: u64 = 8 << 20;
-/// A small blob counts this much, which bounds the number of requests in flight.
+/// The least that one blob counts towards the window, which bounds the number of requests in
+/// flight.
 const LEAST_BLOB_BYTES: u64 = 2 << 20;
 
 /// A batch of jobs, which any process of the region can run.
@@ -58,7 +62,7 @@ pub(crate) struct Task {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Style {
     pub(crate) kind: Kind,
-    /// The share of the time that a process works at such tasks.
+    /// The percentage of the time that a process works on such tasks.
     pub(crate) pace_percent: u8,
     /// See [`Blobs::yielding`].
     pub(crate) rest_factor: u32,
@@ -66,7 +70,7 @@ pub(crate) struct Style {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
-    /// Ends the blob's debts. The job's targets are only suggestions.
+    /// Clears the blob's debts. The job's targets are only suggestions.
     Repair,
     /// Copies fragments to the job's targets, unless the placement has changed.
     Move,
@@ -102,12 +106,12 @@ pub(crate) struct Outcome {
     pub(crate) written_from: Vec<Option<DriveId>>,
     /// The length of one fragment.
     pub(crate) fragment_bytes: u64,
-    /// Debts that ended without a copy.
+    /// Number of debts that were cleared without a copy, because the fragment was intact.
     pub(crate) found_intact: u64,
-    /// Fragments that could not be repaired or moved, and why.
+    /// Number of fragments that could not be repaired or moved, and the last reason.
     pub(crate) blocked: u64,
     pub(crate) error: Option<String>,
-    /// The targets that took no fragment.
+    /// The target drives that failed to store their fragment.
     pub(crate) refused: Vec<DriveId>,
     /// Whether the blob was deleted or its placement changed meanwhile.
     pub(crate) is_stale: bool,
@@ -132,9 +136,9 @@ impl Outcome {
 /// Whether a process may delete fragments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It holds the lease, and may.
+    /// The process holds the lease, and may delete.
     Holder,
-    /// It runs a task for the holder. A job that needs a delete is blocked.
+    /// The process runs a task for the holder. A job that needs a delete is blocked.
     Helper,
 }
 
@@ -146,7 +150,7 @@ pub(crate) struct Mover {
     pub(crate) store: Arc<dyn FragmentStore>,
 }
 
-/// What the jobs of one task share.
+/// The state that the jobs of one task share.
 struct Run<'a> {
     metadata: &'a Metadata,
     blobs: Blobs,
@@ -156,7 +160,7 @@ struct Run<'a> {
     window: Semaphore,
 }
 
-/// A job on its way.
+/// A job in progress.
 struct Work {
     placed: OwedBlob,
     steps: Vec<Step>,
@@ -176,11 +180,11 @@ struct Step {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
-    /// It is intact on the target already.
+    /// The fragment is already intact on the target.
     Keep,
     Copy,
     Rebuild,
-    /// The target has a corrupt one, which must be deleted first.
+    /// The target has a corrupt copy, which must be deleted first.
     Replace,
 }
 

@@ -1,5 +1,5 @@
-//! The drives of storage nodes, as the metadata knows them: which there are is read from it, how they
-//! are is told to it, and what their scrubs found is noted as debts.
+//! Connects the storage nodes with the metadata: reads which nodes and drives exist, saves the
+//! drives' states, and records the findings of their scrubs as pending repairs.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::local_drives::Seen;
 use crate::runner::{WorkerTable, Workers};
 use crate::worker::{Progress, WorkError, Worker};
 
-/// Tells `store` which nodes and drives there are.
+/// Loads the list of nodes and drives from the metadata into `store`.
 ///
 /// # Errors
-/// The metadata could not be asked.
+/// If the metadata can't be read.
 #[boxed]
 pub async fn read_members(
     metadata: &Metadata,
@@ -30,10 +30,10 @@ pub async fn read_members(
     refresh_members(metadata, store, &mut Membership::default()).await
 }
 
-/// The same for a caller that polls, and keeps the last result in `known`.
+/// Like `read_members`, for a caller that polls and keeps the last result in `known`.
 ///
 /// # Errors
-/// The metadata could not be read.
+/// If the metadata can't be read.
 #[boxed]
 pub async fn refresh_members(
     metadata: &Metadata,
@@ -73,24 +73,24 @@ pub async fn refresh_members(
     Ok(())
 }
 
-/// The worker that tells the metadata how the drives of all nodes are.
+/// The worker that saves the states of all nodes' drives in the metadata.
 pub struct NodeWatch {
     metadata: Metadata,
     store: RemoteStore,
     workers: WorkerTable,
-    /// The lease under which fragments are moved here.
+    /// The name of the lease under which fragments are moved in this region.
     moving: String,
     seen: Seen,
     /// Conflicts that were logged and still exist.
     conflicts: Vec<String>,
     noted: u64,
-    /// The highest generation that drives were seen to know.
+    /// The highest lease generation that any drive has reported.
     highest: u64,
 }
 
 impl NodeWatch {
-    /// Looks at the drives of `store`, whose nodes somebody else asks how they are. The repair among
-    /// `workers` is woken for what their scrubs found.
+    /// Creates a worker that watches the drives of `store`. Another task polls their nodes. The
+    /// repair among `workers` is woken when a scrub finds damage.
     #[must_use]
     pub fn new(metadata: Metadata, store: RemoteStore, workers: &Workers) -> Self {
         Self {
@@ -105,7 +105,8 @@ impl NodeWatch {
         }
     }
 
-    /// Records the states of drives. An operator may just have recorded one on another node, which must stay so.
+    /// Records the states of drives. Skips a drive that an operator has just registered on another
+    /// node.
     async fn record(&self, mut drives: Vec<Drive>) -> Result<(), WorkError> {
         let recorded = self.metadata.drives().await?;
         let nodes: HashMap<_, _> = recorded.iter().map(|it| (it.id, &it.node)).collect();
@@ -122,8 +123,9 @@ impl NodeWatch {
         self.conflicts = conflicts;
     }
 
-    /// After a restore the database may give out generations of leases that drives have seen already, and
-    /// they would refuse deletes under them.
+    /// Raises the lease's generation to the highest that the drives know. After a restore, the
+    /// database may issue generations that drives have already seen, and they would refuse deletes
+    /// under those.
     async fn stay_ahead(&mut self) -> Result<(), WorkError> {
         let nodes = self.store.nodes().into_iter();
         let seen = nodes.filter_map(|(_, view)| Some(view.ok()?.highest_generation));
@@ -135,7 +137,7 @@ impl NodeWatch {
         Ok(())
     }
 
-    /// Notes what the nodes' scrubs found. They go on only then.
+    /// Records the findings of the nodes' scrubs as debts. The scrubs continue only after that.
     async fn note_findings(&mut self) -> Result<(), WorkError> {
         for (node, findings) in self.store.findings().await {
             let debts = findings.iter().map(|bad| Debt {
@@ -203,6 +205,6 @@ impl Worker for NodeWatch {
     }
 }
 
-/// What a process has said so recently counts: it says it every five seconds.
+/// Maximum age of a process's report for it to count. Processes report every five seconds.
 const STILL_THERE_MS: u64 = 15_000;
 const EVERY: Duration = Duration::from_secs(1);

@@ -1,16 +1,18 @@
-//! Tells webhooks what happens in buckets, out of the change log.
+//! Delivers bucket events from the change log to webhooks.
 //!
-//! Each webhook has a reader of its own with a durable place in the log, so that a target that is
-//! slow or dead holds up nobody else, and no request waits for any. What is promised: every change
-//! that was committed under rules that fit it is posted until it is acknowledged with a 2xx, at
-//! least once, through crashes and restarts; a key's next event is not posted before the one before
-//! it was acknowledged (or put aside as a dead letter, which is remembered first).
+//! Each webhook has its own reader with a durable cursor in the log. So a slow or dead target
+//! delays no other webhook, and no request waits for a delivery.
 //!
-//! * [`event`]: from a row of the log to what is posted.
-//! * [`window`]: which of the events that were read may be posted now, and how far all is done.
-//! * [`delivery`]: one webhook's loop over the two, with its patience.
-//! * [`target`]: posting, and what an answer means.
-//! * [`status`]: what an operator sees.
+//! Every change that was committed under a matching rule is posted until it is acknowledged with a
+//! 2xx. Delivery is at least once, across crashes and restarts. A key's next event is posted only
+//! after the previous one was acknowledged, or was durably stored as a *dead letter* (an event that
+//! the target keeps refusing).
+//!
+//! - [`event`] converts a row of the log to an event record.
+//! - [`window`] tracks which events may be posted now, and how far delivery is complete.
+//! - [`delivery`] is one webhook's loop, with its retries.
+//! - [`target`] posts an event and classifies the response.
+//! - [`status`] is the status that an operator sees.
 
 mod delivery;
 mod event;
@@ -41,23 +43,23 @@ use crate::worker::{Progress, WorkError, Worker};
 
 pub use self::status::{WebhookBoard, WebhookStatus};
 
-/// What is said in every event.
+/// The fields that are the same in every event.
 #[derive(Debug, Clone)]
 pub struct EventFacts {
     /// This region.
     pub region: Region,
-    /// Who owns all buckets.
+    /// The owner id that is reported for all buckets.
     pub owner_id: String,
 }
 
-/// Runs a delivery for each webhook that there is.
+/// The worker that runs one delivery for each webhook.
 pub struct Notifier {
     metadata: Metadata,
     facts: Arc<EventFacts>,
     clock: Arc<dyn Clock>,
     net: Arc<dyn Net>,
     board: Board,
-    /// By the webhook's number, with its name.
+    /// The running deliveries by webhook number, each with the webhook's name.
     deliveries: TaskSet<u64, String, JoinError>,
     paused: watch::Sender<bool>,
     patience: Duration,
@@ -67,8 +69,8 @@ impl Notifier {
     /// The name of the worker and of its lease.
     pub const NAME: &str = "webhooks";
 
-    /// The worker, and what it tells operators. `patience`: how long an event is refused before it
-    /// is put aside.
+    /// Creates the worker, and a handle to its status. `patience` is how long an event may be
+    /// refused before it becomes a dead letter.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -103,14 +105,15 @@ impl Notifier {
         let target = match HttpTarget::new(&webhook, Arc::clone(&self.net)).await {
             Ok(target) => target,
             Err(why) => {
-                // Tried again in the next round: what this machine trusts may be mended.
+                // The next round tries again, because this machine's trusted certificates may be
+                // fixed by then.
                 telling.failed(&why, self.clock.now_ms());
                 return Ok(());
             }
         };
         let log = MetadataLog::new(self.metadata.clone(), &webhook);
         let Some(begin) = log.begin().await? else {
-            // Deleted since it was listed.
+            // The webhook was deleted after it was listed.
             return Ok(());
         };
         let delivery = Delivery::new(
@@ -142,7 +145,8 @@ impl Worker for Notifier {
         Some(&mut self.metadata)
     }
 
-    /// Ends all deliveries and forgets their status: the new holder continues from the durable places in the log.
+    /// Ends all deliveries and forgets their status. The new holder continues from the durable
+    /// cursors.
     fn lease_lost(&mut self) {
         self.deliveries.cancel_all();
         self.board.retain(|_| false);
@@ -178,7 +182,8 @@ impl Worker for Notifier {
         tokio::time::sleep(LOOK).await;
     }
 
-    /// The deliveries go on beside the steps: they stop posting, each after what is under way.
+    /// Pauses or resumes the deliveries, which run independently of the worker's steps. Posts in
+    /// flight are finished.
     fn set_paused(&mut self, paused: bool) {
         self.board.set_paused(paused);
         self.paused.send_replace(paused);
@@ -196,5 +201,5 @@ impl Worker for Notifier {
     }
 }
 
-/// How soon a webhook that was made or removed is noticed.
+/// Interval between checks for added or removed webhooks.
 const LOOK: Duration = Duration::from_secs(1);

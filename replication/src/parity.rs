@@ -1,9 +1,9 @@
-//! Compares parity with data for a sample of all blobs, cycle after cycle, each cycle another one.
+//! Checks parity against data for a sample of all blobs, with a different sample in each cycle.
 //!
-//! A scrub finds bits that changed since they were written; this finds parity that was wrong when
-//! it was written, which no checksum shows and which would be found out on the day a drive is lost.
-//! What does not fit is told loudly and left as it is: whether it is the parity or a codec that is
-//! wrong, and what to do about it, is for a person.
+//! A scrub finds bits that changed after they were written. This check finds parity that was
+//! already wrong when it was written. No checksum shows that, and it would otherwise surface only
+//! when a drive is lost. A mismatch is logged as an error and not repaired, because an operator
+//! must decide whether the parity or a codec is wrong.
 
 use std::time::Duration;
 
@@ -17,20 +17,20 @@ use tokio::sync::watch;
 
 use crate::worker::{Progress, WorkError, Worker};
 
-/// What was compared since the process began.
+/// The results of the checks since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ParityReport {
-    /// Whole walks over all blobs.
+    /// Number of complete walks over all blobs.
     pub cycles: u64,
-    /// Blobs whose parity was compared with their data.
+    /// Number of blobs whose parity was compared with their data.
     pub checked: u64,
-    /// Of these, those whose parity does not fit.
+    /// Number of checked blobs whose parity does not match.
     pub wrong: u64,
-    /// Blobs that were chosen and had a fragment missing, rotten or out of reach.
+    /// Number of sampled blobs with a missing, corrupt or unreachable fragment.
     pub not_whole: u64,
 }
 
-/// The worker that compares.
+/// The worker that checks parity.
 pub struct ParitySampler {
     metadata: Metadata,
     blobs: Blobs,
@@ -40,14 +40,15 @@ pub struct ParitySampler {
     salt: u8,
     /// `None` between two cycles.
     walk: Option<PlacementWalk>,
-    /// Chosen blobs of the last page that are still to be looked at, the next one last.
+    /// The sampled blobs of the last page that are still to be checked, with the next one last.
     chosen: Vec<BlobLocation>,
     report: watch::Sender<ParityReport>,
     began: tokio::time::Instant,
 }
 
 impl ParitySampler {
-    /// Compares `share` of all blobs in each `period`. The receiver has what was compared so far.
+    /// Creates a worker that checks `share` of all blobs in each `period`, and a receiver for its
+    /// report.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -70,10 +71,10 @@ impl ParitySampler {
         (sampler, receiver)
     }
 
-    /// Whether a blob is of this cycle's sample.
+    /// Returns whether a blob is in this cycle's sample.
     fn chooses(&self, blob: &BlobId) -> bool {
         let mut bytes = *blob.as_bytes();
-        // Another order of the same random bytes: the blobs that come first in it are others.
+        // Permute the id's random bytes by the salt, so that other blobs fall within the share.
         let turn = usize::from(self.salt) % 4;
         bytes[12..].rotate_left(turn);
         bytes[12] ^= self.salt;
@@ -175,11 +176,11 @@ impl Worker for ParitySampler {
     }
 }
 
-/// Blobs of one page.
+/// Number of blobs per page.
 const PAGE: usize = 500;
-/// Objects that are named when parity is wrong.
+/// Maximum number of objects that the report of wrong parity names.
 const OWNERS: usize = 3;
-/// Between two cycles at least.
+/// Minimum pause between two cycles.
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

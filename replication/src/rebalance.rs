@@ -1,10 +1,13 @@
-//! Moves fragments to drives that have less than their share, and no more than it takes.
+//! Moves fragments to drives that hold less than their share, and moves no more than necessary.
 //!
-//! New blobs go where room is, so drives even out by themselves; after a drive was added that would
-//! take for ever. A *count* shows all placement sets to a [`DriveUsage`]; if a drive is far from its share, a
-//! *move* pass shows them to the [`BalancePlan`] that comes of it, and does what that says. In a large cluster the plan
-//! decides on whole sets, and only the members of those that move are read. The state is in the metadata: killed at any
-//! point, the next count finds what is left. It rests while there are debts: repair comes first.
+//! New blobs go where there is free space, so drives even out by themselves, but after a drive is
+//! added that would take too long. A *count* pass feeds all placement sets to a [`DriveUsage`]. If
+//! a drive is far from its share, a *move* pass feeds them to the resulting [`BalancePlan`] and
+//! carries out its moves. In a large cluster the plan decides on whole sets, and only the members
+//! of those that move are read.
+//!
+//! All state is in the metadata, so after a crash at any point the next count finds what is left.
+//! Rebalancing pauses while repairs are pending.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,17 +26,16 @@ use crate::repair::RepairHandle;
 use crate::status::StatusHandle;
 use crate::worker::{Advance, Progress, WorkError};
 
-/// The rebalancing as others see it.
+/// The status of rebalancing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rebalancing {
-    /// Bytes that are to be moved, by the last count: what the drives below their share lack.
+    /// Bytes to move according to the last count: the total by which drives are below their share.
     pub wanted_bytes: u64,
     /// Bytes that were moved since that count.
     pub moved_bytes: u64,
     /// Bytes that were moved since the process began.
     pub total_moved_bytes: u64,
-    /// How far the drive that is furthest from its share was from it, in thousandths, by the last
-    /// count.
+    /// The largest deviation of a drive from its share at the last count, in thousandths.
     pub worst_permille: u64,
 }
 
@@ -46,22 +48,22 @@ pub type Rebalancer = Relocator<RebalancePlanner>;
 /// Plans the moves of a [`Rebalancer`].
 pub struct RebalancePlanner {
     repair: RepairHandle,
-    /// Less than this is not worth moving for.
+    /// Minimum deviation in bytes that is worth moving fragments for.
     least_bytes: u64,
     handle: RebalanceHandle,
     drives: Known,
     pass: Pass,
-    /// Until the next count when nothing happens.
+    /// The pause before the next count if nothing changes.
     rest: Duration,
 }
 
-/// The drives as they were when they were last looked at.
+/// The drives at the last check.
 #[derive(Default)]
 struct Known {
     list: Arc<Vec<Drive>>,
     ids: BTreeSet<(DriveId, DriveClass)>,
-    /// Whether each can be read and is to stay: one that is away, or is being emptied, would make all
-    /// shares others.
+    /// Whether every drive is readable and not draining. An offline or draining drive would change
+    /// all shares.
     all_stay: bool,
 }
 
@@ -75,14 +77,14 @@ struct Counting {
     walk: SetWalk,
     usage: DriveUsage,
     blobs: u64,
-    /// Of all fragments.
+    /// The total size of all fragments.
     bytes: u64,
 }
 
 /// The plan's moves, decided a chunk at a time.
 struct Decisions {
     plan: BalancePlan,
-    /// Bytes of a chunk on each of its drives; 0: each blob is decided by itself.
+    /// Bytes of a chunk on each of its drives. With 0, each blob is decided separately.
     chunk_bytes: u64,
 }
 
@@ -114,7 +116,8 @@ fn plan_moves(plan: &mut BalancePlan, location: &BlobLocation, bytes: u64) -> Ta
 }
 
 impl Known {
-    /// Looks again; whether drives have come, gone or changed their class. Cheap as long as nothing is new.
+    /// Refreshes the list. Returns whether drives were added, were removed or changed their class.
+    /// Cheap if nothing has changed.
     fn look(&mut self, store: &dyn FragmentStore) -> bool {
         let list = store.known_drives();
         if Arc::ptr_eq(&list, &self.list) {
@@ -158,7 +161,7 @@ impl Rebalancer {
 }
 
 impl RebalancePlanner {
-    /// Whether the drives are a whole set, and nothing is owed.
+    /// Returns whether all drives are readable and not draining, and no repair is pending.
     fn is_settled(&self) -> bool {
         let status = self.repair.status();
         let mut owed = status.by_spares.values();
@@ -230,7 +233,8 @@ impl RebalancePlanner {
             self.pass = Pass::Moving(pass, decisions);
             return Ok(Progress::Busy);
         }
-        // The next count says what is left, unless it would find the same again.
+        // Count again at once to find what is left, unless the pass moved too little to change the
+        // result.
         if pass.moved_bytes >= (self.handle.status().wanted_bytes / HELPS).max(1) {
             return Ok(Progress::Busy);
         }
@@ -251,7 +255,7 @@ impl Planner for RebalancePlanner {
         let are_others = self.drives.look(&*crew.mover.store);
         let pass = std::mem::replace(&mut self.pass, Pass::Begin);
         if !self.is_settled() {
-            // It goes on where it was: in a large store something is always owed for a while.
+            // Keep the position, because a large store often has pending repairs for a while.
             if !are_others {
                 self.pass = pass;
             }
@@ -273,12 +277,12 @@ impl Planner for RebalancePlanner {
         }
     }
 
-    /// Another process moves fragments from now on: what was counted is old.
+    /// Discards the count, because another process moves fragments from now on.
     fn lease_lost(&mut self) {
         self.pass = Pass::Begin;
     }
 
-    /// Until drives have come or gone, nothing is owed any more, or a long while has passed.
+    /// Waits until the set of drives changes, the pending repairs are done, or the pause ends.
     async fn wait(&mut self, mover: &Mover) {
         let until = tokio::time::Instant::now() + self.rest;
         let was_settled = self.is_settled();
@@ -313,17 +317,20 @@ impl Planner for RebalancePlanner {
     }
 }
 
-/// A chunk is this part of a drive's mean load: a drive ends within 2 % of its share, and most sets fit into one.
+/// A chunk is a drive's mean load divided by this. A drive then ends within 2 % of its share, and
+/// most sets fit into one chunk.
 const CHUNKS_PER_DRIVE: u64 = 50;
-/// With fewer blobs, the share that is misplaced says too little to wait for `spread`.
+/// With fewer blobs than this, the misplaced fraction is too unreliable to justify waiting for
+/// `spread`.
 const FEW_BLOBS: u64 = 500;
-/// A pass that moves less than this part of what is wanted, a tenth, is not followed by another at once.
+/// A pass is repeated at once only if it moved at least a tenth of the wanted bytes.
 const HELPS: u64 = 10;
-/// How soon a drive that came, or a repair that ended, is noticed.
+/// Interval between checks for new drives and finished repairs.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Between two counts when nothing has happened.
+/// Pause between two counts if nothing changes.
 const REST: Duration = Duration::from_secs(24 * 3600);
-/// The same while the worker `spread` has something to move: where that goes may not be quite even.
+/// The pause while the worker `spread` has fragments to move, because its moves may leave the
+/// drives uneven.
 const REST_FOR_SPREAD: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]

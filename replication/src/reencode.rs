@@ -1,19 +1,22 @@
-//! Brings a bucket's old objects over to what its policy says now: the re-encode.
+//! Re-encodes a bucket's existing objects to match its current storage policy.
 //!
-//! A job is a row that an operator makes; this worker takes it, holds its lease, and saves a cursor
-//! and counts after every step, so that a restart, or another worker, goes on from there. First all
-//! is counted, then moved: parts of open uploads, then every version of every key. A blob whose
-//! layout or drive class is not the policy's for its key, storage class and size is read, written as a new generation of
-//! its placement, and switched to when that is durable (`one.rs`); whoever reads or writes goes on.
-//! A blob that several objects share is moved once a job, through the first of its hottest owners that is met
-//! (`target.rs`): each placement says which job has made it. With several regions, each one's worker does this for the
-//! placements of its own region.
+//! An operator creates a job, which is a row in the metadata. This worker takes it, holds its
+//! lease, and saves a cursor and counts after every step, so that it or another worker can continue
+//! after a restart. A job first counts all blobs and then moves them: the parts of open uploads,
+//! then every version of every key.
 //!
-//! Drives that are too few, or a store that is busy, only make the job wait; a blob that can't be
-//! read is counted, named, and passed over.
+//! A blob is moved if its layout or drive class differs from the policy's for its key, storage
+//! class and size. It is read and written as a new generation of its placement, which becomes
+//! current once it is durable (`one.rs`). Reads and writes continue meanwhile. A blob that several
+//! objects share is moved once per job, when the first of its hottest owners is reached
+//! (`target.rs`). For that, each placement records the job that created it. With several regions,
+//! each region's worker handles its own placements.
 //!
-//! Between the steps of a job, the same worker moves the blobs whose storage class has changed, or that are too
-//! weak for an owner (`checks.rs`, `scan.rs`).
+//! Too few drives or a busy store only delay the job. An unreadable blob is counted, reported and
+//! skipped.
+//!
+//! Between the steps of a job, the same worker moves the blobs whose storage class has changed, or
+//! that have too little redundancy for one of their owners (`checks.rs`, `scan.rs`).
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -47,7 +50,8 @@ pub struct Reencoder {
     blobs: Blobs,
     region: Region,
     handle: ReencodeHandle,
-    /// Who holds the leases: another process, or this one after a restart, is somebody else.
+    /// The id under which this worker holds job leases. It differs between processes, and after a
+    /// restart.
     holder: Uuid,
     active: Option<Active>,
     /// Why a layout check was last postponed, while some are pending.
@@ -55,27 +59,27 @@ pub struct Reencoder {
     is_scan_done: bool,
 }
 
-/// The job that is worked at.
+/// The job in progress.
 struct Active {
     job: ReencodeJob,
-    /// When the last step ended, to count the time that the job takes, rests and all.
+    /// When the last step ended. Used to measure the job's duration, including pauses.
     since: Instant,
-    /// How often the blob behind the cursor was tried in vain.
+    /// Number of failed attempts on the blobs just after the cursor.
     attempts: u32,
 }
 
-/// What came of a step.
+/// The result of a step.
 enum Step {
-    /// There is more.
+    /// There is more work.
     On,
-    /// All is behind.
+    /// The job is complete.
     Done,
-    /// It can't go on now.
+    /// The job can't continue now, for this reason.
     Blocked(String),
 }
 
 impl Reencoder {
-    /// Re-encodes what is in the region that `metadata` answers for.
+    /// Creates a worker for the region of `metadata`, and a handle to its status.
     #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, region: Region) -> (Self, ReencodeHandle) {
         let handle = ReencodeHandle::default();
@@ -92,7 +96,7 @@ impl Reencoder {
         (reencoder, handle)
     }
 
-    /// Takes a job, unless it has one; whether it has one now.
+    /// Takes a job, unless one is active. Returns whether one is active now.
     async fn activate(&mut self) -> Result<bool, WorkError> {
         if self.active.is_none() {
             let jobs = self.metadata.reencodes(JOBS).await?;
@@ -120,7 +124,8 @@ impl Reencoder {
         let Some(mut active) = self.active.take() else {
             return Ok(Progress::Idle);
         };
-        // What fails here was not saved: the job is taken anew, from its last saved state.
+        // If this step fails, nothing is saved, and the job is taken again from its last saved
+        // state.
         let step = self.step(&mut active).await?;
         let worked = active.since.elapsed();
         active.since = Instant::now();
@@ -199,7 +204,7 @@ impl Reencoder {
         }
     }
 
-    /// Moves the first blobs of a page that need it, a few at once, and passes over the others.
+    /// Moves the first blobs of a page that need it, a few at once, and skips the others.
     async fn move_some(
         &self,
         active: &mut Active,
@@ -233,8 +238,8 @@ impl Reencoder {
             }
         }
         if let Some(reason) = blocked {
-            // The same page again: what was moved is passed over then, and what could not be read
-            // is looked up anew.
+            // Retry the same page. Blobs that were moved are then skipped, and unreadable ones are
+            // looked up again.
             *attempts += 1;
             return Ok(Step::Blocked(reason));
         }
@@ -271,14 +276,16 @@ impl Reencoder {
             .await
     }
 
-    /// A big blob takes longer than a lease.
+    /// Runs `work` while renewing the job's lease, because a big blob takes longer than a lease
+    /// lasts.
     async fn keeping_the_lease<T>(&self, job: &ReencodeJob, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
                 done = &mut work => return done,
                 () = tokio::time::sleep(Duration::from_millis(LEASE_MS / 3)) => {
-                    // Where it is lost, somebody else does the same work: a waste, no harm.
+                    // If the lease is lost, another worker repeats the work, which is wasteful but
+                    // harmless.
                     if let Err(error) = self.metadata.save_reencode(self.save(job, false)).await {
                         tracing::debug!(%error, "can't renew a re-encode's lease");
                     }
@@ -380,7 +387,7 @@ impl Worker for Reencoder {
     }
 }
 
-/// A blob, and what came of its move.
+/// A blob, and the result of its move.
 type Done = (MetBlob, Result<Outcome, MetadataError>);
 
 /// A blob that is to be moved.
@@ -389,12 +396,12 @@ struct Wanted {
     target: Scheme,
 }
 
-/// As much of a page as one step takes.
+/// The part of a page that one step handles.
 struct Batch {
     moves: Vec<Wanted>,
-    /// Bytes of each blob that is behind the cursor then.
+    /// The length of each blob that the step's cursor passes.
     met: Vec<u64>,
-    /// The same of those that were planned for.
+    /// The lengths of those passed blobs that are in the job's plan.
     settled: Vec<u64>,
     cursor: Option<holdfast_metadata::reencode::Cursor>,
 }
@@ -459,26 +466,28 @@ fn fail(progress: &mut JobProgress, met: &MetBlob, reason: String) {
     progress.errors.drain(..too_many);
 }
 
-/// Jobs that are looked through for one to work at.
+/// Maximum number of jobs that are scanned for a running one.
 const JOBS: usize = 1000;
-/// Blobs that one query gives.
+/// Number of blobs per query.
 const PAGE: usize = 256;
-/// Blobs of one step at most, and bytes after which it takes no other.
+/// Maximum number of blobs in a step, and the bytes after which it takes no more.
 const STEP_BLOBS: usize = 32;
 const STEP_BYTES: u64 = 32 << 20;
-/// Blobs at once: enough that drives and processors have something to do while one commits.
+/// Number of blobs that are moved at once: enough to keep drives and processors busy while one
+/// commits.
 const AT_ONCE: usize = 4;
-/// Errors that are kept: what is wrong shows in fewer.
+/// Maximum number of errors that a job keeps. A few are enough to show the cause.
 const ERRORS: usize = 20;
-/// Steps that wait for drives before a blob is passed over: at a pause of up to a minute, a while.
+/// Number of steps that wait for drives before a blob is skipped. Each is followed by a pause of up
+/// to a minute.
 const ATTEMPTS: u32 = 60;
-/// The same for a blob that can't be read: it may have moved while it was being read.
+/// The same limit for an unreadable blob, which may have moved while it was being read.
 const UNREADABLE_ATTEMPTS: u32 = 2;
-/// How long a worker that has died keeps others from its job.
+/// Duration of a job's lease, which is how long a dead worker blocks its job.
 const LEASE_MS: u64 = 10_000;
-/// Between two looks for a job.
+/// Interval between checks for a job.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A step may take seconds, and is to be followed by a rest of its share.
+/// Maximum pause after a step. A step may take seconds, and the pace requires a proportional pause.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,7 +1,11 @@
-//! Marks the drives every few seconds, and compares each mark with the database first.
+//! Writes a new mark (a counter) to each drive every few seconds, after comparing its current mark
+//! with the database.
 //!
-//! It needs no lease: a process marks the drives whose records are due, and the database grants each counter to
-//! one process. So marks continue while any gateway or worker runs.
+//! This needs no lease: a process marks the drives whose records are due, and the database grants
+//! each counter to one process. So marking continues while any gateway or worker runs.
+//!
+//! A database's *claim* is its right to use the drives. After a restore or a rollback, the claim
+//! waits until no other database is seen marking them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,10 +51,10 @@ pub enum MarkError {
 /// Compares and marks the drives in rounds.
 pub struct Marker {
     marks: Marks,
-    /// For how long the marks must stand still before a waiting claim is granted.
+    /// How long the marks must stay unchanged before a waiting claim is granted.
     quiet: Duration,
     observation: Option<Observation>,
-    /// Another process was granted all counters of the last round.
+    /// Whether another process was granted all counters of the last round.
     has_lost_race: bool,
 }
 
@@ -61,33 +65,35 @@ struct Observation {
     counters: BTreeMap<DriveId, (u64, u32)>,
 }
 
-/// A marker at work. Dropping it stops it.
+/// A running marker. Dropping it stops it.
 pub struct RunningMarker {
     marks: Marks,
     refused: CancellationToken,
     task: JoinHandle<()>,
 }
 
-/// The marks of the drives that answered; `None`: never marked.
+/// The marks of the drives that responded. `None` means that the drive was never marked.
 type Found = BTreeMap<DriveId, Option<Mark>>;
 
 /// Which drives a round reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Round {
-    /// All, and it marks none: a start does not wait for a process that froze with the epoch's row locked.
+    /// Read all drives and mark none, so that startup does not wait for a process that froze with
+    /// the epoch's row locked.
     Check,
-    /// Those that are due, and it marks them.
+    /// Read and mark the drives that are due.
     Mark,
 }
 
 impl Marker {
-    /// For drives of storage nodes, which processes of another database can reach too.
+    /// Creates a marker for the drives of storage nodes, which processes of another database can
+    /// reach too.
     #[must_use]
     pub const fn of_nodes(marks: Marks) -> Self {
         Self::new(marks, QUIET)
     }
 
-    /// For drives that this process has locked.
+    /// Creates a marker for drives that this process has locked.
     #[must_use]
     pub const fn of_own_drives(marks: Marks) -> Self {
         Self::new(marks, Duration::ZERO)
@@ -128,10 +134,11 @@ impl Marker {
         })
     }
 
-    /// Whether the database holds the drives, for a process that only reads. It writes to neither.
+    /// Returns whether the database holds the drives, for a read-only process. Writes to neither
+    /// the database nor the drives.
     ///
     /// # Errors
-    /// The database can't be read.
+    /// If the database can't be read.
     #[boxed]
     pub async fn holds_drives(&self) -> Result<bool, MetadataError> {
         let records = self.marks.records().await?;
@@ -154,8 +161,9 @@ impl Marker {
         }
     }
 
-    /// Processes that race for the counters wait for one lock, so equal pauses would keep them in step, and each
-    /// would read all drives in every round. The loser's pause is shorter, never longer, so that no mark is late.
+    /// Returns the pause before the next round. Processes that race for the counters wait for one
+    /// lock, so equal pauses would keep them in step, and each would read all drives in every
+    /// round. The loser's pause is shorter, never longer, so that no mark is late.
     pub(super) fn next_pause(&mut self) -> Duration {
         match std::mem::take(&mut self.has_lost_race) {
             true => TICK * (25 + Uuid::new_v4().as_fields().0 % 50) / 100,
@@ -163,9 +171,10 @@ impl Marker {
         }
     }
 
-    /// One comparison; the claim afterwards.
+    /// Runs one round, and returns the resulting state of the claim.
     pub(super) async fn round(&mut self, round: Round) -> Result<Claim, MetadataError> {
-        // Before the marks: only then does a mark below `acknowledged` prove that the drive went back.
+        // Read the records before the marks. Only then does a mark below `acknowledged` prove that
+        // the drive was rolled back.
         let records = self.marks.records().await?;
         match records.claim {
             Claim::Refused => Ok(Claim::Refused),
@@ -187,7 +196,8 @@ impl Marker {
         let now_ms = metadata.now_ms();
         let age_ms = |drive: &Drive| now_ms.abs_diff(records.of(drive.id).issued_ms);
         let is_own = |drive: &Drive| drive.region == *metadata.region();
-        // A drive that has just become due takes the half due ones along, so that all come to share one round.
+        // When a drive has just become due, also mark those that are half due, so that all drives
+        // converge on one round.
         let leads =
             |drive: &Drive| is_own(drive) && (PERIOD_MS..2 * PERIOD_MS).contains(&age_ms(drive));
         let own_ms = match self.marks.fragments.known_drives().iter().any(leads) {
@@ -195,7 +205,7 @@ impl Marker {
             false => PERIOD_MS,
         };
         let is_due = |drive: &Drive| {
-            // A region's own processes come first, so that marks rarely cross the link.
+            // A region's own processes come first, so that marks rarely cross between regions.
             let due_ms = if is_own(drive) { own_ms } else { 2 * PERIOD_MS };
             round == Round::Check || age_ms(drive) >= due_ms
         };
@@ -207,7 +217,8 @@ impl Marker {
             is_ahead(records, *drive, *mark) && !mutant::active(Mutant::IgnoreDatabaseRollback)
         });
         if let Some((drive, mark)) = ahead {
-            // Usually another process has just issued it. Either way `records` are too old to mark by.
+            // Usually another process has just issued this mark. Either way, `records` are too old
+            // to use for marking.
             if !metadata.note_rollback(drive, mark).await? {
                 return Ok(self.marks.records().await?.claim);
             }
@@ -281,7 +292,8 @@ impl Marker {
         let above = marked(&found).map(|(_, mark)| mark.epoch.number.saturating_add(1));
         let number = above.fold(records.epoch.number, u64::max);
         if records.claim == Claim::Waiting {
-            // Running gateways serve during the observation, so they must learn now whether writes wait.
+            // Running gateways serve during the observation, so they must learn now whether writes
+            // have to wait.
             if self.observation.is_none() && superseded(records, &found).is_none() {
                 self.keep_lost_state(records, &found, number).await?;
             }
@@ -310,7 +322,7 @@ impl Marker {
         if records.claim != Claim::Held {
             return Ok(records.claim);
         }
-        // At once: the nodes refuse the former database from the first mark on.
+        // Mark at once, because the nodes refuse the former database from the first new mark on.
         self.marks.store.use_epoch(records.epoch);
         let mut found = self.read(|_| true).await;
         found.retain(|_, mark| mark.is_none_or(|it| it.epoch.number < records.epoch.number));
@@ -342,7 +354,7 @@ impl Marker {
             marked_ms: rollback_ms.or(newest_ms).unwrap_or(0),
         };
         metadata.note_new_epoch(new).await?;
-        // The journal's upkeep repeats this for the drives that don't respond now.
+        // The journal's maintenance worker repeats this for the drives that don't respond now.
         let survey = Survey::take(&**files, found.keys().copied().collect()).await;
         metadata.update_restore_points(&survey).await.map(drop)
     }
@@ -354,7 +366,7 @@ impl Marker {
         Ok(self.marks.records().await?.claim)
     }
 
-    /// The marks of some readable drives.
+    /// Reads the marks of the readable drives that `is_wanted` selects.
     async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> Found {
         let known = self.marks.fragments.known_drives();
         let drives = known
@@ -370,8 +382,8 @@ impl Marker {
 }
 
 impl Observation {
-    /// Whether another database is marking the drives. One change proves nothing: a counter that this database
-    /// issued before it went back may still arrive.
+    /// Returns whether another database is marking the drives. One change proves nothing: a counter
+    /// that this database issued before its rollback may still arrive.
     fn is_in_use(&mut self, found: &Found) -> bool {
         for (drive, mark) in found {
             let now = counter(*mark);
@@ -396,7 +408,7 @@ fn superseded(records: &MarkRecords, found: &Found) -> Option<String> {
 }
 
 impl RunningMarker {
-    /// For the workers.
+    /// Returns a handle to the marks, for the workers.
     #[must_use]
     pub fn marks(&self) -> Marks {
         self.marks.clone()
@@ -435,7 +447,8 @@ impl Drop for RunningMarker {
 const TICK: Duration = Duration::from_secs(1);
 /// A drive is marked when its last mark is this old. A mark costs it one sync.
 pub(super) const PERIOD_MS: u64 = 2000;
-/// A database in use marks a drive at least three times meanwhile.
+/// How long a waiting claim observes the drives. A database in use marks a drive at least three
+/// times in this period.
 const QUIET: Duration = Duration::from_secs(10);
-/// How long a start waits for the database and for a drive.
+/// How long startup waits for the database and for a drive.
 const START_DEADLINE: Duration = Duration::from_secs(60);

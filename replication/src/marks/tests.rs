@@ -1,4 +1,5 @@
-//! Real metadata against marks in memory, which a test can set to any earlier or foreign state.
+//! Tests with real metadata and in-memory marks, which a test can set to any earlier or foreign
+//! state.
 
 use std::time::Duration;
 
@@ -75,7 +76,7 @@ struct Marked {
 }
 
 impl Marked {
-    /// Each drive has been marked twice.
+    /// Creates a world in which each drive has been marked twice.
     async fn new() -> Self {
         let (world, store) = (World::new().await, Arc::new(MemoryMarks::default()));
         world.clock.set_ms(SystemClock.now_ms());
@@ -107,7 +108,7 @@ impl Marked {
         change(&mut self.store.0.lock());
     }
 
-    /// As a later state of this database, or a copy of it, does.
+    /// Advances the marks without the database, as a later state or a copy of it would.
     fn mark_behind_its_back(&self) {
         self.change(|memory| memory.marks.values_mut().for_each(|it| it.counter += 1));
     }
@@ -302,7 +303,7 @@ async fn a_copy_is_refused_while_another_database_marks_the_drives() {
             Claim::Refused
         ]
     );
-    // Also when the other has stopped since.
+    // The refusal persists even if the other database has stopped since.
     let restarted = Marker::of_own_drives(marked.marks.clone()).start().await;
     assert!(matches!(restarted, Err(MarkError::Refused)));
 }

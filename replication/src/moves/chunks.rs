@@ -1,7 +1,8 @@
 //! Keeps the blobs of a placement set together when they move.
 //!
-//! If each blob got a random target, every repair would split a set into hundreds, and the index would end up with a
-//! set for each blob. So a choice of targets holds for a *chunk*: the next so many bytes of blobs on the same drives.
+//! If each blob got a random target, every repair would split a set into hundreds, and the index
+//! would end up with a set for each blob. So one choice of targets applies to a *chunk*:
+//! consecutive blobs on the same drives, up to a total size.
 
 use std::collections::HashMap;
 
@@ -10,11 +11,13 @@ use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
 /// Which fragments go to which drives.
 pub(crate) type Targets = Vec<(FragmentIndex, DriveId)>;
 
-/// Up to so many drives can form only a few thousand sets, so each blob may move by itself.
+/// A cluster with at most this many drives can form only a few thousand sets, so each blob may move
+/// independently.
 const FEW_DRIVES: usize = 16;
-/// A chunk takes this part of its target's free space.
+/// A chunk's size is its target's free space divided by this.
 const CHUNKS_PER_TARGET: u64 = 64;
-/// More chunks are forgotten. That only splits a set that is being moved.
+/// Maximum number of chunks that are remembered. Forgetting one only splits a set that is being
+/// moved.
 const MOST_CHUNKS: usize = 20_000;
 
 /// Whether blobs must move in chunks among these drives.
@@ -51,8 +54,9 @@ struct Chunk {
 }
 
 impl Chunks {
-    /// The targets of a blob: those of the chunk that it fits into, or else those that `choose` gives, with the bytes of
-    /// the new chunk. Blobs share a chunk only if their `marked` fragments are on the same drives.
+    /// Returns a blob's targets. These are the targets of its chunk if the blob still fits.
+    /// Otherwise `choose` returns new targets and the size of the new chunk. Blobs share a chunk
+    /// only if their `marked` fragments are on the same drives.
     pub(crate) fn targets(
         &mut self,
         location: &BlobLocation,
@@ -79,7 +83,8 @@ impl Chunks {
         targets
     }
 
-    /// Sends the next `bytes` of the blobs that lie like `location` where it would go.
+    /// Begins a chunk that sends the next `bytes` of the blobs on the same drives as `location` to
+    /// `targets`.
     pub(crate) fn begin(
         &mut self,
         location: &BlobLocation,

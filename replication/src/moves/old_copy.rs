@@ -13,7 +13,8 @@ use holdfast_types::{BlobLocation, DriveId, FragmentIndex, Placement};
 use super::Run;
 
 impl Run<'_> {
-    /// At least `k` intact fragments of one generation of the blob, some or all of them strays.
+    /// Finds at least `k` intact fragments of one generation of the blob, some or all of them
+    /// strays.
     pub(super) async fn old_copy(
         &self,
         current: &BlobLocation,

@@ -1,8 +1,9 @@
 //! Decides what a job does with each fragment.
 //!
-//! A repair trusts no debt: where the fragment's drive can be read, the fragment is checked first, and an intact one is
-//! settled without a copy. A missing one is rebuilt on its own drive. A corrupt one goes to another drive, and is
-//! replaced where it lies only if there is none.
+//! A repair verifies each debt first. If the fragment's drive is readable, the fragment is checked,
+//! and the debt of an intact one is cleared without a copy. A missing fragment is rebuilt on its
+//! own drive. A corrupt one is rebuilt on another drive, and is replaced in place only if there is
+//! no other.
 
 use holdfast_erasure::FragmentCheck;
 use holdfast_metadata::repair::{OwedBlob, OwedFragment};
@@ -12,16 +13,18 @@ use super::{Action, Job, Kind, Outcome, Run, Step, Work};
 
 /// The state of a fragment with a debt.
 enum Finding {
-    /// It is intact on this drive.
+    /// The fragment is intact on this drive.
     Intact(DriveId),
-    /// This drive should have it, and can take it.
+    /// The fragment is missing from this drive, which can store it again.
     Missing(DriveId),
-    /// It needs another drive. If there is none, the corrupt one on this drive can be replaced.
+    /// The fragment needs another drive. If there is none, the corrupt copy on this drive can be
+    /// replaced.
     Elsewhere(Option<DriveId>),
 }
 
 impl Run<'_> {
-    /// The steps of a job whose placement is now `placed`; `None` if the job is out of date.
+    /// Plans the steps of a job, given its current placement. Returns `None` if the job is out of
+    /// date.
     pub(super) async fn plan(
         &self,
         kind: Kind,

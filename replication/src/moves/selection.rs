@@ -4,7 +4,7 @@ use holdfast_metadata::placement_index::{MemberWalk, PlacementSet, SetFilter, Se
 use holdfast_metadata::repair::OwedBlob;
 use holdfast_metadata::{Metadata, MetadataError};
 
-/// Blobs of one page.
+/// Number of blobs per page.
 const PAGE: usize = 512;
 
 /// One pass over the sets, and over the members of the chosen ones.
@@ -26,8 +26,9 @@ impl Selection {
         self.members.is_empty() && self.sets.is_at_end()
     }
 
-    /// The next blobs, which may be none before the end. `choose` gives a set's rank, or `None` to pass it. Within a
-    /// page of sets the lowest rank comes first, then the oldest debt.
+    /// Returns the next blobs. The list may be empty before the end. `choose` returns a set's rank,
+    /// or `None` to skip the set. Within a page of sets the lowest rank comes first, then the
+    /// oldest debt.
     pub(crate) async fn next(
         &mut self,
         metadata: &Metadata,

@@ -108,8 +108,9 @@ impl Run<'_> {
         rebuilt.map_err(|error| format!("{why}; {error}"))
     }
 
-    /// Deletes a corrupt fragment that is to be replaced; whether it is gone. It may hold good blocks, so it is deleted
-    /// only after `k` others, or an old copy, were read through.
+    /// Deletes a corrupt fragment that is to be replaced, and returns whether it is gone. It may
+    /// hold good blocks, so it is deleted only after `k` other fragments, or an old copy, were
+    /// fully verified.
     async fn delete_corrupt(&self, placed: &OwedBlob, step: Step) -> bool {
         if self.role != Role::Holder || !self.others_are_intact(placed).await {
             return false;

@@ -1,12 +1,18 @@
-//! One webhook's delivery: reads the log into its window, posts what may be posted, remembers how
-//! far all is done.
+//! One webhook's delivery loop: reads the log into a window, posts the events that are ready, and
+//! saves its cursor.
 //!
-//! It may be cut at any await: the place in the log moves only after the acknowledgements, so what
-//! is lost with it is posted again. Failures are of two kinds. An answer about one event holds back
-//! that event's key alone, and in the end it is put aside. A target that fails pauses for
-//! all keys, and is then tried with one event at a time until it takes one. An event of a target
-//! that fails is put aside only if the target took others since: then it is the event. What was put
-//! aside and is asked for again is posted beside the rest: see [`letters`].
+//! The loop may be cancelled at any await. The cursor advances only after the acknowledgements, so
+//! unfinished events are posted again.
+//!
+//! There are two kinds of failure:
+//!
+//! - A refusal of one event blocks only that event's key, and eventually makes the event a dead
+//!   letter.
+//! - A failure of the target pauses all keys. The target is then probed with one event at a time
+//!   until it accepts one. Such an event becomes a dead letter only if the target has accepted
+//!   others since, which shows that the event is the cause.
+//!
+//! Dead letters that an operator retries are posted alongside the events: see [`letters`].
 
 mod letters;
 
@@ -33,7 +39,7 @@ use super::target::{Answer, Refusal, Target};
 use super::window::{Event, Slot, Window};
 use crate::worker::RETRY;
 
-/// See the module.
+/// The state of one webhook's delivery loop.
 pub(super) struct Delivery<L, T> {
     log: Arc<L>,
     target: Arc<T>,
@@ -41,17 +47,17 @@ pub(super) struct Delivery<L, T> {
     telling: Arc<Telling>,
     clock: Arc<dyn Clock>,
     window: Window,
-    /// The durable place.
+    /// The cursor that was last saved.
     saved: ChangeCursor,
     save_at: Instant,
-    /// The same, where nothing was posted since.
+    /// The time of the next save if nothing was posted since the last one.
     idle_save_at: Instant,
     posted_since: bool,
     read_at: Instant,
     look_at: Instant,
-    /// There may be more to read at once.
+    /// Whether more rows may be ready to read.
     more: bool,
-    /// Rules that never change, by number.
+    /// A cache of notification rules by number. The rules of a number never change.
     rules: HashMap<u64, Option<Arc<Notifications>>>,
     posts: JoinSet<(Post, Instant, Answer)>,
     under_way: usize,
@@ -59,48 +65,48 @@ pub(super) struct Delivery<L, T> {
     letters: LetterBox,
     breaker: Breaker,
     last_taken: Option<Instant>,
-    /// Nothing is posted while this is so.
+    /// Nothing is posted while this is true.
     paused: watch::Receiver<bool>,
     patience: Duration,
 }
 
-/// What a delivery lives among.
+/// The context that a delivery gets from its worker.
 pub(super) struct Surroundings {
     pub(super) facts: Arc<EventFacts>,
     pub(super) telling: Arc<Telling>,
     pub(super) clock: Arc<dyn Clock>,
     /// Whether an operator paused all deliveries.
     pub(super) paused: watch::Receiver<bool>,
-    /// How long an event is refused before it is put aside.
+    /// How long an event may be refused before it becomes a dead letter.
     pub(super) patience: Duration,
 }
 
-/// What was posted.
+/// The subject of a POST.
 enum Post {
     Event(Slot, Arc<Event>),
     Message(TestMessage),
     Letter(AskedLetter),
 }
 
-/// Messages that are about no change: one at a time, beside the events.
+/// The state of test messages, which are posted one at a time alongside the events.
 struct Messages {
     under_way: bool,
     tries: u32,
     look_at: Instant,
 }
 
-/// Whether the target takes events.
+/// A circuit breaker that pauses posting while the target fails.
 #[derive(Debug, Clone, Copy)]
 struct Breaker {
     failures: u32,
-    /// Nothing is posted before.
+    /// Nothing is posted before this time.
     open_until: Instant,
-    /// Posts that began before tell nothing new.
+    /// When the breaker last opened. Failures of posts that began earlier are not counted again.
     opened_at: Instant,
 }
 
 impl Breaker {
-    /// `wait`: how long the target asked to be left alone.
+    /// Records a failure. `wait` is the target's `Retry-After`.
     fn failed(&mut self, began: Instant, now: Instant, wait: Option<Duration>) {
         let asked = now + wait.unwrap_or_default().min(LONGEST_WAIT);
         self.open_until = self.open_until.max(asked);
@@ -112,7 +118,7 @@ impl Breaker {
         self.open_until = asked.max(now + RETRY.pause(self.failures));
     }
 
-    /// How many may be under way now.
+    /// Returns the number of posts that may be in flight now.
     fn limit(&self, now: Instant) -> usize {
         match self.failures {
             0 => AT_ONCE,
@@ -193,7 +199,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         }
     }
 
-    /// Does what can be done, then waits until there may be more.
+    /// Does all work that is ready, and then waits for a response or a timer.
     async fn turn(&mut self) -> Result<(), MetadataError> {
         self.read().await?;
         self.look_at_messages().await?;
@@ -207,7 +213,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
             () = tokio::time::sleep_until(next) => None,
             Ok(()) = self.paused.changed() => {
                 if !self.is_paused() {
-                    // An operator who resumes deliveries knows better than an old `Retry-After`.
+                    // Resuming overrides an earlier `Retry-After`.
                     self.breaker.open_until = Instant::now();
                 }
                 None
@@ -218,8 +224,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
         };
         let (post, began, answer) = match joined {
             Ok(done) => done,
-            // A post that panicked is our mistake; its event is lost to this delivery, so that only
-            // a new one, from the durable place, delivers it.
+            // A panic in a post is a bug, and its event is lost to this delivery. Panic too, so
+            // that a new delivery posts the event again from the saved cursor.
             Err(died) => std::panic::resume_unwind(died.into_panic()),
         };
         match post {
@@ -233,7 +239,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         *self.paused.borrow()
     }
 
-    /// How many may be under way now.
+    /// Returns the number of posts that may be in flight now.
     fn limit(&self, now: Instant) -> usize {
         if self.is_paused() {
             0
@@ -242,7 +248,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
         }
     }
 
-    /// When something that may be posted at `ready` can be: `None` if something else happens before.
+    /// Returns when an item that is ready at `ready` can be posted. Returns `None` if it must wait
+    /// for a resume or a response.
     fn postable_at(&self, ready: Instant, now: Instant) -> Option<Instant> {
         if self.is_paused() {
             return None;
@@ -256,7 +263,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
     fn next_at(&self) -> Instant {
         let now = Instant::now();
         if !self.log.may_post() {
-            // Until the lease is renewed, or this is ended.
+            // Wait until the lease is renewed or this delivery is cancelled.
             return now + READ_EVERY;
         }
         let mut next = self.look_at;
@@ -277,7 +284,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         next
     }
 
-    /// Reads on, if there is room.
+    /// Reads more changes, if the window has space.
     async fn read(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
         if self.window.len() >= WINDOW || (!self.more && now < self.read_at) {
@@ -304,7 +311,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(())
     }
 
-    /// An event that a Deny holds back becomes a dead letter instead.
+    /// Returns the event for a change, if a rule matches. An event that a Deny blocks becomes a
+    /// dead letter instead.
     async fn event_of(&mut self, change: &Change) -> Result<Option<Event>, MetadataError> {
         if change.notification == 0 {
             return Ok(None);
@@ -344,7 +352,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(Some(event))
     }
 
-    /// Posts what may be posted.
+    /// Posts the events that are ready, up to the concurrency limit.
     fn post(&mut self) {
         let now = Instant::now();
         if !self.log.may_post() {
@@ -382,7 +390,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 return Ok(());
             }
             Answer::Poison(refusal) => {
-                // It speaks, so others may be taken.
+                // The target responds, so it may accept other events.
                 self.breaker.failures = 0;
                 (refusal, true)
             }
@@ -401,7 +409,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         };
         let takes_others = self.last_taken.is_some_and(|taken| taken > patience.since);
         let is_hopeless = now.duration_since(patience.since) >= self.patience;
-        // Until it is put aside for good it may be tried again.
+        // Schedule a retry first, in case the event does not become a dead letter.
         self.window.again(slot, now + RETRY.pause(patience.tries));
         if is_hopeless && (is_poison || takes_others) {
             self.put_aside(slot, event, &refusal).await?;
@@ -409,7 +417,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(())
     }
 
-    /// Remembers an event for a person to look at, and goes on without it.
+    /// Stores an event as a dead letter, and continues without it.
     async fn put_aside(
         &mut self,
         slot: Slot,
@@ -458,7 +466,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(())
     }
 
-    /// Remembers how far all is done: soon, but not for each event.
+    /// Saves the cursor if that is due, so that there is no commit for each event.
     async fn save(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
         if self.save_due().is_none_or(|due| now < due) {
@@ -504,7 +512,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
         Ok(())
     }
 
-    /// A message that is refused, or that is a day old, is done too: nobody waits for it.
+    /// Handles the response to a test message. One that is refused, or is a day old, is dropped,
+    /// because nothing waits for it.
     async fn message_answered(
         &mut self,
         message: &TestMessage,
@@ -532,7 +541,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         self.log.drop_message(message.number).await
     }
 
-    /// Tells operators, every now and then.
+    /// Updates the status for operators, at most every `SHOW_EVERY`.
     async fn show(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
         if now < self.look_at {
@@ -568,32 +577,35 @@ impl<L: Log, T: Target> Delivery<L, T> {
     }
 }
 
-/// Events that are read ahead (and at most a page more): what a dead target costs in memory, a few
-/// megabytes, and how far others may go ahead of one that is refused.
+/// Maximum number of events that are read ahead, plus at most one page. It limits a dead target's
+/// memory use to a few megabytes, and how far other keys can run ahead of a refused event.
 const WINDOW: usize = 1000;
-/// Rows of the log that are read at once.
+/// Rows of the log per read.
 const PAGE: usize = 250;
-/// Keys whose events are under way at once.
+/// Maximum number of keys with an event in flight.
 const AT_ONCE: usize = 32;
-/// The longest that a target's `Retry-After` is heeded: one that asks for more is asked again then.
+/// The longest `Retry-After` that is honoured. A longer one is shortened to this.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
-/// Rules that are remembered.
+/// Maximum number of cached rule sets.
 const MOST_RULES: usize = 1000;
-/// How soon a change is noticed.
+/// Interval between polls of the change log.
 const READ_EVERY: Duration = Duration::from_millis(250);
-/// What is posted again after a crash, at most, besides what waits for an event before it.
+/// Interval between saves of the cursor. A crash repeats at most this much of the delivery, plus
+/// the events behind an unfinished one.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
-/// A place behind which nothing would be posted again may wait longer: each is a commit.
+/// Interval between saves while nothing was posted. A crash would repeat nothing then, and each
+/// save is a commit.
 const IDLE_SAVE_EVERY: Duration = Duration::from_secs(5);
-/// How soon a message is noticed.
+/// Interval between polls for test messages.
 const MESSAGES_EVERY: Duration = Duration::from_secs(1);
-/// How long a message is worth being sent: a day.
+/// How long a test message is retried: a day.
 const MESSAGE_KEPT_MS: u64 = 24 * 3600 * 1000;
-/// How old what operators see may be.
+/// Maximum age of the status that operators see.
 const SHOW_EVERY: Duration = Duration::from_secs(2);
-/// Longer than a transaction of a request takes.
+/// Age at which unread rows are reported as blocked. It exceeds the duration of a request's
+/// transaction.
 const BLOCKED_AFTER_MS: u64 = 5000;
-/// Rows that are counted behind the window.
+/// Maximum number of rows that are counted for the backlog beyond the window.
 const COUNTED: usize = 10_000;
 
 #[cfg(test)]

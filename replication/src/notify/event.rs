@@ -1,8 +1,8 @@
-//! From a row of the change log to what is posted: AWS's event record.
+//! Converts a row of the change log to an event record in AWS's format.
 //!
-//! `sequencer`, which AWS gives to events of writes and deletes alone, is the bucket's number and the
-//! key's sequence in hexadecimal of fixed width, so that of two events of one key the later one's is
-//! the greater text, also when the bucket was deleted and made again in between.
+//! As at AWS, only events of writes and deletes have a `sequencer`. It is the bucket's number and
+//! the key's sequence in fixed-width hexadecimal. So a key's later event has the greater string,
+//! even if the bucket was deleted and recreated in between.
 
 use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind};
 use holdfast_metadata::notification::{
@@ -16,7 +16,7 @@ use time::macros::format_description;
 
 use super::EventFacts;
 
-/// S3's name of what happened; `None` for what S3 has no event of.
+/// Returns the S3 name of an event, or `None` if S3 has no such event.
 pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
     match event {
         ChangeEvent::Put => Some("s3:ObjectCreated:Put"),
@@ -34,7 +34,8 @@ pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
     }
 }
 
-/// The rule by which the webhook of this number is told of a change. The edge takes no two rules that fit one.
+/// Returns the rule that sends a change to this webhook. The S3 API refuses overlapping rules, so
+/// at most one matches.
 pub(super) fn rule_for<'n>(
     notifications: &'n Notifications,
     webhook: u64,
@@ -47,7 +48,8 @@ pub(super) fn rule_for<'n>(
         .find(|rule| rule.webhook_number == webhook && fits(rule, name, &change.key))
 }
 
-/// A filter matches URL-decoded, as at AWS, and also as it is written, as it did before 0.5.0.
+/// Returns whether a rule matches. A filter matches in its URL-decoded form, as at AWS, and also
+/// literally, as it did before 0.5.0.
 fn fits(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
     let prefix = rule.prefix.as_deref().unwrap_or_default();
     let suffix = rule.suffix.as_deref().unwrap_or_default();
@@ -64,7 +66,7 @@ fn covers(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// What is posted of a change.
+/// Builds the JSON body that is posted for a change.
 pub(super) fn body(
     facts: &EventFacts,
     change: &Change,
@@ -72,7 +74,8 @@ pub(super) fn body(
     rule: &NotificationRule,
 ) -> String {
     let name = name(change.event).unwrap_or_default();
-    // AWS names itself as who and where from, where no request asked for it.
+    // If no request caused the change, AWS gives its own name as the principal and the source
+    // address.
     let who = change.principal.as_deref().unwrap_or(SERVICE);
     let from = change.source_address.as_deref().unwrap_or(SERVICE);
     let mut body = json!({
@@ -104,7 +107,7 @@ pub(super) fn body(
     body.to_string()
 }
 
-/// AWS's version of a record, which is another one for the events that came later.
+/// Returns AWS's `eventVersion`, which is higher for the event types that AWS added later.
 const fn version(event: ChangeEvent) -> &'static str {
     match event {
         ChangeEvent::PutTags
@@ -119,7 +122,7 @@ const fn version(event: ChangeEvent) -> &'static str {
 /// The version of records about writes and deletes.
 const WRITES: &str = "2.1";
 
-/// By what the request's answer can be found in logs.
+/// Returns the `responseElements`, with the request id by which the request can be found in logs.
 fn answered(change: &Change) -> Value {
     match &change.request_id {
         Some(id) => json!({ "x-amz-request-id": id }),
@@ -151,7 +154,7 @@ fn object(change: &Change) -> Value {
     object
 }
 
-/// What is posted when a bucket begins to send events: AWS's test event.
+/// Builds AWS's test event, which is posted when a bucket begins to send events.
 pub(super) fn test_body(message: &TestMessage) -> String {
     json!({
         "Service": "Amazon S3",
@@ -164,7 +167,7 @@ pub(super) fn test_body(message: &TestMessage) -> String {
     .to_string()
 }
 
-/// Like a form's: a space is `+`; slashes stay, as AWS leaves them.
+/// Encodes a key like a form value: a space becomes `+`. Slashes stay, as at AWS.
 fn key_text(key: &[u8]) -> String {
     percent_encode(key, KEPT).to_string().replace("%20", "+")
 }
@@ -187,10 +190,10 @@ const KEPT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'*')
     .remove(b'/');
 
-/// What AWS gives as the tag of a delete marker.
+/// The ETag that AWS reports for a delete marker.
 const MD5_OF_NOTHING: &str = "d41d8cd98f00b204e9800998ecf8427e";
 
-/// Who did what no request asked for, and from where, in AWS's records.
+/// The principal and source address, in AWS's records, of a change that no request caused.
 const SERVICE: &str = "s3.amazonaws.com";
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What a delivery asks of the metadata: rows of the log, the rules they are under, its own place.
+//! A delivery's interface to the metadata: the change log, the notification rules, its cursor and
+//! its dead letters.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,16 +15,16 @@ use holdfast_metadata::notification::{
 use holdfast_metadata::{Metadata, MetadataError};
 use parking_lot::Mutex;
 
-/// Where a delivery begins, and what it lost before.
+/// The saved state from which a delivery starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Begin {
-    /// Everything up to here is done.
+    /// All changes up to this cursor are done.
     pub(super) cursor: ChangeCursor,
-    /// Its dead letters.
+    /// The number of the webhook's dead letters.
     pub(super) letters: LetterCount,
 }
 
-/// The metadata, as one delivery sees it. Whatever `Ok` says is durable.
+/// The metadata, as one delivery sees it. A write that returns `Ok` is durable.
 #[async_trait]
 pub(super) trait Log: Send + Sync + 'static {
     /// The webhook's name.
@@ -32,21 +33,22 @@ pub(super) trait Log: Send + Sync + 'static {
     /// The webhook's number.
     fn number(&self) -> u64;
 
-    /// Whether this delivery is the only one, as far as can be told without asking: nothing is posted
-    /// while it may not be.
+    /// Returns whether this is certainly the webhook's only delivery, without querying the
+    /// database. Nothing is posted otherwise.
     fn may_post(&self) -> bool;
 
-    /// The log after a cursor, without gaps, a key's rows in the order of its changes.
+    /// Reads the log after a cursor, without gaps. A key's rows are in the order of its changes.
     async fn changes(
         &self,
         after: ChangeCursor,
         limit: usize,
     ) -> Result<Vec<Change>, MetadataError>;
 
-    /// The rules of a number.
+    /// Reads the rule set with this number.
     async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError>;
 
-    /// The reason to hold a change's event back, if its rule's author is certainly denied to list the key.
+    /// Returns the reason to withhold a change's event, if its rule's author is certainly denied
+    /// listing the key.
     async fn denial(
         &self,
         author: &RuleAuthor,
@@ -54,32 +56,32 @@ pub(super) trait Log: Send + Sync + 'static {
         change: &Change,
     ) -> Result<Option<String>, MetadataError>;
 
-    /// Says that everything up to a cursor is done.
+    /// Records that all changes up to `cursor` are done.
     async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError>;
 
-    /// Puts an event aside.
+    /// Stores a dead letter.
     async fn put_aside(&self, letter: DeadLetter) -> Result<(), MetadataError>;
 
-    /// The first letter behind a place that an operator wants posted again.
+    /// Returns the first dead letter after a cursor whose retry an operator has requested.
     async fn asked_letter(&self, after: ChangeCursor)
     -> Result<Option<AskedLetter>, MetadataError>;
 
-    /// Says what became of it.
+    /// Records the result of retrying a dead letter.
     async fn settle_letter(&self, asked: AskedLetter, end: LetterEnd) -> Result<(), MetadataError>;
 
-    /// How many letters there are.
+    /// Counts the dead letters.
     async fn letter_count(&self) -> Result<LetterCount, MetadataError>;
 
-    /// What comes after a cursor, as far as `limit` rows.
+    /// Counts the changes after a cursor, up to `limit` rows.
     async fn backlog(&self, after: ChangeCursor, limit: usize) -> Result<Backlog, MetadataError>;
 
-    /// How this consumer stands, if the webhook is still there.
+    /// Returns this consumer's state, or `None` if the webhook was deleted.
     async fn consumer(&self) -> Result<Option<ChangeConsumer>, MetadataError>;
 
-    /// The oldest message that is about no change.
+    /// Returns the oldest pending test message.
     async fn message(&self) -> Result<Option<TestMessage>, MetadataError>;
 
-    /// Says that a message is done.
+    /// Deletes a test message that is done.
     async fn drop_message(&self, number: u64) -> Result<(), MetadataError>;
 }
 
@@ -89,7 +91,8 @@ pub(super) struct MetadataLog {
     webhook: String,
     number: u64,
     consumer: String,
-    /// Read once for each page of changes, and after it, so that a Deny applies to every later change.
+    /// A cache of the authors' rights. It is refilled after each page of changes is read, so that a
+    /// Deny applies to every later change.
     rights: Mutex<HashMap<(BucketId, String), Option<Rights>>>,
 }
 
@@ -120,7 +123,7 @@ impl MetadataLog {
         Ok(Some((author, context.await?.bucket)))
     }
 
-    /// Where the delivery begins; `None` if the webhook is gone.
+    /// Returns the state from which the delivery starts, or `None` if the webhook was deleted.
     pub(super) async fn begin(&self) -> Result<Option<Begin>, MetadataError> {
         let Some(consumer) = self.consumer().await? else {
             return Ok(None);

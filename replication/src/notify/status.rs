@@ -1,4 +1,4 @@
-//! What an operator sees of webhooks: what was delivered, what waits, and why.
+//! The status of webhooks for operators: delivered events, backlog and errors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Telling {
         change(&mut self.0.lock());
     }
 
-    /// So many letters there are.
+    /// Sets the number of dead letters.
     pub(super) fn count_letters(&self, count: LetterCount) {
         self.change(|status| {
             status.dead_letters = count.all;
@@ -40,7 +40,7 @@ impl Telling {
         });
     }
 
-    /// An event was acknowledged.
+    /// Records that an event was acknowledged.
     pub(super) fn sent(&self, now_ms: u64) {
         self.change(|status| {
             status.sent += 1;
@@ -51,7 +51,7 @@ impl Telling {
         });
     }
 
-    /// The target does not want one event.
+    /// Records that the target refused one event.
     pub(super) fn refused(&self, why: &str) {
         self.change(|status| {
             status.failed += 1;
@@ -59,7 +59,7 @@ impl Telling {
         });
     }
 
-    /// The target failed. It is logged once, when a target begins to fail.
+    /// Records a failure of the target. Only the first failure of a series is logged.
     pub(super) fn failed(&self, why: &str, now_ms: u64) {
         self.change(|status| {
             status.failed += 1;
@@ -84,8 +84,8 @@ pub(super) struct Board {
 }
 
 impl Board {
-    /// The telling of a webhook whose delivery could not be begun before, so that it is not told of
-    /// as if it were new; else a new one.
+    /// Returns a new status for a webhook. If its delivery has already failed to start, returns the
+    /// existing status, so that the failure is not reported as new.
     pub(super) fn of(&self, webhook: &Webhook) -> Arc<Telling> {
         let mut board = self.tellings.lock();
         let known = board.get(&webhook.name).filter(|telling| {
@@ -117,7 +117,7 @@ impl Board {
     }
 }
 
-/// What the rest of the process may see and ask of webhooks.
+/// A handle through which the rest of the process reads the webhooks' status and tests them.
 #[derive(Clone)]
 pub struct WebhookBoard {
     board: Board,
@@ -141,16 +141,17 @@ impl WebhookBoard {
         }
     }
 
-    /// How each webhook's delivery stands, by name.
+    /// Returns the status of each webhook, ordered by name.
     #[must_use]
     pub fn list(&self) -> Vec<WebhookStatus> {
         self.board.list()
     }
 
-    /// Posts a test event to a webhook now, outside of any order; `Err` says why it was not taken.
+    /// Posts a test event to a webhook now, bypassing its queue. The inner `Err` says why it was
+    /// not accepted.
     ///
     /// # Errors
-    /// If there is no such webhook, or the metadata can't be asked.
+    /// If there is no such webhook, or the metadata can't be read.
     #[boxed]
     pub async fn test(&self, name: &str) -> Result<Result<(), String>, MetadataError> {
         let webhooks = self.metadata.webhooks().await?;

@@ -1,4 +1,4 @@
-//! Posting to a webhook, and what its answer means.
+//! Posts events to a webhook, and classifies its responses.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use holdfast_metadata::notification::Webhook;
 use holdfast_net::{Allowance, HttpUrl, Net, Poster, Reply, Wire};
 use http::HeaderValue;
 
-/// What became of a POST.
+/// The result of a POST.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// 2xx.
+    /// The target accepted the event with a 2xx.
     Taken,
-    /// This event is not wanted: it will not be, however often it is posted.
+    /// The target refuses this event, and a retry would not help.
     Poison(Refusal),
-    /// The target is not as it must be, or not there: other events would fare no better. It may have
-    /// said how long to leave it alone.
+    /// The target is faulty or unreachable, so other events would fail too. Includes its
+    /// `Retry-After`, if any.
     Failing(Refusal, Option<Duration>),
 }
 
-/// Why an event was not taken, in words for an operator.
+/// Why an event was not accepted, as a message for an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Refusal(pub(super) String);
 
@@ -32,10 +32,10 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Where events go.
+/// A destination for events.
 #[async_trait]
 pub(super) trait Target: Send + Sync + 'static {
-    /// Posts once, within a deadline. Whatever the answer, it may have been received.
+    /// Posts once, with a timeout. The target may have received the event even if the post fails.
     async fn post(&self, body: String) -> Answer;
 }
 
@@ -43,10 +43,10 @@ pub(super) trait Target: Send + Sync + 'static {
 pub(super) struct HttpTarget(Poster);
 
 impl HttpTarget {
-    /// The target of a webhook.
+    /// Creates the target of a webhook.
     ///
     /// # Errors
-    /// Why it can't be posted to, in words for an operator.
+    /// A message for an operator about why the webhook can't be used.
     pub(super) async fn new(webhook: &Webhook, net: Arc<dyn Net>) -> Result<Self, String> {
         let detail = &webhook.detail;
         let url = HttpUrl::parse(&detail.url).map_err(|error| error.to_string())?;
@@ -92,8 +92,8 @@ impl Target for HttpTarget {
     }
 }
 
-/// Codes of 400 to 499 say that this event is wrong, but for those that say that we are not let in,
-/// that there is nothing at this address, or that now is not the time.
+/// Classifies a response. A 4xx status blames the event, unless it means that access is denied, the
+/// address is wrong, or the target is temporarily unavailable.
 pub(super) fn meaning(reply: Reply) -> Answer {
     let status = reply.status;
     if status.is_success() {
@@ -108,7 +108,7 @@ pub(super) fn meaning(reply: Reply) -> Answer {
     }
 }
 
-/// For one POST, from looking up the name to the answer's head.
+/// Timeout for one POST, from the name lookup to the response's head.
 const POST_DEADLINE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! The events of one webhook that were read from the log and are not all done: which may be posted
-//! now, and how far everything is done.
+//! The window of one webhook's events that were read from the log and are not all done. It tracks
+//! which may be posted now, and how far delivery is complete.
 //!
-//! Events stand in the order of the log. Those of one key wait for each other; those of different
-//! keys don't. What is done in the middle stays in its place until all before it is done, because
-//! the durable place in the log is one cursor: after a crash what stood behind it is posted again.
+//! Events are kept in log order. Events of one key wait for each other, and those of different keys
+//! don't. A finished event stays in the window until all earlier ones are done, because the durable
+//! position is a single cursor. After a crash, every event after the cursor is posted again.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,40 +12,40 @@ use holdfast_metadata::model::{BucketId, ChangeCursor};
 use holdfast_types::mutant::{self, Mutant};
 use tokio::time::Instant;
 
-/// A key of a bucket.
+/// A bucket and a key in it.
 pub(super) type KeyName = (BucketId, Arc<[u8]>);
 
-/// An event that was read, by its place in the window since it began.
+/// The position of an event, counted from the creation of the window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Slot(u64);
 
-/// What was made of a change.
+/// An event that was built from a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Event {
-    /// The change's place.
+    /// The change's position in the log.
     pub(super) cursor: ChangeCursor,
-    /// S3's name.
+    /// The S3 name of the event.
     pub(super) name: &'static str,
     /// The bucket's name.
     pub(super) bucket_name: String,
-    /// What is posted.
+    /// The JSON body to post.
     pub(super) body: String,
-    /// When it happened.
+    /// When the change happened.
     pub(super) at_ms: u64,
 }
 
-/// See the module.
+/// The events between the completed position in the log and the read position.
 #[derive(Debug)]
 pub(super) struct Window {
-    /// In the order of the log; the first is not done.
+    /// The events in log order. The first is not done.
     entries: VecDeque<Entry>,
-    /// The slot of the first of them.
+    /// The slot of the first entry.
     first: u64,
-    /// Slots that are not done, by key, in order: the first of each may be posted.
+    /// Each key's unfinished slots, in order. Only the first may be posted.
     keys: HashMap<KeyName, VecDeque<Slot>>,
-    /// The first of each key that is not under way, by when it may be posted.
+    /// Each key's first event, unless it is in flight, ordered by when it may be posted.
     ready: BTreeSet<(Instant, Slot)>,
-    /// A key whose events wait for something that is posted beside them.
+    /// A key whose events are held back while one of its dead letters is posted.
     held: Option<Held>,
     /// How far the log was read.
     read_to: ChangeCursor,
@@ -54,13 +54,13 @@ pub(super) struct Window {
 #[derive(Debug)]
 struct Held {
     key: KeyName,
-    /// Its first event with its time, if it is not under way.
+    /// The key's first event and its due time, unless it is in flight.
     first: Option<(Instant, Slot)>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    /// The place of the row before this one.
+    /// The cursor of the previous row.
     before: ChangeCursor,
     /// The event, until it is done.
     waiting: Option<Waiting>,
@@ -74,17 +74,17 @@ struct Waiting {
     first_refused: Option<Instant>,
 }
 
-/// How often an event was tried in vain.
+/// The failed attempts to post an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Patience {
-    /// How often.
+    /// Number of failed attempts.
     pub(super) tries: u32,
-    /// Since when.
+    /// The time of the first failure.
     pub(super) since: Instant,
 }
 
 impl Window {
-    /// Begins after `cursor`.
+    /// Creates an empty window that begins after `cursor`.
     pub(super) fn new(cursor: ChangeCursor) -> Self {
         Self {
             entries: VecDeque::new(),
@@ -96,17 +96,17 @@ impl Window {
         }
     }
 
-    /// How many events are not done, or wait for one before them that is not.
+    /// Returns the number of events that are unfinished or follow an unfinished one.
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Where to read on.
+    /// Returns the cursor after which to read next.
     pub(super) const fn read_to(&self) -> ChangeCursor {
         self.read_to
     }
 
-    /// Everything up to here is done.
+    /// Returns the cursor up to which all events are done.
     pub(super) fn done_to(&self) -> ChangeCursor {
         if mutant::active(Mutant::CursorFirst) {
             return self.read_to;
@@ -122,12 +122,12 @@ impl Window {
         Some(&waiting.event)
     }
 
-    /// A row was read that is nothing to post.
+    /// Skips a row that causes no event.
     pub(super) fn pass(&mut self, cursor: ChangeCursor) {
         self.read_to = cursor;
     }
 
-    /// An event was read.
+    /// Adds an event that was read from the log.
     pub(super) fn push(&mut self, key: KeyName, event: Event, now: Instant) {
         let slot = Slot(self.first + self.entries.len() as u64);
         let before = std::mem::replace(&mut self.read_to, event.cursor);
@@ -147,12 +147,13 @@ impl Window {
         });
     }
 
-    /// When the next event may be posted, if one waits for nothing but that.
+    /// Returns the earliest time at which a ready event may be posted.
     pub(super) fn next_at(&self) -> Option<Instant> {
         self.ready.first().map(|(at, _)| *at)
     }
 
-    /// Takes an event that may be posted now. Until `done` or `again`, no other of its key is given.
+    /// Takes an event that may be posted now. No other event of its key is returned until `done` or
+    /// `again` is called.
     pub(super) fn take(&mut self, now: Instant) -> Option<(Slot, Arc<Event>)> {
         let (at, slot) = *self.ready.first()?;
         if at > now {
@@ -169,7 +170,7 @@ impl Window {
         Some(&entry.waiting.as_ref()?.key)
     }
 
-    /// From now on no event of this key is given out, until `release`. One key at a time.
+    /// Holds back the events of this key until `release`. Only one key can be held at a time.
     pub(super) fn hold(&mut self, key: KeyName) {
         self.release();
         let first = self.keys.get(&key).and_then(|queue| queue.front());
@@ -181,19 +182,19 @@ impl Window {
         self.held = Some(Held { key, first });
     }
 
-    /// Whether no event of the key that is held is under way.
+    /// Returns whether the held key has no event in flight.
     pub(super) fn is_free(&self) -> bool {
         let is_free = |held: &Held| held.first.is_some() || !self.keys.contains_key(&held.key);
         self.held.as_ref().is_none_or(is_free)
     }
 
-    /// The events of the key that was held may go on.
+    /// Lets the events of the held key continue.
     pub(super) fn release(&mut self) {
         let held = self.held.take();
         self.ready.extend(held.and_then(|held| held.first));
     }
 
-    /// A key's first event may be posted from then on, unless the key is held.
+    /// Schedules a key's first event, unless the key is held.
     fn make_ready(&mut self, key: &KeyName, first: Option<(Instant, Slot)>) {
         match &mut self.held {
             Some(held) if held.key == *key => held.first = first,
@@ -201,7 +202,7 @@ impl Window {
         }
     }
 
-    /// It was tried in vain.
+    /// Records a failed attempt, and returns the event's failures so far.
     pub(super) fn refused(&mut self, slot: Slot, now: Instant) -> Option<Patience> {
         let waiting = self.waiting(slot)?;
         waiting.tries = waiting.tries.saturating_add(1);
@@ -211,14 +212,14 @@ impl Window {
         })
     }
 
-    /// It is to be posted again, not before `at`.
+    /// Schedules a retry of the event at `at` or later.
     pub(super) fn again(&mut self, slot: Slot, at: Instant) {
         if let Some(key) = self.key(slot).cloned() {
             self.make_ready(&key, Some((at, slot)));
         }
     }
 
-    /// It is not to be posted again after all.
+    /// Cancels the event's scheduled retry.
     pub(super) fn drop_retry(&mut self, slot: Slot) {
         self.ready.retain(|(_, waiting)| *waiting != slot);
         if let Some(held) = &mut self.held {
@@ -226,7 +227,8 @@ impl Window {
         }
     }
 
-    /// It is acknowledged or put aside: the next of its key may go.
+    /// Marks the event as acknowledged or stored as a dead letter, and schedules its key's next
+    /// event.
     pub(super) fn done(&mut self, slot: Slot, now: Instant) {
         let Some(entry) = self.index(slot).and_then(|at| self.entries.get_mut(at)) else {
             return;

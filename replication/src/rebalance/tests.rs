@@ -1,4 +1,4 @@
-//! Rebalancing over real metadata and drives in memory.
+//! Tests of rebalancing with real metadata and in-memory drives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ fn rebalancer(world: &World, least: u64) -> (Rebalancer, RebalanceHandle, Repair
     (rebalancer, handle, repairer)
 }
 
-/// Fragments on each drive, by the placements.
+/// Returns the number of fragments on each drive, according to the placements.
 async fn counts(world: &World) -> BTreeMap<DriveId, u64> {
     let mut counts: BTreeMap<_, _> = world.store.drives().iter().map(|d| (d.id, 0)).collect();
     for placed in world.metadata.placements_page(None, 1000).await.unwrap() {
@@ -56,7 +56,7 @@ async fn counts(world: &World) -> BTreeMap<DriveId, u64> {
     counts
 }
 
-/// The end state is within 5 % of the ideal, and no more was moved than the ideal lacked.
+/// The end state is within 5 % of the ideal, and no more was moved than necessary to reach it.
 #[tokio::test]
 async fn a_new_drive_gets_its_share_and_no_more_moves() {
     let world = World::new().await;
@@ -81,7 +81,7 @@ async fn a_new_drive_gets_its_share_and_no_more_moves() {
         moved,
         "and then it rests"
     );
-    // The oldest and the newest gave alike.
+    // Old and new blobs were moved about equally.
     let page = world.metadata.placements_page(None, 1000).await.unwrap();
     let has_new = |placed: &&BlobLocation| placed.placement.drives.contains(&Some(new));
     let (old, young) = page.split_at(70);
@@ -90,7 +90,8 @@ async fn a_new_drive_gets_its_share_and_no_more_moves() {
     assert!(old.abs_diff(young) < 20, "{old} and {young}");
 }
 
-/// Fragments stay in their zone, so the two nodes that were there give it a third of theirs each.
+/// Fragments stay in their zone, so each of the zone's two existing nodes gives the new node a
+/// third of its fragments.
 #[tokio::test]
 async fn a_node_that_joins_a_zone_gets_its_share_of_the_zone() {
     let template = MemoryStore::with_drives(1, 1).drives().remove(0);
@@ -139,7 +140,8 @@ async fn a_bigger_drive_gets_more_and_what_is_even_stays() {
         });
     }
     rounds(&mut rebalance).await;
-    // 360 fragments; the double one takes the most it can have, one of each of 60, the others 42.
+    // There are 360 fragments. The double-sized drive takes its maximum, one of each of the 60
+    // blobs, and the others take 42 each.
     let counts = counts(&world).await;
     for drive in world.store.drives() {
         let share = if drive.capacity_bytes > 1 << 40 {

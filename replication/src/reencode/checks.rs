@@ -1,8 +1,8 @@
-//! Works off a region's layout checks: blobs whose owners got another storage class, by a transition or a copy,
-//! and blobs that are too weak for an owner.
+//! Processes a region's queue of layout checks. A blob is queued when an owner gets another storage
+//! class, by a transition or a copy, or when it has too little redundancy for an owner.
 //!
-//! A check is removed only after its blob has the right layout, so a crash repeats it. One that fails is postponed and
-//! holds up no other; its blob stays readable in the old layout meanwhile.
+//! A check is removed only after its blob has the right layout, so a crash repeats it. A failed
+//! check is postponed and blocks no other. Its blob stays readable in the old layout meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ struct Checked {
 }
 
 impl Checked {
-    /// Where the blob moves next. Protection comes first.
+    /// Returns the scheme that the blob should move to next. Sufficient redundancy takes priority.
     fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
         // A stored owner may have been deleted since, or got another key or policy.
         let named = self.checks.iter().flat_map(|check| {
@@ -59,7 +59,7 @@ impl Reencoder {
         let moves = self.plan_moves(due, &mut settle).await?;
         for (blob, outcome) in self.move_all(moves).await {
             match self.failure(&blob, outcome) {
-                // These are checked again, because one move may not satisfy them all.
+                // Checks that name an owner stay queued, because one move may not satisfy them all.
                 None if blob.checks.iter().any(|it| it.owner.is_some()) => {}
                 None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
                 Some(reason) => {
@@ -72,7 +72,8 @@ impl Reencoder {
         Ok(Progress::Busy)
     }
 
-    /// The moves of this step. Checks that need none go into `settle`; those beyond the step's bounds stay due.
+    /// Plans the moves of this step. Checks that need none go into `settle`, and those beyond the
+    /// step's limits stay due.
     async fn plan_moves(
         &self,
         due: Vec<LayoutCheck>,
@@ -86,7 +87,7 @@ impl Reencoder {
                     let blob = blobs.entry(id).or_insert(Checked { placed, checks });
                     blob.checks.push(check);
                 }
-                // The copy to this region may be written in the layout of the former class.
+                // The pending copy to this region may be written in the layout of the former class.
                 None if check.is_owed => settle.postponed.push(postponed(&check)),
                 None => settle.done.push(check.number),
             }
@@ -156,7 +157,8 @@ fn postponed(check: &LayoutCheck) -> (u64, u64) {
     (check.number, delay.as_millis() as u64)
 }
 
-/// Checks that one step reads.
+/// Number of checks that one step reads.
 const PAGE: usize = 64;
-/// A class that needs more drives than there are may wait for weeks, with millions of blobs.
+/// Backoff for failed checks. A class that needs more drives than exist may wait for weeks, with
+/// millions of blobs.
 const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);

@@ -1,8 +1,10 @@
-//! One blob's move to another layout or drive class: choose drives, record them, read, write, read back, switch.
+//! Moves one blob to another layout or drive class: choose drives, record them, read, write, read
+//! back, switch.
 //!
-//! Nothing of the old generation is touched. The bytes are moved as they are (sealed ones stay
-//! sealed), each block verified as it is read. Killed anywhere before the switch, the blob is where
-//! it was, and what was written is recorded as stray; after it, the old fragments are.
+//! The old generation is not touched. The bytes are moved unchanged, so encrypted ones stay
+//! encrypted, and each block is verified as it is read. After a crash before the switch, the blob
+//! is where it was, and the new fragments are recorded as strays. After the switch, the old
+//! fragments are strays.
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
@@ -18,21 +20,21 @@ use super::target::describe;
 use crate::moves::{Targets, check_new, read_back_result};
 use crate::rewrite::{Debts, Drives, End, Result, Rewrite};
 
-/// What came of one blob.
+/// The result of moving one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It has its new layout.
+    /// The blob has its new layout.
     Moved {
         /// Bytes that were written for it.
         stored_bytes: u64,
     },
-    /// It was removed, or moved by somebody else.
+    /// The blob was deleted, or another worker has moved it.
     Passed,
-    /// Drives or memory are wanting: try again later.
+    /// Drives or memory are lacking. Try again later.
     Blocked(String),
-    /// It can't be read as it was found: look it up again.
+    /// The blob can't be read at its known placement. Look it up again.
     Unreadable(String),
-    /// It can't be moved.
+    /// The blob can't be moved.
     Refused(String),
 }
 
@@ -50,7 +52,8 @@ impl Move<'_> {
             Ok(drives) => drives,
             Err(few) => return Ok(Outcome::Blocked(few.to_string())),
         };
-        // A client's write would be taken with fragments owed; what is whole need not be made worse.
+        // A client's write would be accepted with missing fragments, but a move must not make an
+        // intact blob worse.
         let found = drives.iter().flatten().count();
         if found < drives.len() {
             return Ok(Outcome::Blocked(format!(

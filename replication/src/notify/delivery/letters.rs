@@ -1,9 +1,12 @@
-//! Letters that an operator asked for: events that were put aside, posted again.
+//! Posts dead letters again when an operator requests it.
 //!
-//! One at a time, the oldest first, and while one is under way no event of its key is. It comes later
-//! than what was told of its key since: its `sequencer` says so. One that the target does not want is
-//! put aside again at once; where the target fails, others are tried in between, and it is put aside
-//! again when it has been tried for long enough. Nothing is lost by that: it is still a letter.
+//! They are posted one at a time, the oldest first, and never concurrently with an event of the
+//! same key. A letter arrives after the later events of its key, and its `sequencer` shows the true
+//! order.
+//!
+//! If the target refuses a letter, the retry ends at once. If the target fails, other posts are
+//! tried in between, and the retry ends after a timeout. In both cases the event remains a dead
+//! letter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +21,15 @@ use super::super::window::Patience;
 use super::{Answer, Delivery, Log, Post, Target};
 use crate::worker::RETRY;
 
-/// What is known of a webhook's letters.
+/// The state of a webhook's dead letters.
 pub(super) struct LetterBox {
     count: LetterCount,
     look_at: Instant,
-    /// Where the next one is looked for.
+    /// The cursor after which the next letter is searched.
     after: ChangeCursor,
-    /// The next one, while its key is held for it.
+    /// The next letter, while its key's events are held back for it.
     next: Option<Next>,
-    /// Those that were tried in vain.
+    /// The failed attempts of each letter.
     tried: BTreeMap<ChangeCursor, Patience>,
 }
 
@@ -50,20 +53,21 @@ impl LetterBox {
         self.count
     }
 
-    /// How many there are in truth.
+    /// Sets the count to the value that was read from the metadata.
     pub(super) const fn counted(&mut self, count: LetterCount) {
         self.count = count;
     }
 
-    /// An event was put aside.
+    /// Counts a new dead letter.
     pub(super) const fn one_more(&mut self) {
         self.count.all += 1;
     }
 
-    /// When to look for one, or to post the one that waits; `None` if an answer comes before.
+    /// Returns when to check for the next letter. Returns `None` if there are none, or if one is
+    /// waiting for a response.
     pub(super) fn next_at(&self) -> Option<Instant> {
         match &self.next {
-            // Its key's event is under way: that one's answer wakes us.
+            // The letter or an event of its key is in flight, and that response wakes the loop.
             Some(_) => None,
             None => (self.count.all > 0).then_some(self.look_at),
         }
@@ -84,7 +88,7 @@ impl LetterBox {
 }
 
 impl<L: Log, T: Target> Delivery<L, T> {
-    /// Posts the next letter, if there is one and its turn has come.
+    /// Posts the next requested letter, if there is one and it is due.
     pub(super) async fn look_at_letters(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
         if self.under_way >= self.limit(now) || !self.log.may_post() {
@@ -101,7 +105,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
                         is_under_way: false,
                     });
                 }
-                // From the beginning, the next time: some were passed over.
+                // Start from the beginning next time, because some letters were skipped.
                 None => self.letters.after = ChangeCursor::default(),
             }
         }
@@ -132,7 +136,8 @@ impl<L: Log, T: Target> Delivery<L, T> {
         self.under_way -= 1;
         let now = Instant::now();
         let cursor = asked.letter.cursor;
-        // Whatever becomes of what follows, its key goes on, and so do other letters.
+        // Release the key first, so that its events and other letters continue even if a later step
+        // fails.
         self.window.release();
         self.letters.next = None;
         self.letters.after = cursor;
@@ -153,7 +158,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 self.breaker.failed(began, now, wait);
                 self.telling.failed(&refusal.0, self.clock.now_ms());
                 let patience = self.letters.refused(cursor, now);
-                // Events are tried first, or a letter that is hopeless would keep them waiting.
+                // Try events first, or a letter that always fails would keep them waiting.
                 let open_until = self.breaker.open_until.max(now);
                 self.letters.look_at = open_until + RETRY.pause(patience.tries);
                 if now.duration_since(patience.since) < self.patience {
@@ -177,5 +182,5 @@ impl<L: Log, T: Target> Delivery<L, T> {
     }
 }
 
-/// How soon a letter that is asked for is noticed.
+/// Interval between polls for requested letters.
 const LETTERS_EVERY: Duration = Duration::from_secs(1);

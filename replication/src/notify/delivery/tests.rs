@@ -1,9 +1,9 @@
-//! Deliveries over a simulated log and simulated targets that fail, are slow and lose replies, in
-//! virtual time, with processes that die at any await.
+//! Simulation tests of deliveries in virtual time. Targets fail, are slow and lose responses, and
+//! processes die at any await.
 //!
-//! A target checks each receipt at once: the events of its key before this one were acknowledged by
-//! it, or put aside, in that order. `HOLDFAST_SEED` is the first seed, `HOLDFAST_DELIVERIES` how
-//! many are tried.
+//! The target checks each event on receipt: all earlier events of its key must have been
+//! acknowledged or stored as dead letters, in order. `HOLDFAST_SEED` is the first seed, and
+//! `HOLDFAST_DELIVERIES` is the number of seeds.
 
 mod letters;
 mod sim_log;
@@ -24,10 +24,10 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::sim_log::SimLog;
 use super::*;
 
-/// An event, as a target knows it: key and sequencer.
+/// An event's identity at the target: key and sequencer.
 type Seen = (String, String);
 
-/// What outlives a process: the metadata, and the world outside.
+/// The state that outlives a process: the metadata and the target.
 struct World {
     inner: Mutex<Inner>,
 }
@@ -41,32 +41,32 @@ struct Inner {
     /// Per key, the sequencers that should arrive, in order.
     expected: BTreeMap<String, Vec<String>>,
     acknowledged: BTreeSet<Seen>,
-    /// Letters that an operator threw away.
+    /// Dead letters that an operator has discarded.
     discarded: BTreeSet<Seen>,
-    /// Keys of which an event is under way.
+    /// Keys with an event in flight.
     posting: BTreeSet<String>,
-    /// The number of the last asking for a letter.
+    /// The number of the operator's last request to retry letters.
     asking: u64,
     receipts: u64,
     posts: u64,
     tests_received: u64,
     weather: Weather,
-    /// The lease may have ended.
+    /// Whether the lease may have expired.
     is_barred: bool,
 }
 
-/// How the target and the metadata are.
+/// The fault rates of the target and the metadata.
 #[derive(Debug, Clone, Copy)]
 struct Weather {
-    /// Of 100 posts, how many fail before they are received.
+    /// Percentage of posts that fail before they are received.
     refused: u32,
-    /// Of 100 posts, how many are received and not answered.
+    /// Percentage of posts that are received but whose response is lost.
     lost: u32,
-    /// How long a post takes at most.
+    /// Maximum duration of a post.
     slow_ms: u64,
-    /// Of 100 calls of the metadata, how many fail; half of them after they were done.
+    /// Percentage of metadata calls that fail. Half of those fail after taking effect.
     metadata: u32,
-    /// Whether the target takes what it used to refuse.
+    /// Whether the target now accepts the poison events.
     cured: bool,
 }
 
@@ -118,7 +118,7 @@ impl World {
         self.lock().random.random_range(from..=to)
     }
 
-    /// A change of a key; those that begin with `quiet` are under no rule.
+    /// Adds a change of a key. Keys that begin with `quiet` match no rule.
     fn write(&self, key: &str) {
         let mut inner = self.lock();
         let number = inner.changes.len() as u64 + 1;
@@ -150,7 +150,7 @@ impl World {
             at_ms: number,
             notification,
         });
-        // Rules 1 want everything, rules 2 want what is put.
+        // Rule set 1 matches every event, and rule set 2 only puts.
         let wanted = notification == 1 || (notification == 2 && event == ChangeEvent::Put);
         if wanted && !key.starts_with("quiet") {
             let sequencer = format!("{:016X}{sequence:016X}", 1);
@@ -162,7 +162,7 @@ impl World {
         }
     }
 
-    /// A wanted change of a key.
+    /// Adds changes of a key until one matches a rule.
     fn put(&self, key: &str) {
         let wanted = |world: &Self| world.lock().expected.values().map(Vec::len).sum::<usize>();
         let before = wanted(self);
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// A wanted change of a key that was put aside long ago.
+    /// Adds a matching change of a key, and stores it as an old dead letter.
     fn put_letter(&self, key: &str) {
         self.put(key);
         let mut inner = self.lock();
@@ -194,7 +194,7 @@ impl World {
         inner.letters.push(letter);
     }
 
-    /// An operator asks for some letters, of 100 so many, to be posted again.
+    /// Requests a retry of about `percent` percent of the dead letters, as an operator would.
     fn ask(&self, percent: u32) {
         let mut inner = self.lock();
         inner.asking += 1;
@@ -206,7 +206,7 @@ impl World {
         }
     }
 
-    /// An operator throws one away.
+    /// Discards a random dead letter, as an operator would.
     fn discard_one(&self) {
         let mut inner = self.lock();
         if !inner.letters.is_empty() {
@@ -217,7 +217,7 @@ impl World {
         }
     }
 
-    /// What has been neither acknowledged nor put aside.
+    /// Returns the events that are neither acknowledged nor dead letters.
     fn owed(&self) -> Vec<Seen> {
         let inner = self.lock();
         let mut owed = Vec::new();
@@ -231,7 +231,7 @@ impl World {
         owed
     }
 
-    /// The durable place.
+    /// Returns the saved cursor.
     fn place(&self) -> ChangeCursor {
         self.lock().cursor
     }
@@ -282,7 +282,7 @@ impl Inner {
         }
     }
 
-    /// A target was sent an event: it must be one that was wanted, and its turn.
+    /// Asserts that a received event was expected and is in order.
     fn receive(&mut self, (key, sequencer): &Seen) {
         self.receipts += 1;
         let sequencers = self.expected.get(key);
@@ -306,7 +306,7 @@ fn rules_of(number: u64) -> Notifications {
         ],
         _ => vec!["s3:ObjectCreated:*".to_owned()],
     };
-    // Others' rules beside ours, and keys that are not wanted.
+    // Include other webhooks' rules, and prefixes that exclude some keys.
     let rule = |webhook: &str, prefix: &str| NotificationRule {
         id: number.to_string(),
         webhook: webhook.to_owned(),
@@ -335,7 +335,7 @@ fn facts() -> EventFacts {
     }
 }
 
-/// Key and sequencer of what is posted.
+/// Returns the key and sequencer of a posted body.
 fn seen_in(body: &str) -> Seen {
     let record: serde_json::Value = serde_json::from_str(body).unwrap();
     let object = &record["Records"][0]["s3"]["object"];
@@ -343,7 +343,7 @@ fn seen_in(body: &str) -> Seen {
     (text("key"), text("sequencer"))
 }
 
-/// A key of which an event is under way, until the process hears of it or dies.
+/// Marks a key as having an event in flight, until the process gets the response or dies.
 struct Posting<'w>(&'w World, String);
 
 impl<'w> Posting<'w> {
@@ -394,7 +394,7 @@ impl Target for SimTarget {
             return Answer::Failing(Refusal("no answer".to_owned()), None);
         }
         self.0.lock().acknowledged.insert(seen);
-        // The answer is on its way: the process may die before it is there.
+        // The response is in transit, and the process may die before it arrives.
         tokio::time::sleep(Duration::from_millis(self.0.between(0, weather.slow_ms))).await;
         if lost {
             return Answer::Failing(Refusal("the answer was lost".to_owned()), None);
@@ -403,7 +403,7 @@ impl Target for SimTarget {
     }
 }
 
-/// Ends a future after so many polls: a death at an await.
+/// Ends a future after a number of polls, which simulates a crash at an await.
 struct Budget<F> {
     inner: Pin<Box<F>>,
     left: u64,
@@ -459,17 +459,17 @@ fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLo
     )
 }
 
-/// One process: it lives until it has been polled so often, or for so long.
+/// Runs one process until it has been polled `polls` times or `life` has passed.
 async fn live(world: &Arc<World>, polls: u64, life: Duration) {
     let process = Budget {
         inner: Box::pin(delivery(world).run()),
         left: polls,
     };
-    // What it has spawned dies with it.
+    // The process's spawned tasks die with it.
     let _ended = tokio::time::timeout(life, process).await;
 }
 
-/// Lives until everything is done and remembered.
+/// Runs a process until all events are done and the cursor is saved.
 async fn until_all_is_done(world: &Arc<World>, most: Duration) {
     let deadline = Instant::now() + most;
     let process = tokio::spawn(delivery(world).run());
@@ -512,7 +512,7 @@ fn every_event_arrives_in_order_whatever_fails() {
                 for _ in 0..world.between(0, 30) {
                     let keys = ["k1", "k2", "k3", "k4", "quiet1", "poison-400", "poison-500"];
                     let at = world.between(0, 6) as usize;
-                    // Each poisoned one takes an hour.
+                    // Keep poison events rare, because each takes an hour.
                     let poison = keys[at].starts_with("poison");
                     if !poison || world.between(0, 30) == 0 {
                         world.write(keys[at]);
@@ -531,7 +531,8 @@ fn every_event_arrives_in_order_whatever_fails() {
                 live(&world, polls, life).await;
             }
             world.lock().weather = FAIR;
-            // Whoever is refused for an hour is put aside if others are taken: some always are.
+            // An event that fails for an hour becomes a dead letter only if others are accepted, so
+            // keep sending some.
             let feeder = Arc::clone(&world);
             let feeding = tokio::spawn(async move {
                 loop {
@@ -567,7 +568,8 @@ fn every_event_arrives_in_order_whatever_fails() {
     println!("{posts} posts for {needed} events");
 }
 
-/// Poisoned events of a key are put aside one after the other.
+/// Runs a process until all poison events are dead letters. Those of one key are handled one after
+/// another.
 async fn until_poison_is_aside(world: &Arc<World>, most: Duration) {
     let deadline = Instant::now() + most;
     let process = tokio::spawn(delivery(world).run());
@@ -615,7 +617,7 @@ fn nothing_is_posted_while_the_lease_may_have_ended() {
         world.ask(100);
         tokio::time::sleep(Duration::from_secs(600)).await;
         assert_eq!(world.lock().posts, 0);
-        // It was renewed after all.
+        // The lease was renewed after all.
         world.lock().is_barred = false;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert!(world.owed().is_empty(), "{:?}", world.owed());
@@ -716,7 +718,7 @@ fn a_delivery_that_is_paused_posts_nothing_and_then_everything() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(world.lock().posts > 0, "it is under way");
         pause.send_replace(true);
-        // What is under way is finished, and counts.
+        // The post in flight is finished, and counts.
         tokio::time::sleep(Duration::from_secs(60)).await;
         let posts = world.lock().posts;
         assert!(world.lock().posting.is_empty());
@@ -756,7 +758,7 @@ fn a_target_that_asks_for_time_is_given_it() {
     breaker.failed(now, now, Some(Duration::from_secs(300)));
     assert_eq!(breaker.limit(after(299)), 0);
     assert_eq!(breaker.limit(after(300)), 1);
-    // The answer to a post that began before says more.
+    // A longer `Retry-After` counts even if its post began before the breaker opened.
     breaker.failed(now, after(1), Some(Duration::from_secs(400)));
     assert_eq!(breaker.limit(after(400)), 0);
     assert_eq!(breaker.limit(after(401)), 1);

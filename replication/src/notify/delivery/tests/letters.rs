@@ -1,4 +1,4 @@
-//! Letters that are asked for, whatever fails.
+//! Tests of retrying dead letters under failures.
 
 use holdfast_metadata::notification::LetterCount;
 
@@ -79,7 +79,7 @@ fn a_letter_that_is_refused_again_is_put_aside_again_and_holds_up_nobody() {
             tokio::time::sleep(Duration::from_secs(300)).await;
             let owed = world.owed();
             assert!(owed.is_empty(), "{poison}: events go too: {owed:?}");
-            // One after the other: each of them is of one key.
+            // The letters share one key, so they are tried one after another.
             tokio::time::sleep(Duration::from_secs(3 * most)).await;
             let count = world.lock().letter_count();
             assert_eq!((count.all, count.asked), (3, 0), "{poison}");

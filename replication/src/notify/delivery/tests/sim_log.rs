@@ -1,4 +1,4 @@
-//! The simulated metadata, as a delivery asks it.
+//! The simulated metadata that a delivery uses in tests.
 
 use holdfast_metadata::links::RuleAuthor;
 use holdfast_metadata::notification::{Backlog, ChangeConsumer, LetterCount, LetterEnd};
