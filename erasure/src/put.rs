@@ -175,12 +175,12 @@ pub enum PutError<E> {
     /// The caller passed an invalid layout.
     #[error(transparent)]
     Layout(#[from] LayoutError),
-    /// The available drives can't store a blob of this layout. The body was not read. Respond with
-    /// 503.
+    /// The available drives can't store a blob of this layout. The body was not read. The client
+    /// should get a 503 response.
     #[error(transparent)]
     TooFewDrives(#[from] TooFewDrives),
-    /// Too many drives failed during the write. Any durable fragments are garbage. Respond with
-    /// 503.
+    /// Too many drives failed during the write. Any durable fragments are garbage. The client
+    /// should get a 503 response.
     #[error(transparent)]
     Quorum(#[from] QuorumLost),
     /// The memory budget is exhausted. The body was not read. Respond with 503 (slow down).

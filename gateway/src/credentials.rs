@@ -13,7 +13,7 @@ use holdfast_s3::sigv4::{Credential, CredentialStore, CredentialStoreError, Secr
 pub struct MetadataCredentials(Metadata);
 
 impl MetadataCredentials {
-    /// The keys of this metadata.
+    /// Creates a credential store that reads from `metadata`.
     #[must_use]
     pub const fn new(metadata: Metadata) -> Self {
         Self(metadata)
@@ -46,12 +46,13 @@ impl CredentialStore for MetadataCredentials {
     }
 }
 
-/// The context's key, unless it has expired. Expiry changes no row, so a cached context can hold such a key.
+/// Returns the credential of the context's key, unless it has expired. Expiry changes no row, so a
+/// cached context can hold an expired key.
 pub(crate) fn usable(context: &Context, token: Option<&str>, now_ms: u64) -> Option<Credential> {
     let caller = context.caller.as_ref();
     let expires_ms = caller.and_then(|caller| caller.expires_ms);
     if context.key_has_expired || expires_ms.is_some_and(|expires| expires <= now_ms) {
-        // The response says only that the key is unknown.
+        // Record the reason for the log, because the response says only that the key is unknown.
         tracing::Span::current().record("reason", "the access key has expired");
         return None;
     }

@@ -206,8 +206,8 @@ fn simulated(inputs: &DurabilityInputs, losses: u32, seed: u64) -> f64 {
 
 #[test]
 fn drives_that_fail_at_random_lose_as_many_as_the_formula_says() {
-    // The rates are inflated, because a simulation can't observe eleven nines: 30 to 100 failures a
-    // year for each real one.
+    // The failure rates are inflated 30 to 100 times, because a simulation can't observe eleven
+    // nines.
     for (k, m, failures, repair, losses) in [
         (4, 2, 1.0, 5.0 * DAY, 3000),
         (4, 2, 3.0, 2.0 * DAY, 3000),

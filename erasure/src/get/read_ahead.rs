@@ -38,8 +38,8 @@ const MAX_FAR_BYTES: u64 = 256 << 20;
 const WINDOWS_AHEAD: u64 = 8;
 const MAX_FAR_RUNS: usize = 512;
 /// Maximum bytes per call to a far drive. Shorter calls need more connections, each with its own
-/// slow start. Longer calls would outlast the route's horizon, because at 0.01 % packet loss a TCP
-/// connection carries about 200 KB per round trip.
+/// slow start. Longer calls would outlast the route's horizon (see `route/window.rs`), because at
+/// 0.01 % packet loss a TCP connection carries about 200 KB per round trip.
 const MAX_FAR_CALL_BYTES: u64 = 1 << 20;
 /// Number of runs among which a route's bytes in flight are divided. Calls then grow along with
 /// TCP's windows. A long call on a new connection would take six round trips, and the reader would

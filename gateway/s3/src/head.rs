@@ -20,8 +20,8 @@ use super::query::Query;
 #[derive(Debug, Clone)]
 pub struct Headers {
     map: HeaderMap,
-    /// A filter with the [`bit_of`] each name set. An operation looks up dozens of absent headers,
-    /// and the filter rejects most without hashing.
+    /// A bitmap with one bit set for each header name (see [`bit_of`]). An operation looks up
+    /// dozens of absent headers, and the bitmap rules out most without hashing.
     names: u128,
 }
 

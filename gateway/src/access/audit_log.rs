@@ -1,4 +1,4 @@
-//! Protects the audit log's bucket from the changes that no client's request makes.
+//! Protects the audit log's bucket from changes that the server makes without a client's request.
 
 use holdfast_identity::{CHANGE_AUDIT_LOG, is_change};
 use holdfast_metadata::identity::BucketContext;
@@ -9,7 +9,8 @@ use super::check::Check;
 use super::needs::{Need, Scope, action_of};
 use crate::request::Request;
 
-/// Refuses a change by a replication rule, a link or an import. Any writer of its source could change the log.
+/// Refuses a change by a replication rule, a link or an import. Otherwise anyone who can write to
+/// their source could change the log.
 pub(crate) fn check_server_copy(request: &Request, kind: OperationKind) -> Result<(), S3Error> {
     let bucket = request.bucket.as_ref();
     if bucket.is_some_and(|it| it.access.holds_audit_log) && is_change(action_of(kind)) {
@@ -21,7 +22,8 @@ pub(crate) fn check_server_copy(request: &Request, kind: OperationKind) -> Resul
     Ok(())
 }
 
-/// Whether a caller who is authorized to change the bucket would still be if it held the audit log.
+/// Returns whether a caller who is authorized to change the bucket would still be authorized if it
+/// held the audit log.
 pub(crate) fn may_change_audit_log(request: &Request, bucket: &BucketContext) -> bool {
     let check = Check::new(request, Some(&bucket.bucket.name), None, None).in_bucket(bucket);
     let need = Need {

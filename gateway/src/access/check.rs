@@ -19,13 +19,13 @@ use crate::request::Request;
 /// A request and one of its resources. It supplies the condition keys.
 pub(super) struct Check<'a> {
     pub(super) request: &'a Request,
-    /// `None` if only the caller's own policies count.
+    /// `None` if only the caller's own policies apply.
     pub(super) bucket: Option<&'a BucketContext>,
     /// The past state that is read.
     point: Option<&'a Point>,
     pub(super) version_id: Option<&'a str>,
     pub(super) stored: Stored<'a>,
-    /// The value of `s3:prefix`, if it is not the request's own.
+    /// The value of `s3:prefix`, if it overrides the request's.
     pub(super) prefix: Option<&'a str>,
     resource: String,
     key: Option<&'a str>,
@@ -33,13 +33,13 @@ pub(super) struct Check<'a> {
     pub(super) scope: Cell<Scope>,
     /// Whether a condition needed the request's document before it was read.
     pub(super) lacked_document: Cell<bool>,
-    /// Whether an action passed only because a later check decides it.
+    /// Whether an action passed only provisionally, so that a later check must decide it.
     pub(super) is_provisional: Cell<bool>,
-    /// The value of `aws:SourceIp`, which a policy may test many times.
+    /// The cached value of `aws:SourceIp`, which a policy may test many times.
     pub(super) source_ip: OnceCell<String>,
 }
 
-/// What is known of the version that a request names.
+/// The lookup state of the version that a request names.
 #[derive(Clone, Copy)]
 pub(super) enum Stored<'a> {
     Unread,
@@ -52,12 +52,13 @@ pub(super) enum Stored<'a> {
 #[error("{0}")]
 struct Denial(String);
 
-/// A 403 with a message for the client and a reason for the log.
+/// Builds a 403 with a message for the client and a reason for the log.
 pub(super) fn refusal(message: String, reason: String) -> S3Error {
     S3Error::message(ErrorCode::AccessDenied, message).because(Denial(reason))
 }
 
-/// The 403 for a decision. It names a proxy that hides the address which a policy tests.
+/// Builds the 403 for a decision. If a proxy hides the client address that a policy tests, the
+/// message says so.
 pub(super) fn denial(request: &Request, decision: &Decision<'_>) -> S3Error {
     let noted = |text| decision.with_address_note(text, request.facts.unknown_client);
     refusal(
@@ -103,7 +104,7 @@ impl<'a> Check<'a> {
             .at(object.point)
     }
 
-    /// A listing of the object's bucket with its key as the prefix.
+    /// Creates the check for listing the object's bucket with the object's key as the prefix.
     pub(super) fn listing(request: &'a Request, object: Object<'a>) -> Self {
         let name = object.bucket.bucket.name.as_str();
         Self {
@@ -145,8 +146,8 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Requires one action, and on a past state also `holdfast:ReadHistory`. While the version is unread, a
-    /// decision that depends on it passes.
+    /// Requires one action, and on a past state also `holdfast:ReadHistory`. A decision that
+    /// depends on the version passes provisionally until the version is read.
     pub(super) fn require(&self, need: Need) -> Result<(), S3Error> {
         self.require_on(need, &self.resource)?;
         match self.point {
@@ -155,7 +156,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether [`Self::require`] would pass. The audit log is not told.
+    /// Returns whether [`Self::require`] would pass, without recording it in the audit log.
     pub(super) fn would_allow(&self, need: Need) -> bool {
         let allows = |need: Need| {
             self.decide(need, &self.resource, |it| self.passes(it.outcome))
@@ -187,7 +188,8 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Whether the action needs no Allow, as at MinIO, and no Deny applies.
+    /// Returns whether MinIO compatibility implies the action, so that it needs no Allow. An
+    /// explicit Deny still applies.
     pub(super) fn is_implied(&self, need: Need, decision: &Decision<'_>) -> bool {
         let facts = &self.request.facts;
         facts.is_like_minio
@@ -196,13 +198,13 @@ impl<'a> Check<'a> {
             && !(need.action == needs::PUT_OBJECT_ACL && self.bucket.is_some_and(uses_acls))
     }
 
-    /// The refusal of an action for a reason other than its own evaluation.
+    /// Builds the refusal of an action for a reason other than its own evaluation.
     pub(super) fn refuse(&self, need: Need, reason: String) -> S3Error {
         let message = self.decide(need, &self.resource, |it| it.client_message());
         refusal(message, reason)
     }
 
-    /// Whether the request may continue to its next check.
+    /// Returns whether the request may continue to its next check.
     pub(super) const fn passes(&self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Allowed => true,
@@ -211,9 +213,11 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Why an action is refused whatever policies and ACLs say. A backup holds all secrets.
+    /// Returns why an action is refused regardless of policies and ACLs, if it is. This protects
+    /// metadata backups, which contain all secrets.
     pub(super) fn guard(&self, action: &str, scope: Scope) -> Option<&'static str> {
-        // The ETag condition of a write reads no byte, and released keys could always send it.
+        // A write's ETag condition reads no content, and limited keys from
+        // `holdfast admin key create` must remain able to send it.
         if scope == Scope::Key {
             return None;
         }
@@ -229,7 +233,7 @@ impl<'a> Check<'a> {
         is_guarded.then_some(BACKUP_GUARD)
     }
 
-    /// Evaluates one action and hands the decision to `then`.
+    /// Evaluates one action and passes the decision to `then`.
     pub(super) fn decide<T>(
         &self,
         need: Need,
@@ -260,8 +264,8 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Refuses DeleteObjects or GetObjects as a whole if none of its keys can be allowed, so that its
-    /// document is not read.
+    /// Refuses DeleteObjects or GetObjects as a whole if no key could be allowed, so that its
+    /// document need not be read.
     fn require_any_key(&self, need: Need) -> Result<(), S3Error> {
         let caller = self.request.identity();
         let name = self

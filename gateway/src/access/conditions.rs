@@ -1,4 +1,5 @@
-//! The values of condition keys. They are looked up only when a relevant statement uses them.
+//! Supplies the values of policy condition keys. A value is looked up only when a relevant
+//! statement uses it.
 //!
 //! A key exists only for operations that act on its header or parameter. Otherwise a client could
 //! satisfy a condition with a header that has no effect.
@@ -74,7 +75,7 @@ impl Check<'_> {
         readable(self.facts().header(name))
     }
 
-    /// The header that a key such as `s3:x-amz-acl` is named after.
+    /// Returns the header that a key such as `s3:x-amz-acl` is named after.
     fn header_of(&self, key: &str) -> Lookup<'_> {
         let name = key.strip_prefix("s3:").and_then(|name| name.parse().ok());
         name.map_or(Lookup::Absent, |name| self.header(name))
@@ -115,7 +116,7 @@ impl Check<'_> {
             "s3:prefix" if matches!(operation, Op::CreatePin | Op::ListPins | Op::DeletePin) => {
                 readable(facts.parameter("prefix"))
             }
-            // A change feed has all keys, so it needs the right to list with any parameters.
+            // A change feed contains all keys, so it needs permission to list with any parameters.
             "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
             "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),
             "s3:versionid" => readable(self.version_id),
@@ -154,8 +155,9 @@ impl Check<'_> {
         }
     }
 
-    /// A staged write was authorized with its headers, which are not kept. So its commit passes if
-    /// some values would be allowed.
+    /// Returns the value of a key for the commit of a staged write. The write was authorized with
+    /// its headers, which are not stored. Its commit therefore passes if some values would be
+    /// allowed.
     fn of_staged_write(&self, key: &str) -> Option<Lookup<'static>> {
         if self.facts().operation() != Op::CommitGroup || self.scope.get() != Scope::Key {
             return None;
@@ -251,7 +253,8 @@ impl Check<'_> {
         read(document)
     }
 
-    /// As at AWS, writes and deletes of a key do not see the tags of the object that is there.
+    /// Returns a tag of the stored version. As at AWS, writes and deletes of a key can't test the
+    /// existing object's tags.
     fn existing_tag(&self, tag: &str) -> Lookup<'_> {
         match (self.scope.get(), self.stored) {
             (Scope::Version, Stored::Unread) => Lookup::NeedsObject,
@@ -262,7 +265,8 @@ impl Check<'_> {
         }
     }
 
-    /// `BUCKET/KEY`, decoded as the operation decodes it, so that no other spelling evades a Deny.
+    /// Returns the copy source as `BUCKET/KEY`, decoded as the operation decodes it, so that no
+    /// other spelling evades a Deny.
     fn copy_source(&self) -> Lookup<'_> {
         match self.facts().header(header::COPY_SOURCE) {
             None => Lookup::Absent,
@@ -285,7 +289,7 @@ impl Check<'_> {
         }
     }
 
-    /// Where the signature is, and its version, in AWS's names.
+    /// Returns the signature's location and version, by AWS's names.
     fn signature(&self) -> Option<(&'static str, &'static str)> {
         self.request.identity()?;
         let (place, is_version_4) = match self.facts().header(AUTHORIZATION) {
@@ -305,7 +309,8 @@ impl Check<'_> {
         ))
     }
 
-    /// Milliseconds since a URL or form was signed. Version 2 has no trustworthy signing time.
+    /// Returns the milliseconds since a URL or form was signed. Version 2 has no trustworthy
+    /// signing time.
     fn signature_age(&self) -> Lookup<'_> {
         let age = |signed_secs: u64| -> Lookup<'static> {
             let now_ms = self.request.received.as_ms();
@@ -327,7 +332,8 @@ impl Check<'_> {
         }
     }
 
-    /// These headers are read without regard to case.
+    /// Returns one of Holdfast's own headers in lower case, because their values are
+    /// case-insensitive.
     fn own_header(&self, name: HeaderName) -> Lookup<'_> {
         match self.header(name) {
             Lookup::One(value) => Lookup::One(value.to_ascii_lowercase().into()),
@@ -336,7 +342,7 @@ impl Check<'_> {
     }
 }
 
-/// Whether a key is about an attribute that an object gets when it is created.
+/// Returns whether a key refers to an attribute that an object gets when it is created.
 fn is_about_new_object(key: &str) -> bool {
     const PREFIXES: [&str; 7] = [
         "s3:requestobjecttag",
@@ -371,7 +377,8 @@ fn flag(value: bool) -> Lookup<'static> {
     Some(if value { "true" } else { "false" }).into()
 }
 
-/// `BUCKET/KEY` with the real bucket, so that an alias does not evade a condition on a copy's source.
+/// Returns `BUCKET/KEY` with the real bucket name, so that an alias can't evade a condition on a
+/// copy's source.
 fn without_alias(path: String) -> String {
     let (name, key) = path.split_once('/').unwrap_or_default();
     match BucketName::parse_addressed(name) {

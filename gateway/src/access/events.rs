@@ -1,4 +1,5 @@
-//! Events name keys, so a caller who is denied a listing can't subscribe a webhook to them.
+//! Authorizes notification rules. Events reveal object keys, so a caller who is denied a listing
+//! must not subscribe a webhook to them.
 
 use holdfast_identity::{Conditions, Decision, Identity, Lookup, Principal, Query, arn, evaluate};
 use holdfast_metadata::identity::BucketContext;
@@ -11,8 +12,11 @@ use super::needs::LIST_BUCKET;
 use super::rules::author_of;
 use crate::request::Request;
 
-/// Returns the rule's author, or refuses it if a Deny applies to a listing of its keys. It needs no Allow, as at AWS.
-/// A denied caller can put `stored` rules again, since a client must send them along with its own.
+/// Returns the rule's author, or refuses the rule if a Deny applies to listing its keys. As at AWS,
+/// no Allow is needed.
+///
+/// A denied caller may resubmit the `stored` rules unchanged, because a client must send them along
+/// with its own.
 pub(crate) fn authorize_events(
     request: &Request,
     bucket: &BucketContext,
@@ -48,7 +52,7 @@ fn is_same(a: &NotificationRule, b: &NotificationRule) -> bool {
     (&a.webhook, &a.events, &a.prefix, &a.suffix) == (&b.webhook, &b.events, &b.prefix, &b.suffix)
 }
 
-/// Any listing of the keys that a rule selects.
+/// A hypothetical listing of the keys that a rule selects.
 pub(super) struct Listing<'a> {
     pub(super) connection: &'a dyn Conditions,
     pub(super) bucket: &'a BucketContext,

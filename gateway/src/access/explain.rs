@@ -1,4 +1,4 @@
-//! Explains whether a principal may do something, with the checks that a real request goes through.
+//! Explains whether a principal may perform an action, using the same checks as a real request.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Outcome, Principal};
@@ -22,11 +22,11 @@ use crate::audit::AuditDecision;
 use crate::ops::metadata_failure;
 use crate::request::Request;
 
-/// A request that is to be explained. Unless `conditions` say otherwise, it comes from 127.0.0.1 without
-/// TLS and has a version 4 signature in its header.
+/// A hypothetical request to explain. Unless `conditions` say otherwise, it comes from 127.0.0.1
+/// without TLS and has a version 4 signature in its header.
 #[derive(Debug, Clone)]
 pub struct Question<'a> {
-    /// Who would send it.
+    /// The sender.
     pub principal: Principal,
     /// The region that clients sign for.
     pub region: &'a str,
@@ -49,18 +49,20 @@ pub struct Question<'a> {
 pub struct Explanation {
     /// Whether all steps are allowed.
     pub allowed: bool,
-    /// One for each action that the request needs.
+    /// One step for each action that the request needs.
     pub steps: Vec<AuditDecision>,
     /// Set if a past state of the object lacks a protection of the current one.
     pub history_warning: Option<String>,
 }
 
-/// Evaluates a request without running it. The object's current ACL and tags count; an object that does
-/// not exist counts as private and without tags, and an operation on it also needs `s3:ListBucket`.
+/// Evaluates a request without running it.
+///
+/// It uses the object's current ACL and tags. A nonexistent object is treated as private and
+/// untagged, and an operation on it also needs `s3:ListBucket`.
 ///
 /// # Errors
 /// `InvalidArgument` for an unknown action or a resource that does not fit it, `NoSuchBucket`, and
-/// failures of the metadata.
+/// metadata errors.
 #[boxed]
 pub async fn explain<'a>(
     metadata: &'a Metadata,
@@ -135,7 +137,8 @@ pub async fn explain<'a>(
     })
 }
 
-/// The operation that a name stands for and, if the name is an action, that action.
+/// Resolves the question's name to an operation. If the name is an action, also returns that
+/// action.
 fn resolve(question: &Question<'_>) -> Option<(OperationKind, Option<Need>)> {
     let name = question.action;
     if [needs::READ_HISTORY, "ReadHistory"]
@@ -162,7 +165,7 @@ fn resolve(question: &Question<'_>) -> Option<(OperationKind, Option<Need>)> {
     }
 }
 
-/// The bucket and the key that an action of this scope is about.
+/// Returns the bucket and key that an action of this scope applies to.
 fn resource<'q>(
     question: &Question<'q>,
     scope: Scope,
@@ -178,7 +181,8 @@ fn resource<'q>(
     }
 }
 
-/// Keys such as `s3:x-amz-acl` become headers too, since those add actions. The key of a listing is its prefix.
+/// Builds the request's facts. Condition keys such as `s3:x-amz-acl` also become headers, because
+/// headers can require further actions. For a listing, the key is used as the prefix.
 fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
     let mut headers = HeaderMap::new();
     for (key, value) in question.conditions {
@@ -243,7 +247,7 @@ async fn version(
     }
 }
 
-/// The step that makes the response for a missing object 403 instead of 404.
+/// Returns the denied step that makes the response for a missing object 403 instead of 404, if any.
 fn missing_object(request: &Request, object: Object<'_>) -> Option<AuditDecision> {
     authorize_missing(request, object).err()?;
     let need = Need {
@@ -262,7 +266,7 @@ fn missing_object(request: &Request, object: Object<'_>) -> Option<AuditDecision
     Some(step)
 }
 
-/// Why the bucket's settings refuse the ACL that the request's headers ask for.
+/// Returns why the bucket's settings refuse the ACL in the request's headers, if they do.
 fn refused_acl(check: &Check<'_>, need: Need) -> Option<&'static str> {
     let (facts, bucket) = (&check.request.facts, check.bucket?);
     let sets_acl = facts.creates_object()

@@ -1,7 +1,7 @@
-//! What a request says about itself, as far as rights depend on it.
+//! The properties of a request that authorization depends on.
 //!
-//! Nothing here is validated yet. A value that the operation's parser will refuse may be read in any
-//! way, because such a request never runs.
+//! They are not validated yet. A value that the operation's parser will reject may be interpreted
+//! in any way, because such a request never runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use http::{HeaderMap, HeaderName};
 
 use super::stored::Inherited;
 
-/// Stands for a header that is not UTF-8 or has several values. It equals no valid value.
+/// A placeholder for a header that is not UTF-8 or has several values. It equals no valid value.
 pub(super) const UNREADABLE: &str = "\u{fffd}";
 
 const GRANTS: [HeaderName; 5] = [
@@ -33,7 +33,7 @@ const GRANTS: [HeaderName; 5] = [
     header::GRANT_FULL_CONTROL,
 ];
 
-/// See the module.
+/// The unvalidated properties of a request that policies can test.
 #[derive(Clone)]
 pub(crate) struct Facts {
     operation: OperationKind,
@@ -43,13 +43,13 @@ pub(crate) struct Facts {
     pub(super) tls_version: Option<TlsVersion>,
     /// Set if the request's address is that of a proxy.
     pub(crate) unknown_client: Option<UnknownClient>,
-    /// The region that clients know the store by; `None` if it is unknown.
+    /// The store's region as clients name it, or `None` if it is unknown.
     pub(crate) region: Option<Arc<str>>,
     /// Whether the key `/a` means `a`.
     pub(crate) drops_leading_slashes: bool,
-    /// Whether the rights that MinIO implies need no Allow.
+    /// Whether the permissions that MinIO grants implicitly need no Allow.
     pub(crate) is_like_minio: bool,
-    /// The server sends it for an import or a replication rule.
+    /// Whether the server itself sends the request, for an import or a replication rule.
     pub(crate) is_server_copy: bool,
     /// The tags that the request gives to an object or a new bucket.
     pub(super) tags: BTreeMap<String, String>,
@@ -57,11 +57,12 @@ pub(crate) struct Facts {
     pub(super) inherited: Option<Inherited>,
     /// The `If-Match` that applies to the key being checked.
     pub(super) if_match: Option<String>,
-    /// The `x-amz-date` of a form with a version 4 signature, in seconds. Its policy covers it.
+    /// The `x-amz-date` of a form with a version 4 signature, in seconds. The form's signed policy
+    /// covers this field.
     pub(super) form_signed_secs: Option<u64>,
     /// `None` until the request is parsed.
     pub(super) document: Option<Document>,
-    /// Values that an administrator assumes for an explanation.
+    /// Condition values that an administrator supplies for an explanation.
     pub(super) assumed: ConditionValues,
 }
 
@@ -115,7 +116,7 @@ impl Facts {
         facts
     }
 
-    /// A request without headers or parameters.
+    /// Returns the facts of a request without headers or parameters.
     pub(crate) fn bare(operation: OperationKind) -> Self {
         Self::new(
             operation,
@@ -124,7 +125,8 @@ impl Facts {
         )
     }
 
-    /// A form's fields stand for headers, except for those that are taken from the request itself.
+    /// Returns the facts of a form upload. Its fields serve as headers, except for a few headers
+    /// that come from the request itself.
     pub(crate) fn of_form(head: &Parts, form: &Form) -> Result<Self, S3Error> {
         let mut fields = form.headers()?;
         for name in [
@@ -179,7 +181,7 @@ impl Facts {
         self.document = Some(document);
     }
 
-    /// A header's value. An empty one counts as absent, as it does for the operations.
+    /// Returns a header's value. An empty value counts as absent, as it does for the operations.
     pub(crate) fn header(&self, name: HeaderName) -> Option<&str> {
         let value = self.headers.get(&name).unwrap_or(Some(UNREADABLE));
         value.filter(|value| !value.is_empty())
@@ -193,7 +195,7 @@ impl Facts {
         self.parameter("versionId")
     }
 
-    /// Whether its headers describe a new object.
+    /// Returns whether the request's headers describe a new object.
     pub(super) const fn creates_object(&self) -> bool {
         matches!(
             self.operation,
@@ -204,7 +206,7 @@ impl Facts {
         )
     }
 
-    /// Whether its headers ask for an ACL that gives rights to anyone but the owners.
+    /// Returns whether the headers request an ACL that grants access to anyone but the owners.
     pub(super) fn grants_to_others(&self) -> bool {
         let canned = self.header(header::ACL);
         canned.is_some_and(|acl| !["private", "bucket-owner-full-control"].contains(&acl))
@@ -213,7 +215,8 @@ impl Facts {
                 .any(|name| !matches!(self.headers.get(name), Ok(None)))
     }
 
-    /// Whether its headers ask for an ACL for everyone or for all signed callers.
+    /// Returns whether the headers request an ACL that grants access to everyone or to all
+    /// authenticated callers.
     pub(super) fn grants_to_public(&self) -> bool {
         let canned = self.header(header::ACL).and_then(CannedAcl::parse);
         let groups = [Grantee::AllUsers, Grantee::AuthenticatedUsers];
@@ -227,19 +230,20 @@ impl Facts {
             })
     }
 
-    /// Whether a condition compares an ETag, so that its outcome reveals the object's content.
+    /// Returns whether a condition compares an ETag, so that its outcome reveals information about
+    /// the object's content.
     pub(super) fn compares_etag(&self) -> bool {
         let conditions = [self.if_match.as_deref(), self.header(IF_NONE_MATCH)];
         conditions.into_iter().flatten().any(|it| it.trim() != "*")
     }
 
-    /// Whether it asks for a new bucket in which ACLs count.
+    /// Returns whether the request asks for a new bucket with ACLs enabled.
     pub(super) fn enables_acls(&self) -> bool {
         let ownership = self.header(header::OBJECT_OWNERSHIP);
         ownership.is_some_and(|it| it != "BucketOwnerEnforced")
     }
 
-    /// Whether it chooses headers of the response.
+    /// Returns whether the request overrides response headers.
     pub(super) fn overrides_response(&self) -> bool {
         let mut names = self.query.iter().map(|(name, _)| name);
         names.any(|name| name.starts_with("response-"))
@@ -267,7 +271,7 @@ impl Facts {
 }
 
 impl std::fmt::Debug for Facts {
-    /// Shows no headers or parameters: they can hold keys and signatures.
+    /// Omits headers and parameters, which can contain keys and signatures.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Facts")
             .field("operation", &self.operation)

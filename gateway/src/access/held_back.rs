@@ -1,6 +1,7 @@
-//! Holds back the keys of a saved replication rule that its author is now certainly denied.
+//! Holds back the replication of keys to which the rule's author is now definitely denied access.
 //!
-//! A Deny that depends on a client's address or on the time stops no copy, and is only a finding.
+//! A Deny that depends on a client's address or on the time stops no copy. It is only reported as a
+//! finding in the status.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Identity, arn};
@@ -13,7 +14,7 @@ use super::needs::LIST_BUCKET;
 use super::rules::{RouteRights, as_destination};
 use crate::kms::KmsKeyName;
 
-/// The versions of one key that a route is about to send.
+/// The versions of one key that a replication route is about to send.
 #[derive(Debug)]
 pub struct PendingCopy<'a> {
     /// The route's rules.
@@ -29,10 +30,11 @@ pub struct PendingCopy<'a> {
 }
 
 impl PendingCopy<'_> {
-    /// The reason why the key must wait, if the author is denied a part of the copy of one of its versions.
+    /// Returns why the key must be held back, if the author is denied an action needed to copy one
+    /// of its versions.
     ///
     /// # Errors
-    /// Those of the metadata.
+    /// If the metadata can't be read.
     #[boxed]
     pub async fn denial(&self, metadata: &Metadata) -> Result<Option<String>, MetadataError> {
         let (plan, source) = (self.plan, self.source);
@@ -93,7 +95,7 @@ impl PendingCopy<'_> {
     }
 }
 
-/// Whether the copy of this version performs one of its rule's actions.
+/// Returns whether copying this version needs `action`.
 fn is_needed(action: &str, version: &Version) -> bool {
     match action {
         LIST_BUCKET => true,

@@ -1,4 +1,4 @@
-//! The right to use a key of the key service. Only the caller's own policies can allow it.
+//! Authorizes the use of KMS keys. Only the caller's own policies can allow it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,7 +20,8 @@ pub(crate) enum KeyUse {
     Decrypt,
 }
 
-/// Requires the right to use the key `arn` with this encryption context, for the object with the ARN `object`.
+/// Requires permission to use the key `arn` with this encryption context, for the object with the
+/// ARN `object`.
 pub(crate) fn authorize_key_use(
     request: &Request,
     usage: KeyUse,
@@ -52,7 +53,7 @@ pub(crate) fn authorize_key_use(
     }
 }
 
-/// Whether the caller's right to use a key can depend on the object's name.
+/// Returns whether the caller's permission to use a key can depend on the object's name.
 pub(crate) fn has_key_rights_by_object(caller: &Identity) -> bool {
     let mut keys = caller
         .own_policies()
@@ -60,7 +61,7 @@ pub(crate) fn has_key_rights_by_object(caller: &Identity) -> bool {
     keys.any(|key| key.strip_prefix(CONTEXT) == Some(OBJECT_ARN))
 }
 
-/// The keys of the request that S3 would send to KMS at AWS.
+/// The condition keys of the request that S3 would send to KMS at AWS.
 struct KeyConditions<'a> {
     key_arn: &'a str,
     object: Option<&'a str>,
@@ -114,7 +115,8 @@ impl Conditions for KeyConditions<'_> {
 }
 
 impl KeyConditions<'_> {
-    /// In a fork, a Deny also sees the ARNs that the object has in the fork's bases.
+    /// Returns the object's ARN. In a fork, a Deny also matches the ARNs that the object has in the
+    /// fork's base buckets.
     fn object_arn<'o>(&self, object: &'o str) -> Lookup<'o> {
         let request = self.request.request;
         let (name, key) = object
@@ -143,7 +145,8 @@ impl KeyConditions<'_> {
             .filter(|(own, _)| own.eq_ignore_ascii_case(name));
         match (named.next(), named.next()) {
             (first, None) => first.map(|(_, value)| value.as_str()).into(),
-            // Names that differ only in case could meet an Allow and evade a Deny at once.
+            // Names that differ only in case could satisfy an Allow and evade a Deny at the same
+            // time.
             _ => Lookup::Unknown,
         }
     }

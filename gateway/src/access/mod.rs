@@ -1,15 +1,16 @@
-//! Authorization of S3 requests. `holdfast_identity` evaluates policies; this module tells it which
+//! Authorization of S3 requests. `holdfast_identity` evaluates policies. This module tells it which
 //! actions a request needs, on which resources, and the values of the condition keys.
 //!
-//! A request is checked as soon as the facts for each check are known:
+//! Each check runs as soon as its inputs are known:
 //!
-//! 1. [`authorize`], with the head only. This refuses most requests that are refused.
-//! 2. [`authorize_parsed`]: the source of a copy or rename, and conditions on the request's document.
-//! 3. [`authorize_version`] or [`authorize_missing`], by the operation that looks a version up, since an
-//!    object's ACL and tags must be those of the version that is served.
+//! 1. [`authorize`] uses only the request's head. Most refusals happen here.
+//! 2. [`authorize_parsed`] checks the source of a copy or rename, and conditions on the request's
+//!    document.
+//! 3. [`authorize_version`] or [`authorize_missing`] is called by the operation that looks up a
+//!    version, because the ACL and tags must be those of the version that is served.
 //!
 //! A refusal tells the client the action and the resource. Its cause, which names the deciding
-//! statement, goes to the log only.
+//! statement, goes only to the log.
 
 mod audit_log;
 mod check;
@@ -52,12 +53,13 @@ pub use self::past::lost_protection;
 pub(crate) use self::rules::{EXEMPT_COPIES, RouteRights, as_destination, authorize_destination};
 pub(crate) use self::stored::{authorize_inherited, authorize_renamed, authorize_staged};
 
-/// How far the head of a request decides its rights.
+/// The result of authorizing a request's head, with the checks that remain.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Authorized {
-    /// A condition is about the request's document, which has not been read.
+    /// Whether a condition refers to the request's document, which has not been read yet.
     needs_document: bool,
-    /// The objects that it names decide, so the caller may yet turn out to have no right at all.
+    /// Whether the decision depends on the requested objects, so that the caller may still turn out
+    /// to have no access at all.
     pub(crate) is_provisional: bool,
 }
 
@@ -65,14 +67,14 @@ pub(crate) struct Authorized {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Object<'a> {
     pub(crate) bucket: &'a BucketContext,
-    /// The past state in which it is read.
+    /// The past state from which the object is read.
     pub(crate) point: Option<&'a Point>,
     pub(crate) key: &'a str,
     pub(crate) version_id: Option<&'a str>,
 }
 
 impl<'a> Object<'a> {
-    /// An object in the state of `bucket` that `name` addresses.
+    /// Returns an object in the current or past state of `bucket` that `name` addresses.
     pub(crate) fn named(
         name: &'a BucketName,
         bucket: &'a BucketContext,
@@ -101,7 +103,7 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
         version_id,
     );
     let check = match (scope, target.bucket(), request.bucket.as_deref()) {
-        // A released key gets the list of the buckets that are within its limit.
+        // A limited key from `holdfast admin key create` may list the buckets within its limit.
         (Scope::Account, ..) if request.is_released_limited_key() => {
             return Ok(Authorized::default());
         }
@@ -127,7 +129,7 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
     }
     released_keys::check_head(request)?;
     if request.identity().is_none() && request.facts.overrides_response() {
-        // Otherwise a link could make a browser run any public object as a page.
+        // Otherwise a link could make a browser render any public object as a web page.
         return Err(S3Error::invalid_request(
             "Request specific response headers cannot be used for anonymous GET requests.",
         ));
@@ -135,7 +137,8 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
     Ok(authorized)
 }
 
-/// Checks what only the parsed operation shows. `request` must have the facts of its document.
+/// Runs the checks that need the parsed operation. `request` must already have the facts of its
+/// document.
 pub(crate) fn authorize_parsed(
     request: &Request,
     target: &Target,
@@ -163,7 +166,7 @@ pub(crate) fn authorize_parsed(
     Ok(())
 }
 
-/// The bucket of a copy's source, if it is not the request's own.
+/// Returns the bucket of a copy's source, if it differs from the request's bucket.
 pub(crate) fn other_source_bucket<'o>(
     operation: &'o Operation,
     target: &Target,
@@ -186,8 +189,8 @@ pub(crate) fn authorize_listed(
     Ok(())
 }
 
-/// Refuses GetObjects of a past state as a whole unless one of its keys can be allowed. Otherwise the lookup would
-/// show every caller whether the state exists.
+/// Refuses GetObjects on a past state as a whole unless one of its keys can be allowed. Otherwise
+/// the lookup would reveal to every caller whether the state exists.
 pub(crate) fn authorize_any_listed<'a>(
     request: &Request,
     objects: impl Iterator<Item = Object<'a>>,
@@ -223,8 +226,8 @@ pub(crate) fn authorize_listed_delete(
     authorize_listed(&request, OperationKind::DeleteObject, object)
 }
 
-/// Logs why a listed key was refused, since the request's own line has the status 200. Call it for
-/// the first such key only.
+/// Logs why a listed key was refused, because the request's own log line has status 200. Call this
+/// only for the first such key.
 pub(crate) fn log_refused_key(request: &Request, refusal: &S3Error) {
     let reason = refusal
         .cause()
@@ -238,7 +241,7 @@ pub(crate) fn log_refused_key(request: &Request, refusal: &S3Error) {
     );
 }
 
-/// Decides finally on the version that the request's operation has looked up.
+/// Makes the final decision, on the version that the request's operation has looked up.
 pub(crate) fn authorize_version(
     request: &Request,
     object: Object<'_>,
@@ -258,7 +261,8 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
     if request.is_released_limited_key() && is_own(request, object.bucket) {
         return Ok(());
     }
-    // The read implies the listing only if it is allowed whatever the object's ACL and tags are.
+    // With MinIO compatibility, read permission implies listing only if it does not depend on the
+    // object's ACL and tags.
     let strict = (request.facts.is_like_minio && check.is_provisional.get()).then(|| {
         let mut strict = request.clone();
         strict.facts.is_like_minio = false;
@@ -278,7 +282,7 @@ pub(crate) fn authorize_missing(request: &Request, object: Object<'_>) -> Result
     Ok(())
 }
 
-/// Whether ListBuckets shows every bucket, rather than those that pass [`may_see_bucket`].
+/// Returns whether ListBuckets shows every bucket, rather than those that pass [`may_see_bucket`].
 pub(crate) fn may_list_all_buckets(request: &Request) -> bool {
     let need = needs::main(OperationKind::ListBuckets, None);
     !request.facts.is_like_minio
@@ -286,7 +290,7 @@ pub(crate) fn may_list_all_buckets(request: &Request) -> bool {
         || Check::new(request, None, None, None).would_allow(need)
 }
 
-/// Whether the caller's own policies let it list or locate a bucket.
+/// Returns whether the caller's own policies let it list a bucket or get its location.
 pub(crate) fn may_see_bucket(request: &Request, name: &str) -> bool {
     let mut check = Check::new(request, Some(name), None, None);
     check.prefix = Some("");
@@ -296,7 +300,7 @@ pub(crate) fn may_see_bucket(request: &Request, name: &str) -> bool {
         .any(|kind| check.would_allow(needs::main(kind, None)))
 }
 
-/// Whether the caller could also run `kind` on this version.
+/// Returns whether the caller could also run `kind` on this version.
 pub(crate) fn would_allow(
     request: &Request,
     kind: OperationKind,
@@ -307,7 +311,8 @@ pub(crate) fn would_allow(
     check.would_allow(needs::main(kind, object.version_id))
 }
 
-/// Checks a copy that takes over its source's tags: it reads them there and sets them here.
+/// Checks a copy that inherits its source's tags. The caller must be allowed to read them on the
+/// source and to set them on the destination.
 pub(crate) fn authorize_copied_tags(
     request: &Request,
     copy: &CopyObjectInput,
@@ -358,7 +363,8 @@ const fn copy_source(operation: &Operation) -> Option<&CopySource> {
     }
 }
 
-/// 404 for everyone, except that a released key learns nothing about buckets outside its limit.
+/// Returns the error for a missing bucket. It is 404, except that a limited key from
+/// `holdfast admin key create` gets 403 for buckets outside its limit.
 fn missing_bucket(check: &Check<'_>, kind: OperationKind, name: &BucketName) -> S3Error {
     if check.request.is_released_limited_key()
         && let Err(denied) = check.operation(kind)

@@ -12,13 +12,13 @@ use super::facts::Facts;
 pub(super) enum Scope {
     /// The caller's account.
     Account,
-    /// A bucket that does not exist yet, so only the caller's own policies count.
+    /// A bucket that does not exist yet, so only the caller's own policies apply.
     NewBucket,
     /// The bucket.
     Bucket,
-    /// A key, whatever is stored under it.
+    /// A key, regardless of the object stored under it.
     Key,
-    /// A stored version, whose ACL and tags count.
+    /// A stored version, whose ACL and tags apply.
     Version,
     /// Each key that the request's document lists.
     EachKey,
@@ -31,7 +31,7 @@ pub(super) struct Need {
     pub(super) scope: Scope,
 }
 
-/// An operation's own action.
+/// An operation's primary action.
 struct Rule {
     scope: Scope,
     action: &'static str,
@@ -133,7 +133,7 @@ const fn rule(kind: OperationKind) -> Rule {
 }
 
 impl Need {
-    /// The action that is needed with this one on a past state.
+    /// Returns the additional action that this one needs on a past state.
     pub(super) const fn of_history(self) -> Self {
         Self {
             action: READ_HISTORY,
@@ -142,13 +142,13 @@ impl Need {
     }
 }
 
-/// The action that the operation needs when it names no version.
+/// Returns the action that the operation needs when it names no version.
 #[must_use]
 pub const fn action_of(kind: OperationKind) -> &'static str {
     rule(kind).action
 }
 
-/// The operation's own action.
+/// Returns the operation's primary action.
 pub(super) const fn main(kind: OperationKind, version_id: Option<&str>) -> Need {
     let rule = rule(kind);
     Need {
@@ -160,7 +160,8 @@ pub(super) const fn main(kind: OperationKind, version_id: Option<&str>) -> Need 
     }
 }
 
-/// The operation's own action, then the other actions that it or its headers need.
+/// Returns the operation's primary action, followed by the other actions that it or its headers
+/// need.
 pub(super) fn all(
     kind: OperationKind,
     version_id: Option<&str>,
@@ -226,7 +227,7 @@ pub(super) fn all(
     std::iter::once(main).chain(added.map(move |action| Need { action, ..main }))
 }
 
-/// The operation whose action is needed on a version that `kind` looks up.
+/// Returns the operation whose action is needed on a version that `kind` looks up.
 pub(super) const fn lookup_of(kind: OperationKind) -> OperationKind {
     match rule(kind).scope {
         Scope::Version => kind,
@@ -235,7 +236,7 @@ pub(super) const fn lookup_of(kind: OperationKind) -> OperationKind {
     }
 }
 
-/// An action by its name in any letter case, and the first operation that needs it.
+/// Looks up an action by name, ignoring case. Also returns the first operation that needs it.
 pub(super) fn of_action(name: &str) -> Option<(OperationKind, Need)> {
     let bypass = Need {
         action: BYPASS,

@@ -1,5 +1,6 @@
-//! Finds the stored rules and forks that a Deny covers, for the status. A rule holds back only the keys that its
-//! author is certainly denied.
+//! Finds stored replication rules, notification rules and forks that may bypass a Deny statement,
+//! for the status report. Replication is held back only for keys that the rule's author is
+//! definitely denied.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,21 +22,24 @@ type Result<T> = std::result::Result<T, MetadataError>;
 
 const FORKS_PER_READ: usize = 500;
 
-/// Each entry names a rule or fork, and the first Deny that it passes.
+/// The rules and forks that may bypass a Deny. Each entry names one of them and the first such
+/// Deny.
 #[derive(Debug, Clone, Default)]
 pub struct PassedDenies {
-    /// Rules that need a right that their author is now denied. If the author is unknown, any Deny in the account counts.
+    /// Replication rules that need a permission that their author is now denied. If the author is
+    /// unknown, any Deny in the account counts.
     pub rules: Vec<String>,
-    /// Likewise, notification rules whose events name keys that their author is denied to list.
+    /// Notification rules whose events name keys that their author is denied permission to list.
     pub notifications: Vec<String>,
-    /// Forks of older releases whose base has a Deny on reading.
+    /// Forks created by older releases whose base bucket has a Deny on reading.
     pub forks: Vec<String>,
 }
 
-/// Checks all rules and forks. It reads all policies only if an older release stored one of those.
+/// Checks all rules and forks. It reads all policies only if one of the rules or forks was stored
+/// by an older release.
 ///
 /// # Errors
-/// Those of the metadata.
+/// If the metadata can't be read.
 #[boxed]
 pub async fn passed_denies(metadata: Metadata) -> Result<PassedDenies> {
     let scan = Scan {
@@ -76,10 +80,10 @@ pub async fn passed_denies(metadata: Metadata) -> Result<PassedDenies> {
     }
 }
 
-/// Describes the first Deny that a fork of an older release passes.
+/// Describes the first Deny that a fork created by an older release bypasses.
 ///
 /// # Errors
-/// Those of the metadata.
+/// If the metadata can't be read.
 #[boxed]
 pub async fn deny_passed_by_fork(metadata: Metadata, name: &str) -> Result<Option<String>> {
     let fork = metadata.fork(name).await?.filter(|it| it.denies.is_none());
@@ -110,7 +114,8 @@ impl Scan {
         };
         let author = self.author(route.bucket, plan.author.as_ref()).await?;
         let is_of_root = plan.author == Some(RuleAuthor::Account);
-        // A Deny for root at the destination stops the rule, which is another finding.
+        // A Deny for root at the destination stops the rule, which is reported as a separate
+        // finding.
         let destination = match plan.destination.link {
             None if !is_of_root => self.bucket(&plan.destination.bucket).await?,
             _ => None,

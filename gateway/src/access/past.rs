@@ -1,13 +1,15 @@
-//! A past state keeps the tags, encryption and ACL of its time, so a later protection does not cover it.
+//! Detects protections that an object's past states lack. A past state keeps the tags, encryption
+//! and ACL that it had, so a protection added later does not cover it.
 
 use holdfast_metadata::model::{Attributes, Bucket, Version};
 use holdfast_metadata::snapshots::{Point, loses_encryption};
 use holdfast_metadata::{Metadata, MetadataError};
 
-/// The most past states of a key that an explanation examines. Each costs a query.
+/// Maximum number of a key's past states that an explanation examines. Each costs a query.
 const MAX_STATES: usize = 100;
 
-/// The attributes that can restrict access to `later`, and that `earlier` lacks: `tags`, `encryption` and `ACL`.
+/// Returns the attributes that can restrict access to `later` and that `earlier` lacks: `tags`,
+/// `encryption` and `ACL`.
 #[must_use]
 pub fn lost_protection(earlier: &Attributes, later: &Attributes) -> Vec<&'static str> {
     let had_grants =
@@ -21,7 +23,8 @@ pub fn lost_protection(earlier: &Attributes, later: &Attributes) -> Vec<&'static
     lost.into_iter().flatten().collect()
 }
 
-/// A warning if the object at `point`, or without one at any point, lacks a protection of the current object.
+/// Returns a warning if the object at `point` lacks a protection of the current object. Without a
+/// `point`, it examines up to `MAX_STATES` past states.
 pub(super) async fn warning(
     metadata: &Metadata,
     (bucket, point): (&Bucket, Option<&Point>),

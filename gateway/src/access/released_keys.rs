@@ -1,7 +1,9 @@
-//! Keeps limited keys from `holdfast admin key create` to the rights that they had before 0.6.0.
+//! Stops limited keys from `holdfast admin key create` (*released keys*) from widening access to a
+//! bucket.
 //!
-//! Their limit says `s3:*`, which now covers ways to give others access. The evaluation refuses the
-//! actions that are new. Here are the older actions that have gained new values.
+//! Their limit allows `s3:*`, which since 0.6.0 includes ways to grant access to others. Policy
+//! evaluation refuses the actions that 0.6.0 added. This module checks the older actions that now
+//! accept such values.
 
 use holdfast_identity::{ObjectOwnership, PublicAccessBlock};
 use holdfast_s3::error::S3Error;
@@ -16,7 +18,7 @@ pub(super) fn check_head(request: &Request) -> Result<(), S3Error> {
         return Ok(());
     }
     let (facts, bucket) = (&request.facts, request.bucket.as_deref());
-    // Without ACLs the operation refuses a grant itself, with the 400 that it always was.
+    // If ACLs are disabled, the operation itself refuses a grant, with 400.
     let has_acls = bucket.is_some_and(uses_acls);
     refuse_if(match facts.operation() {
         OperationKind::CreateBucket => facts.grants_to_others() || facts.enables_acls(),

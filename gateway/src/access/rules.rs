@@ -1,7 +1,8 @@
-//! A replication rule runs with the rights of the bucket's owner, so it may do only what its author may.
+//! Authorizes replication rules. A rule runs with the permissions of the bucket's owner, so it must
+//! be limited to what its author may do.
 //!
-//! A rule covers objects that don't exist yet. Their attributes and the time of their copies are therefore unknown:
-//! a Deny that depends on them applies, and such an Allow does not.
+//! A rule covers objects that don't exist yet, so their attributes and the time of their copies are
+//! unknown. A Deny that depends on these applies, and an Allow that depends on them does not.
 
 use std::sync::Arc;
 
@@ -21,8 +22,8 @@ use crate::request::Request;
 
 pub(crate) const EXEMPT_COPIES: &str = r#"To exempt replication from a Deny, add the condition "Bool": {"holdfast:ServerCopy": "false"} to it."#;
 
-/// Requires the right to name `destination`, an ARN, in a rule. Only a policy of the caller in the bucket's own
-/// account can allow it.
+/// Requires permission to name the ARN `destination` in a rule. Only a policy of a caller in the
+/// bucket's own account can allow it.
 pub(crate) fn authorize_destination(
     request: &Request,
     bucket: &BucketContext,
@@ -48,8 +49,8 @@ pub(crate) fn authorize_destination(
     Ok(())
 }
 
-/// The bucket as its rules' authors are checked against it. What it requires of everyone's encryption is left out,
-/// because that is enforced for each replica.
+/// Returns a destination bucket in the form against which rule authors are checked. Its policy's
+/// encryption requirements are removed, because they are enforced for each replica.
 pub(crate) fn as_destination(bucket: &BucketContext) -> BucketContext {
     let mut bucket = bucket.clone();
     if let Some(policy) = &mut bucket.access.policy {
@@ -58,11 +59,12 @@ pub(crate) fn as_destination(bucket: &BucketContext) -> BucketContext {
     bucket
 }
 
-/// A bucket's rules for one destination, with the settings that decide which rights they use.
+/// A bucket's rules for one destination, with the settings that determine which permissions they
+/// use.
 pub(crate) struct RouteRights<'a> {
     pub(crate) plan: &'a RoutePlan,
     pub(crate) source: &'a BucketContext,
-    /// `None` at a link.
+    /// `None` if the destination is at a link.
     pub(crate) destination: Option<&'a BucketContext>,
     /// The region in the ARNs of KMS keys; `None` without a key service.
     pub(crate) kms_region: Option<&'a str>,
@@ -76,7 +78,7 @@ pub(super) struct Use<'a> {
     /// A final `*` stands for any text.
     pub(super) resource: String,
     pub(super) bucket: Option<&'a BucketContext>,
-    /// Otherwise it comes with another action, and only a Deny refuses it.
+    /// If false, the action accompanies another action, and only a Deny refuses it.
     needs_allow: bool,
     rule: &'a LinkRule,
 }
@@ -89,7 +91,7 @@ impl<'a> RouteRights<'a> {
         trail: &Trail,
     ) -> Result<RuleAuthor, S3Error> {
         let is_root = request.identity().is_some_and(Identity::is_unlimited_root);
-        // An exemption for the server's copies must not let a user get around the Deny.
+        // An exemption for the server's copies must not let a user bypass the Deny.
         let mut as_author = request.clone();
         as_author.facts.is_server_copy = is_root;
         as_author.facts.is_secure |= is_root;
@@ -185,7 +187,7 @@ impl<'a> RouteRights<'a> {
         if rule.skips_kms {
             return uses;
         }
-        // Each writer chooses the key of its object.
+        // The writer of each object chooses its KMS key, so any key may be used.
         let any = (None, "arn:aws:kms:*".to_owned());
         add(&any, &[], &["kms:Decrypt"]);
         if let Some(region) = self.kms_region {
@@ -209,7 +211,8 @@ pub(super) fn author_of(request: &Request) -> RuleAuthor {
     }
 }
 
-/// The names of other accounts' keys begin with their ids.
+/// Returns the ARN pattern of an account's KMS keys. Except in the first account, key names begin
+/// with the account's id.
 fn keys_of(account: AccountId, region: &str) -> String {
     match account.is_first() {
         true => format!("arn:aws:kms:{region}:{account}:key/*"),
@@ -218,7 +221,8 @@ fn keys_of(account: AccountId, region: &str) -> String {
 }
 
 impl Use<'_> {
-    /// `connection` supplies the condition keys that are the same for all objects.
+    /// Evaluates this action. `connection` supplies the condition keys that are the same for all
+    /// objects.
     pub(super) fn decide<T>(
         &self,
         principal: &Principal,
@@ -293,7 +297,7 @@ impl Conditions for AnyObject<'_> {
             "s3:prefix" if *action == "s3:ListBucket" => {
                 Lookup::StartsWith(rule.prefix.as_str().into())
             }
-            // The headers of the request that saves the rule are not those of its copies.
+            // The headers of the request that saves the rule don't apply to the rule's copies.
             "s3:if-match" | "s3:if-none-match" | "holdfast:commitmode" | "holdfast:readmode" => {
                 Lookup::Absent
             }

@@ -1,5 +1,5 @@
-//! Writes that publish attributes which an earlier request chose: a rename, the later requests of
-//! a multipart upload, and the commit of a group.
+//! Authorizes writes that publish attributes chosen by an earlier request: a rename, the later
+//! requests of a multipart upload, and the commit of a group.
 
 use holdfast_identity::{Account, CannedAcl, ConditionValues, Grantee, ObjectAccess, Permission};
 use holdfast_metadata::groups::GroupWrite;
@@ -13,16 +13,18 @@ use super::needs::{self, Need, Scope};
 use super::{Object, uses_acls};
 use crate::request::Request;
 
-/// The attributes that a write takes over, as the values of condition keys.
+/// The attributes that a write inherits, as the values of condition keys.
 #[derive(Clone)]
 pub(super) struct Inherited {
-    /// `None` for a private object of the bucket's owner, which several headers could have asked for.
+    /// `None` for a private object of the bucket's owner, because several different headers could
+    /// have requested that ACL.
     pub(super) acl: Option<ConditionValues>,
     /// The storage class, encryption and redirect.
     pub(super) headers: ConditionValues,
 }
 
-/// Checks that the caller may read the tags of a rename's source, and set them and its ACL at `key`.
+/// Checks that the caller may read the tags of a rename's source, and may set those tags and the
+/// source's ACL on `key`.
 pub(crate) fn authorize_renamed(
     request: &Request,
     (source, version): (Object<'_>, &Version),
@@ -81,7 +83,8 @@ pub(crate) fn authorize_staged(
     Check::of(request, object).require(needs::main(kind, None))
 }
 
-/// The condition keys of an upload that asks for this storage class, encryption and redirect.
+/// Returns the condition keys of an upload that requests this storage class, encryption and
+/// redirect.
 fn header_keys(attributes: &Attributes) -> ConditionValues {
     const ENCRYPTION: &str = "s3:x-amz-server-side-encryption";
     let none = ConditionValues::default();
@@ -111,7 +114,8 @@ fn header_keys(attributes: &Attributes) -> ConditionValues {
     keys
 }
 
-/// The condition keys of an upload that asks for this ACL, and whether it needs `s3:PutObjectAcl`.
+/// Returns the condition keys of an upload that requests this ACL, and whether it needs
+/// `s3:PutObjectAcl`.
 fn acl_keys(access: &ObjectAccess, bucket_owner: &Account) -> (ConditionValues, bool) {
     let mut keys = ConditionValues::default();
     if !access.acl.grants_to_others(access.owner.id) {

@@ -1,14 +1,14 @@
-//! The arguments of a change, as the audit log may show them.
+//! Redacts the arguments of a change for the audit log.
 
 use holdfast_net::HttpUrl;
 use serde_json::Value;
 
-/// The longest bucket policy fits.
+/// Large enough for the longest bucket policy.
 const MAX_LEN: usize = 32 << 10;
 /// An argument whose name contains one of these is hidden, at any depth.
 const SECRET_NAMES: [&str; 5] = ["secret", "token", "password", "signature", "credential"];
 
-/// `value` without secrets, and cut if it is too long.
+/// Returns `value` with secrets removed, truncated if it is too long.
 pub(super) fn loggable(name: &str, mut value: Value) -> Value {
     redact(name, &mut value);
     match value.to_string() {

@@ -1,4 +1,4 @@
-//! The notes on one request, from its head until they become an event.
+//! Collects the details of one request until they become an audit event.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
@@ -22,18 +22,20 @@ use super::{
     AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditShare, AuditUnavailable,
 };
 
-/// Of the decisions on the keys of one request, so many allowed ones are kept, and so many in all.
+/// An allowed decision is kept only while a request has fewer than `MAX_ALLOWED` decisions, and a
+/// refusal while it has fewer than `MAX_DECISIONS`.
 const MAX_ALLOWED: usize = 16;
 const MAX_DECISIONS: usize = 100;
-/// A path with the longest key, percent-encoded, fits.
+/// Large enough for a percent-encoded path with the longest key.
 const MAX_PATH_CHARS: usize = 4096;
 const MAX_USER_AGENT_LEN: usize = 512;
 
-/// An extension of the requests that the console sends for its user.
+/// A request extension that marks the requests that the console sends for its user.
 #[derive(Debug, Clone, Copy)]
 pub struct ViaConsole;
 
-/// Takes notes on one request. Cheap to clone. The default one discards them.
+/// A handle that collects the details of one request. Cheap to clone. The default value discards
+/// them.
 #[derive(Clone, Default)]
 pub struct Trail {
     notes: Option<Arc<Mutex<Notes>>>,
@@ -63,7 +65,8 @@ struct Notes {
     late: Option<LateRefusals>,
 }
 
-/// GetObjects decides on most keys while it responds. Its refusals become a second event when it ends.
+/// Collects the refusals of GetObjects, which authorizes most keys while it streams its response.
+/// They become a second event when the response ends.
 struct LateRefusals {
     log: AuditLog,
     event: AuditEvent,
@@ -78,13 +81,14 @@ impl Drop for LateRefusals {
 }
 
 impl Trail {
-    /// The trail of a request for which an entry is open.
+    /// Returns the trail of a request's open entry, or the default trail if there is none.
     #[must_use]
     pub fn of(head: &Parts) -> Self {
         head.extensions.get().cloned().unwrap_or_default()
     }
 
-    /// False if an event is built only for a refusal. Notes that cost time can then wait until it is refused.
+    /// Returns false if an event is built only for a refusal. Expensive details can then be
+    /// deferred until the request is refused.
     #[must_use]
     pub const fn is_recording(&self) -> bool {
         self.is_recording
@@ -96,35 +100,36 @@ impl Trail {
         }
     }
 
-    /// The request's service and operation.
+    /// Records the request's service and operation.
     pub fn operation(&self, service: AuditService, name: impl Into<Cow<'static, str>>) {
         self.note(|it| (it.service, it.operation) = (service, name.into()));
     }
 
-    /// The bucket, key and version that it names.
+    /// Records the bucket, key and version that the request names.
     pub fn target(&self, bucket: Option<&str>, key: Option<&str>, version_id: Option<&str>) {
         let [bucket, key, version_id] = [bucket, key, version_id].map(|it| it.map(str::to_owned));
         self.note(|it| (it.bucket, it.key, it.version_id) = (bucket, key, version_id));
     }
 
-    /// The keys that its document lists.
+    /// Records the keys that the request's document lists.
     pub fn keys<'k>(&self, keys: impl Iterator<Item = &'k str>) {
         if self.is_recording {
             self.note(|it| it.keys = keys.map(str::to_owned).collect());
         }
     }
 
-    /// The `BUCKET/KEY` that it copies or renames.
+    /// Records the `BUCKET/KEY` that the request copies or renames.
     pub fn source(&self, source: &str) {
         self.note(|it| it.source = Some(source.to_owned()));
     }
 
-    /// A description of its change or result. Must not hold a secret.
+    /// Records a description of the request's change or result. It must not contain a secret.
     pub fn detail(&self, text: impl Into<String>) {
         self.note(|it| it.detail = Some(text.into()));
     }
 
-    /// An argument of its change. Secrets are recognized by their names and hidden.
+    /// Records an argument of the request's change. Secrets are recognized by their names and
+    /// hidden.
     pub fn argument(&self, name: &str, value: Value) {
         if self.is_recording && !value.is_null() {
             let value = loggable(name, value);
@@ -132,43 +137,44 @@ impl Trail {
         }
     }
 
-    /// The atomic group that it creates, ends, or stages a write in.
+    /// Records the atomic group that the request creates, ends, or stages a write in.
     pub fn group(&self, id: GroupId) {
         self.note(|it| it.group = Some(id.0.simple().to_string()));
     }
 
-    /// The share link whose valid signature it has.
+    /// Records the share link that validly signed the request.
     pub fn share(&self, id: &str, owner: &Identity) {
         let (id, owner) = (id.to_owned(), principal_of(owner));
         self.note(|it| it.share = Some(Box::new(AuditShare { id, owner })));
     }
 
-    /// The access key that it names, before the signature is checked.
+    /// Records the access key that the request names, before the signature is checked.
     pub fn claimed_key(&self, access_key: String) {
         self.note(|it| it.claimed_key = Some(access_key));
     }
 
-    /// Its authenticated sender.
+    /// Records the authenticated sender.
     pub fn identity(&self, identity: &Arc<Identity>) {
         self.note(|it| it.identity = Some(Arc::clone(identity)));
     }
 
-    /// The provider and the subject of its verified token.
+    /// Records the provider and the subject of the request's verified token.
     pub fn web_identity(&self, provider: &str, subject: &str) {
         self.note(|it| it.web_identity = Some((provider.to_owned(), subject.to_owned())));
     }
 
-    /// Its client, if that is not the peer of its connection.
+    /// Records the client's address, if it differs from the connection's peer.
     pub fn client(&self, address: IpAddr, is_tls: bool) {
         self.note(|it| it.client = Some((address.to_canonical(), is_tls)));
     }
 
-    /// The code of its error.
+    /// Records the error code.
     pub fn error(&self, code: impl Into<Cow<'static, str>>) {
         self.note(|it| it.error = Some(code.into()));
     }
 
-    /// The result of an evaluation. One that waits for the object is left out.
+    /// Records the result of a policy evaluation. A provisional result that depends on the object
+    /// is skipped.
     pub fn decision(&self, decision: &Decision<'_>) {
         let is_wanted = match decision.outcome {
             Outcome::Allowed => self.is_recording,
@@ -186,12 +192,12 @@ impl Trail {
         }
     }
 
-    /// A refusal by a rule other than a policy.
+    /// Records a refusal by a rule other than a policy.
     pub fn refusal(&self, action: &str, resource: &str, reason: String) {
         self.decided(action, resource, false, reason);
     }
 
-    /// A later decision on the same action and resource replaces the earlier one.
+    /// Records a decision, replacing an earlier one on the same action and resource.
     fn decided(&self, action: &str, resource: &str, allowed: bool, reason: String) {
         self.note(|notes| {
             let all = match &mut notes.late {
@@ -215,7 +221,7 @@ impl Trail {
         });
     }
 
-    /// The reason of a 403 for which no decision was noted.
+    /// Records the reason for a 403, unless a denying decision was already recorded.
     pub fn refusal_unless_decided(&self, reason: impl FnOnce() -> String) {
         self.note(|notes| {
             if notes.decisions.iter().all(|it| it.allowed) {
@@ -224,7 +230,7 @@ impl Trail {
         });
     }
 
-    /// Discards the sender and the decisions, because the request runs again.
+    /// Discards the sender and the decisions, because the request is about to run again.
     pub fn restart(&self) {
         self.note(|it| (it.identity, it.decisions) = (None, Vec::new()));
     }
@@ -236,7 +242,7 @@ impl std::fmt::Debug for Trail {
     }
 }
 
-/// The open entry of one request. If it is dropped, its event has no status.
+/// The open entry of one request. If it is dropped unfinished, its event has no status.
 #[must_use]
 pub struct AuditEntry<'l> {
     log: &'l AuditLog,
@@ -300,16 +306,17 @@ impl AuditLog {
 }
 
 impl AuditEntry<'_> {
-    /// The request's trail.
+    /// Returns the request's trail.
     #[must_use]
     pub const fn trail(&self) -> &Trail {
         &self.trail
     }
 
-    /// Records the event. With a strict log it returns when the event is durable.
+    /// Records the event. With a strict log, waits until the event is durable.
     ///
     /// # Errors
-    /// If it is not durable in time. The response must be replaced by a 503. The event stays in the queue.
+    /// If the event does not become durable in time. The caller must then respond with 503. The
+    /// event stays in the queue.
     pub async fn finish(
         mut self,
         status: StatusCode,
@@ -321,7 +328,7 @@ impl AuditEntry<'_> {
         }
     }
 
-    /// Ends it without an event, because another entry covers the request.
+    /// Closes the entry without an event, because another entry covers the request.
     pub fn dismiss(mut self) {
         self.is_open = false;
     }
@@ -364,7 +371,8 @@ impl AuditEntry<'_> {
             .filter(|it| is_known || is_generated_id(it));
         let version_id = header(header::VERSION_ID).and_then(|it| it.to_str().ok());
         let user_agent = self.user_agent.as_ref().map(HeaderValue::as_bytes);
-        // A request may have failed because its secret was in the wrong argument.
+        // Omit the arguments of a failed request, which may have failed because a secret was in the
+        // wrong argument.
         let has_failed = response.is_some_and(|(status, _)| status.as_u16() >= 400);
         let sender = notes.identity.as_deref().filter(|_| notes.share.is_none());
         AuditEvent {
@@ -417,14 +425,16 @@ impl Drop for AuditEntry<'_> {
     }
 }
 
-/// Whether a request was refused for its credentials or rights, in whole or for some of its keys.
+/// Returns whether a request was refused for its credentials or permissions, entirely or for some
+/// of its keys.
 pub(super) fn is_refusal(status: u16, error: Option<&str>, decisions: &[AuditDecision]) -> bool {
     matches!(status, 401 | 403)
         || matches!(error, Some("InvalidToken" | "ExpiredToken"))
         || decisions.iter().any(|it| !it.allowed)
 }
 
-/// An unknown access key of another shape may be a secret that was pasted into the wrong field.
+/// Returns whether the text has the form of a generated access key. An unknown key of another form
+/// may be a secret that was pasted into the wrong field.
 fn is_generated_id(text: &str) -> bool {
     text.len() == 20
         && text

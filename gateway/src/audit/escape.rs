@@ -1,10 +1,11 @@
-//! Keeps the text of users from ending a line of a log or controlling a terminal.
+//! Escapes user-supplied text, so that it can't end a log line or control a terminal.
 
 use std::fmt::Write as _;
 
 pub use holdfast_model::audit::is_unprintable;
 
-/// The same JSON with escapes for the unprintable characters that JSON allows in strings. `None` if it needs none.
+/// Escapes the unprintable characters that JSON allows in strings. Returns `None` for printable
+/// ASCII, which needs no change.
 #[must_use]
 pub fn printable_json(json: &[u8]) -> Option<Vec<u8>> {
     if json.is_ascii() && !json.contains(&0x7f) {

@@ -11,7 +11,7 @@ use holdfast_model::timestamp::Timestamp;
 
 use super::printable_json;
 
-/// An event about the log itself.
+/// Builds an event about the log itself.
 pub(super) fn log_notice(
     now_ms: u64,
     process: &str,
@@ -27,8 +27,11 @@ pub(super) fn log_notice(
     }
 }
 
-/// A client that mangles a presigned URL sends its valid signature as part of a key, version id or copy source.
-/// The names in a successful request stay complete: they identify the object that was read or changed.
+/// Redacts signatures from the names in a failed request. A client that mangles a presigned URL
+/// sends its valid signature as part of a key, version id or copy source.
+///
+/// The names in a successful request stay complete, because they identify the object that was read
+/// or changed.
 pub(super) fn without_misplaced_signature(mut event: AuditEvent) -> AuditEvent {
     if event.status.is_some_and(|it| it < 400) {
         return event;
@@ -49,7 +52,8 @@ pub(super) fn without_misplaced_signature(mut event: AuditEvent) -> AuditEvent {
     event
 }
 
-/// No text of a user can end the line or control a terminal.
+/// Encodes an event as one line, escaped so that user text can't end the line or control a
+/// terminal.
 pub(super) fn encode_line(event: &AuditEvent) -> Bytes {
     let mut line = Vec::with_capacity(768);
     serde_json::to_writer(&mut line, event).expect("an event has only text keys and plain values");
@@ -57,7 +61,7 @@ pub(super) fn encode_line(event: &AuditEvent) -> Bytes {
     printable_json(&line).unwrap_or(line).into()
 }
 
-/// The event of a line, if it is that of this request.
+/// Parses a line and returns its event, if it belongs to this request.
 pub(super) fn event_of_request(line: &[u8], request_id: &str) -> Option<AuditEvent> {
     // The id is the second field. Parsing every line would take a hundred times as long.
     let start = &line[..line.len().min(96)];
@@ -67,7 +71,8 @@ pub(super) fn event_of_request(line: &[u8], request_id: &str) -> Option<AuditEve
     (event.request_id == request_id).then_some(event)
 }
 
-/// Ends `text` before the value of its first signature or token parameter, however often that was percent-encoded.
+/// Truncates `text` before the value of its first signature or token parameter, even if that was
+/// percent-encoded several times.
 fn cut_at_credential(text: &mut String) {
     let lower = text.to_ascii_lowercase();
     let names = ["signature", "security-token"].into_iter();

@@ -1,11 +1,12 @@
 //! The audit log: one JSON line for each request.
 //!
-//! A service opens an [`AuditEntry`] for a request, and the code that handles it adds notes through the [`Trail`] in the
-//! request's extensions. The entry becomes an [`AuditEvent`] before the response begins, or when the client
-//! disconnects: a write may commit without its client.
+//! A service opens an [`AuditEntry`] for a request, and the code that handles the request adds
+//! details through the [`Trail`] in its extensions. The entry becomes an [`AuditEvent`] before the
+//! response begins. It also does so when the client disconnects, because a write may still commit.
 //!
-//! An event goes to the configured target (`queue`, `target`), and to memory (`recent`) if it is a refusal or an
-//! operator traces requests. With none of these, no event is built.
+//! An event goes to the configured target (`queue`, `target`). It is also kept in memory (`recent`)
+//! if it is a refusal or an operator is tracing requests. If none of these applies, no event is
+//! built.
 
 mod arguments;
 mod entry;
@@ -36,13 +37,13 @@ use crate::metrics::Metrics;
 /// The handling of requests while the target can't be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strictness {
-    /// They get 503. No response begins before its event is durable.
+    /// Requests get 503. No response begins before its event is durable.
     Strict,
-    /// They are served. Events wait in memory, and those that don't fit are counted as lost.
+    /// Requests are served. Events wait in memory, and those that don't fit are counted as lost.
     BestEffort,
 }
 
-/// A strict audit log can't take an event. The cause is in the server's log.
+/// A strict audit log can't accept an event. The cause is in the server's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("The audit log can't be written, so requests are refused. Please retry later.")]
 pub struct AuditUnavailable;
@@ -61,7 +62,7 @@ struct Inner {
 }
 
 impl AuditLog {
-    /// A log without a target. It still keeps refusals and serves traces.
+    /// Creates a log without a target. It still keeps refusals and serves traces.
     #[must_use]
     pub fn in_memory(process: String, clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Inner {
@@ -102,7 +103,7 @@ impl AuditLog {
         }))
     }
 
-    /// Why the target can't be written now.
+    /// Returns why the target currently can't be written, if it can't.
     #[must_use]
     pub fn failure(&self) -> Option<AuditFailure> {
         let queue = self.0.queue.as_ref()?;
@@ -112,14 +113,15 @@ impl AuditLog {
         })
     }
 
-    /// The events after `cursor` that `is_wanted` selects. Events are kept for tracing until 10 s after the last call.
+    /// Returns the events after `cursor` that `is_wanted` selects. Tracing stays on until 10 s
+    /// after the last call.
     pub fn trace(&self, cursor: &str, is_wanted: impl Fn(&AuditEvent) -> bool) -> TracePage {
         self.0
             .recent
             .trace(cursor, self.0.clock.now_ms(), is_wanted)
     }
 
-    /// The event of a request, from the recent refusals or from the end of the audit file.
+    /// Finds a request's event in the recent refusals or near the end of the audit file.
     pub async fn find(&self, request_id: &str) -> Option<AuditEvent> {
         if let Some(event) = self.0.recent.refusal(request_id) {
             return Some(event);
@@ -129,7 +131,7 @@ impl AuditLog {
         search.await.ok()?.ok()?
     }
 
-    /// Writes the waiting events, for a few seconds at most. Call it after the last request.
+    /// Flushes the queued events, waiting a few seconds at most. Call this after the last request.
     pub async fn close(&self) {
         if let Some(queue) = &self.0.queue {
             queue.close().await;
@@ -140,7 +142,7 @@ impl AuditLog {
         self.0.queue.is_some() || self.0.recent.is_traced(now_ms)
     }
 
-    /// Returns the event's position in the queue.
+    /// Records an event and returns its position in the queue.
     fn record(&self, event: &AuditEvent) -> Option<u64> {
         let line: Bytes = event::encode_line(event);
         self.0.recent.add(event, &line, self.0.clock.now_ms());

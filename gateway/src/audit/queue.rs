@@ -1,6 +1,7 @@
-//! Events on their way to the target: one task writes them in order, in batches, and retries until it succeeds.
+//! The queue of events for the target. One task writes them in order, in batches, and retries until
+//! it succeeds.
 //!
-//! A batch whose write failed may have arrived, so an event can be written twice.
+//! A batch whose write failed may still have arrived, so an event can be written twice.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -20,20 +21,20 @@ use crate::metrics::Metrics;
 
 /// About 100,000 events.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
-/// How long a response waits for its event, and a stop for all events.
+/// How long a response waits for its event, and how long shutdown waits for all events.
 const WAIT: Duration = Duration::from_secs(10);
-/// A write that takes longer counts as failing until it ends.
+/// A write that takes longer than this counts as failing until it ends.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
 const RETRY: Backoff = Backoff::from_millis(50, 2000);
 
-/// Makes the line of an event about the log itself, from an operation and a detail.
+/// Builds the line of an event about the log itself, from an operation and a detail.
 type Notice = Box<dyn Fn(&str, Option<String>) -> Bytes + Send + Sync>;
 
 pub(super) struct Queue {
     pub(super) strictness: Strictness,
     state: Mutex<State>,
     has_lines: Notify,
-    /// How many events are durable.
+    /// Number of events that are durable.
     written: watch::Sender<u64>,
     closing: CancellationToken,
     closed: CancellationToken,
@@ -43,13 +44,13 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct State {
-    /// Those of the running write included.
+    /// The queued lines, including those being written.
     lines: VecDeque<Bytes>,
     bytes: usize,
     pushed: u64,
-    /// Events that were dropped since the last notice of that.
+    /// Number of events dropped since the last notice about dropped events.
     lost: u64,
-    /// The same for requests that were not admitted.
+    /// Number of requests refused since the last notice about refused requests.
     refused: u64,
     failure: Option<String>,
 }
@@ -111,7 +112,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Returns the event's position, or `None` if it is lost. A strict queue loses none: admission bounds it.
+    /// Queues an event. Returns its position, or `None` if it was dropped. A strict queue drops no
+    /// events, because it is bounded by refusing requests.
     pub(super) fn push(&self, line: Bytes) -> Option<u64> {
         let mut state = self.state.lock();
         if self.strictness == Strictness::BestEffort
@@ -176,7 +178,8 @@ impl Queue {
         }
     }
 
-    /// The first lines, at least one if there is any.
+    /// Returns the number and the bytes of the first lines that fit in `max_bytes`. A batch
+    /// includes the first line even if that is longer.
     fn batch(&self, max_bytes: usize) -> (usize, Bytes) {
         let (state, mut bytes) = (self.state.lock(), 0);
         let fitting = state.lines.iter().take_while(|line| {

@@ -10,28 +10,29 @@ use parking_lot::Mutex;
 use super::AuditEvent;
 use super::entry::is_refusal;
 
-/// Of each of the two kinds: about 10,000 events.
+/// Memory limit for refusals and for traced events, each: about 10,000 events.
 const MAX_BYTES: usize = 8 << 20;
-/// A page ends after so many bytes.
+/// A page ends after this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
-/// How long after a request for a page events are kept for tracing.
+/// How long tracing stays on after a page was requested.
 const TRACE_MS: u64 = 10_000;
 
 /// Traced events of one process.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct TracePage {
-    /// In the order in which their responses began.
+    /// The events, in the order in which their responses began.
     pub events: Vec<AuditEvent>,
-    /// `PROCESS-POSITION`. A cursor is several of these, separated by `.`.
+    /// This process's part of the next cursor, `PROCESS-POSITION`. A full cursor joins several
+    /// parts with `.`.
     pub cursor: String,
-    /// Events that were dropped before they were fetched, whether selected or not.
+    /// Number of events dropped before they were fetched, whether or not they match the filter.
     pub missed: u64,
     /// Whether more events are waiting.
     pub has_more: bool,
 }
 
 pub(super) struct Recent {
-    /// Tells this process's part of a cursor from the others.
+    /// Identifies this process's part of a cursor.
     id: String,
     traced_until_ms: AtomicU64,
     traced: Mutex<Ring>,
@@ -93,7 +94,8 @@ impl Recent {
             .find_map(|line| super::event::event_of_request(line, request_id))
     }
 
-    /// A cursor without a part for this process starts at the present.
+    /// Returns the events after `cursor`. A cursor without a part for this process starts at the
+    /// present.
     pub(super) fn trace(
         &self,
         cursor: &str,

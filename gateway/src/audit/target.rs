@@ -24,29 +24,29 @@ use crate::ops::transfer::metadata_failure;
 use crate::ops::{Gateway, NewObject};
 use crate::request::Request;
 
-/// [`search`] reads so much of the end of a file: about 400,000 events.
+/// Number of bytes at the end of a file that [`search`] reads: about 400,000 events.
 const SEARCHED_BYTES: u64 = 256 << 20;
 
 /// A destination of audit events.
 #[async_trait]
 pub trait AuditTarget: Send + Sync + 'static {
-    /// Makes complete lines durable.
+    /// Durably writes complete lines.
     ///
     /// # Errors
-    /// The cause, for an operator. Some of the lines may have been written.
+    /// A description of the cause for an operator. Some of the lines may have been written.
     async fn write(&self, lines: Bytes) -> Result<(), String>;
 
-    /// A batch is longer only if it is one event.
+    /// Returns the size limit of a batch. Only a batch of a single event can exceed it.
     fn max_batch_bytes(&self) -> usize {
         1 << 20
     }
 
-    /// How long events wait for others, unless the log is strict.
+    /// Returns how long events are collected into a batch, unless the log is strict.
     fn batch_delay(&self) -> Duration {
         Duration::from_millis(200)
     }
 
-    /// The file in which past events can be searched.
+    /// Returns the file in which past events can be searched, if any.
     fn file(&self) -> Option<PathBuf> {
         None
     }
@@ -81,7 +81,8 @@ impl AuditTarget for FileTarget {
 }
 
 fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
-    // Opened again, a redirected stream would have a position of its own, and a socket can't be opened at all.
+    // Don't reopen the standard streams. A redirected stream would get a separate file position,
+    // and a socket can't be opened at all.
     match path.to_str() {
         Some("/dev/stdout") => {
             return io::stdout()
@@ -108,7 +109,7 @@ fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     if len > 0 {
         file.read_exact_at(&mut last, len - 1)?;
     }
-    // A crash may have left a part of a line.
+    // A crash may have left a partial line.
     let start: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
     if let Err(error) = file.write_all(start).and_then(|()| file.write_all(lines)) {
         // If this fails too, the next write begins a new line.
@@ -122,7 +123,7 @@ fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// The event of a request near the end of a file.
+/// Searches the end of a file for a request's event.
 pub(super) fn search(path: &Path, request_id: &str) -> io::Result<Option<AuditEvent>> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(
@@ -139,7 +140,7 @@ pub(super) fn search(path: &Path, request_id: &str) -> io::Result<Option<AuditEv
 /// Posts batches of lines. A status of 2xx means that the receiver has made them durable.
 pub struct WebhookTarget {
     open: Arc<dyn Fn() -> Result<Poster, String> + Send + Sync>,
-    /// `None` after a failure, which a new token or certificate may repair.
+    /// `None` after a failure, so that a new token or certificate is loaded for the next attempt.
     poster: Mutex<Option<Poster>>,
 }
 
@@ -178,15 +179,16 @@ impl AuditTarget for WebhookTarget {
     }
 }
 
-/// Stores each batch as an object. These writes pass no listener, so they cause no events.
+/// Stores each batch as an object. These writes bypass the listeners, so they cause no audit
+/// events.
 pub struct BucketTarget {
     /// Writes the objects.
     pub gateway: Gateway,
-    /// It is created if it is missing, and must belong to the first account.
+    /// The target bucket. It is created if it is missing, and must belong to the first account.
     pub bucket: BucketName,
-    /// Empty, or ends with `/`.
+    /// The key prefix, which is empty or ends with `/`.
     pub prefix: String,
-    /// Names the objects.
+    /// Supplies the time in the object names.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -204,7 +206,8 @@ impl BucketTarget {
         };
         let mut request = Request::internal(&id, "holdfast-audit", now);
         let mut bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
-        // Stored with the bucket, so that gateways without this configuration protect it too.
+        // Store the audit log marker with the bucket, so that gateways without this configuration
+        // protect it too.
         if !bucket.access.holds_audit_log {
             let (name, value) = (self.bucket.as_str(), Some("true".to_owned()));
             let metadata = self.gateway.metadata();
@@ -212,7 +215,8 @@ impl BucketTarget {
             marked.await.map_err(metadata_failure)?;
             bucket = self.gateway.own_bucket(&request, &self.bucket).await?;
         }
-        // Before each batch: a request that was authorized before the mark may save its rules after it.
+        // Check before each batch, because a request that was authorized before the marker was set
+        // may save its lifecycle rules afterwards.
         self.gateway.guard_audit_lifecycle(&bucket.bucket).await?;
         request.bucket = Some(bucket);
         let body = stream::iter([Ok(lines)]);

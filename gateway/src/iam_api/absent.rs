@@ -10,7 +10,7 @@ use super::fault::Fault;
 use super::form::Form;
 use super::xml::{self, Output};
 
-/// Responds to an action that is not among the calls of the service.
+/// Responds to an action that the IAM service does not implement.
 pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
     let right = format!("iam:{action}");
     let list = match action {
@@ -49,7 +49,7 @@ fn refusal(action: &str) -> Fault {
     unsupported(action, reason)
 }
 
-/// Status 400, because SDKs retry a 501.
+/// Returns the error for an unsupported action. Its status is 400, because SDKs retry a 501.
 pub(super) fn unsupported(action: &str, reason: &str) -> Fault {
     Fault::client(
         "InvalidAction",

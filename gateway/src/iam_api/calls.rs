@@ -13,7 +13,7 @@ use super::fault::Fault;
 use super::form::Form;
 use super::xml::{self, Output};
 
-/// Makes one call of IAM.
+/// Runs one IAM action.
 pub(super) async fn iam(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
     let session = &session
         .clone()
@@ -24,7 +24,8 @@ pub(super) async fn iam(session: &Session, action: &str, form: &Form) -> Result<
     }
 }
 
-/// Parameters that a call ignores must not satisfy a condition.
+/// Returns the request's tags for policy conditions. Parameters that the action ignores are
+/// excluded, so that they can't satisfy a condition.
 fn request_tags(action: &str, form: &Form) -> Result<Vec<(String, Option<String>)>> {
     let creates_tagged = matches!(
         action,
@@ -52,8 +53,8 @@ pub(super) struct Request<'a> {
     pub(super) action: &'a str,
 }
 
-/// A match from action to expression. Each arm is boxed, so that a request holds the state of only
-/// its own call. The expression yields `()` or an [`Output`].
+/// Generates a match from action to expression. Each arm is boxed, so that a request holds the
+/// state of only its own call. The expression yields `()` or an [`Output`].
 macro_rules! calls {
     ($action:expr, { $($name:pat => $call:expr,)* }) => {
         match $action {
@@ -309,7 +310,7 @@ impl<'a> Request<'a> {
         Ok(xml::holders(page))
     }
 
-    /// `DurationSeconds` and `PolicyDocument` are extensions.
+    /// Handles CreateAccessKey. `DurationSeconds` and `PolicyDocument` are Holdfast's extensions.
     async fn create_key(self) -> Result<Output> {
         let Self { session, form, .. } = self;
         let seconds = form.number("DurationSeconds")?;

@@ -1,4 +1,5 @@
-//! Passes the facts of an HTTP request to the IAM service, and the service's notes to the audit log.
+//! Passes the properties of an HTTP request to the IAM service, and the service's details to the
+//! audit log.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use http::request::Parts;
 
 use crate::audit::Trail;
 
-/// Takes the address and scheme that the server determined, through trusted proxies only.
+/// Describes a request's connection. The address and scheme are those that the server determined,
+/// which follows only trusted proxies.
 #[must_use]
 pub fn connection_of(head: &Parts) -> Connection {
     let text =

@@ -16,14 +16,14 @@ pub(super) struct Fault {
     pub(super) code: &'static str,
     pub(super) message: String,
     pub(super) retry_after_seconds: Option<u64>,
-    /// Why it was refused, if the client may repeat it as it is.
+    /// Why the request was refused, if the client may retry it unchanged.
     pub(super) abort_reason: Option<AbortReason>,
-    /// The cause of a failure of the server. It is logged and not sent.
+    /// The cause of a server error. It is logged and not sent.
     pub(super) cause: Option<String>,
 }
 
 impl Fault {
-    /// Status 400.
+    /// Creates a client error with status 400.
     pub(super) fn client(code: &'static str, message: impl Into<String>) -> Self {
         Self {
             status: StatusCode::BAD_REQUEST,
@@ -47,7 +47,7 @@ impl Fault {
         }
     }
 
-    /// The same failure of a request that has committed something, or may have.
+    /// Adjusts the message of a 503 for a request that has committed a change, or may have.
     pub(super) fn after_commit(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             MAY_HAVE_TAKEN_EFFECT.clone_into(&mut self.message);

@@ -11,7 +11,7 @@ pub enum SuccessAction {
     Ok,
     /// 201 with an XML document.
     Created,
-    /// 204.
+    /// 204 without a body.
     NoContent,
 }
 

@@ -1,4 +1,4 @@
-//! Every operation of S3, asked for as AWS's SDKs do: what works and what is 501.
+//! Routes every S3 operation as AWS's SDKs request it, and checks which work and which get 501.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +61,7 @@ fn request_of(entry: &Entry) -> (String, Vec<(&'static str, &'static str)>) {
     } else {
         vec![]
     };
-    // The SDKs add the operation's name, which chooses nothing.
+    // The SDKs add the operation's name, which does not select the operation.
     (
         format!("{path}?{}&x-id={}", words.join("&"), entry.name),
         headers,
@@ -108,7 +108,8 @@ fn every_built_operation_has_one_way_to_ask_for_it() {
 fn every_word_of_the_table_is_known_as_a_word() {
     for entry in OPERATIONS {
         for word in entry.words.iter().chain(entry.optional) {
-            // These name one of several things; they come only beside another word.
+            // These parameters identify one of several items, and occur only together with another
+            // sub-resource.
             assert!(
                 WORDS.contains(word) || ["id", "annotationName"].contains(word),
                 "{word} of {}",
@@ -135,7 +136,7 @@ fn a_sub_resource_never_falls_back_to_the_bare_operation() {
                 assert_ne!(
                     Ok(found),
                     bare.map(|name| match name {
-                        // The one word that only narrows what is read.
+                        // The only sub-resource that merely narrows a read.
                         "GetObject" | "HeadObject" if *word == "partNumber" => "",
                         name => name,
                     }),
@@ -198,12 +199,12 @@ fn requests_that_look_like_others_are_refused() {
         ("GET", "/buc?list-type=1", Err(ErrorCode::InvalidArgument)),
         ("GET", "/buc?list-type", Err(ErrorCode::InvalidArgument)),
         ("GET", "/BUC?acl", Err(ErrorCode::InvalidBucketName)),
-        // Encoded words are the same words.
+        // Percent-encoding does not disguise a sub-resource.
         ("DELETE", "/buc?%61cl", NOT_BUILT),
         ("DELETE", "/buc?ACL", NOT_BUILT),
         ("PUT", "/buc/k?UploadId=u&partnumber=1", NOT_BUILT),
         ("DELETE", "/buc?acl=&x-id=DeleteBucket", NOT_BUILT),
-        // Operations that AWS added since, or will.
+        // Operations that AWS has added recently or may add.
         ("DELETE", "/buc?default-storage-class", NOT_BUILT),
         ("PUT", "/buc?default-storage-class", NOT_BUILT),
         ("PUT", "/buc/k?part", NOT_BUILT),
@@ -224,7 +225,7 @@ fn requests_that_look_like_others_are_refused() {
         ("PUT", "/buc/k?user=7&x-amz-signature=s", NOT_BUILT),
         ("DELETE", "/buc/k?version=7&X-Amz-Signature=s", NOT_BUILT),
         ("DELETE", "/buc/k?x-id=GetObject", NOT_BUILT),
-        // What chooses nothing is ignored, as at AWS.
+        // Parameters that select no operation are ignored, as at AWS.
         ("GET", "/buc/k?1418795063", Ok("GetObject")),
         ("GET", "/buc/k?iefix", Ok("GetObject")),
         ("PUT", "/buc/k?user=7&X-Amz-Signature=s", Ok("PutObject")),

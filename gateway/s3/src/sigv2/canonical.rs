@@ -55,7 +55,7 @@ impl<'r> SignedRequest<'r> {
         })
     }
 
-    /// The usual spelling, for the error message.
+    /// Returns the most common form of the string to sign, for the error message.
     pub(super) fn string_to_sign(&self) -> Vec<u8> {
         let query = query_text(&self.parameters, "");
         [
@@ -66,12 +66,12 @@ impl<'r> SignedRequest<'r> {
         .concat()
     }
 
-    /// Whether `is_signed` accepts a string to sign of this request.
+    /// Returns whether `is_signed` accepts any valid form of this request's string to sign.
     pub(super) fn matches(&self, is_signed: impl Fn(&[u8]) -> bool) -> bool {
         self.matches_with(&self.parameters, &is_signed)
     }
 
-    /// A parameter without which the signature would be valid, for the error message.
+    /// Returns a parameter without which the signature would be valid, for the error message.
     pub(super) fn unsigned_parameter(&self, is_signed: impl Fn(&[u8]) -> bool) -> Option<&'r str> {
         let omitted = (0..self.parameters.len()).find(|&index| {
             let mut others = self.parameters.clone();
@@ -117,7 +117,8 @@ fn joined<'v>(values: impl Iterator<Item = &'v HeaderValue>) -> Vec<u8> {
     values.join(&b',')
 }
 
-/// The `x-amz-*` headers and query parameters. A value that is sent in both places counts once.
+/// Collects the `x-amz-*` headers and query parameters. A value that is sent in both places counts
+/// once.
 fn amz_headers(
     head: &Parts,
     query: &Query,
@@ -153,8 +154,9 @@ fn amz_headers(
     Ok(headers)
 }
 
-/// The path as it was sent, after the bucket if the host names one. botocore signs `/bucket/` for
-/// a request to `/bucket`; both name the bucket.
+/// Returns the accepted forms of the path. That is the path as sent, prefixed with the bucket if
+/// the host names one. botocore also signs `/bucket/` for a request to `/bucket`, and both address
+/// the bucket.
 fn paths(head: &Parts, addressing: &Addressing) -> Vec<String> {
     let path = match addressing.bucket_in_host(head) {
         Some(bucket) => format!("/{bucket}{}", head.uri.path()),
@@ -178,7 +180,8 @@ fn parameters(query: &Query) -> Result<Vec<Parameter<'_>>, AuthError> {
     // A link's holder could join two parameters, or split a quoted file name that contains an `&`.
     let joined = parameters.iter().find(|it| hides_parameter(it.value));
     let mut followed = parameters.iter().rev().skip(1);
-    // Without quotes no split shows, so such a name must not come with a parameter that selects other bytes.
+    // A split of an unquoted file name can't be detected, so such a name must not be combined with
+    // `versionId`, which selects other content.
     let has_version = parameters
         .iter()
         .any(|it| it.name.eq_ignore_ascii_case("versionId"));
@@ -217,7 +220,8 @@ fn ends_inside_quotes(value: &str) -> bool {
     is_inside
 }
 
-/// No client signs `list-type`. It selects between two formats of the same listing.
+/// Returns whether a query parameter must be signed. `list-type` is exempt, because no client signs
+/// it and it only selects the format of a listing.
 pub(super) fn is_signed_parameter(name: &str) -> bool {
     let mut names = WORDS.iter().chain(&OTHER_PARAMETERS);
     name != "list-type" && names.any(|known| known.eq_ignore_ascii_case(name))

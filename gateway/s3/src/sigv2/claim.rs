@@ -1,4 +1,4 @@
-//! The key, signature and time that a request with Signature Version 2 states.
+//! Parses the access key, signature and time of a request with Signature Version 2.
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, DATE};
@@ -101,7 +101,8 @@ fn check_skew(date: &str, now_ms: u64) -> Result<(), AuthError> {
     Ok(())
 }
 
-/// Clients write the zone as `GMT`, `+0000` or (rclone) `UTC`.
+/// Parses a date into seconds since 1970. Clients write the zone as `GMT`, `+0000` or (rclone)
+/// `UTC`.
 fn unix_secs(date: &str) -> Option<u64> {
     match OffsetDateTime::parse(&date.replace(" UTC", " GMT"), &Rfc2822) {
         Ok(at) => u64::try_from(at.unix_timestamp()).ok(),

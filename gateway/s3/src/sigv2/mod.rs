@@ -1,8 +1,8 @@
 //! AWS Signature Version 2, in the `Authorization` header, in URLs and in forms.
 //!
-//! Version 2 signs less than Version 4: not the host, not the body, and only some query
-//! parameters. So by default it serves only downloads and forms: see [`Version2`]. A signature
-//! never serves for another operation than the one signed: see `canonical`.
+//! Version 2 signs less than Version 4. It omits the host, the body and most query parameters. By
+//! default it is therefore accepted only for downloads and forms: see [`Version2`]. A signature is
+//! never valid for a different operation than the one signed: see `canonical`.
 //!
 //! Source: "Signing and authenticating REST requests (AWS signature version 2)" in the S3
 //! documentation, and the behaviour of botocore's `HmacV1Auth`.
@@ -33,17 +33,18 @@ use super::sigv4::{AuthError, Authenticated, Credential, Payload, redact};
 /// The requests that may use Signature Version 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version2 {
-    /// None.
+    /// No requests.
     Refused,
-    /// Links that read one object, and forms. boto3 signs them so by default. Its other links lose
-    /// their restrictions in this version: a listing's prefix, an upload's size and conditions.
+    /// Presigned URLs that read one object, and forms. boto3 signs these with Version 2 by default.
+    /// Its other URLs would lose restrictions that this version does not sign: a listing's prefix,
+    /// or an upload's size and conditions.
     DownloadsAndForms,
-    /// All.
+    /// All requests.
     Accepted,
 }
 
 impl Version2 {
-    /// Whether this request may be signed so in its header or its query.
+    /// Returns whether this request may use Version 2 in its header or its query.
     pub(super) fn accepts(self, head: &Parts, addressing: &Addressing) -> bool {
         let reads_object = |it: Route| {
             matches!(
@@ -62,15 +63,16 @@ impl Version2 {
     }
 }
 
-/// Whether a link's `response-content-type` may have been split off the value that is signed before it. Values are
-/// signed unescaped, so the file name `a&response-content-type=text/html` and the two parameters have one signature.
+/// Returns whether a URL's `response-content-type` may have been split off the preceding signed
+/// value. Values are signed unescaped, so the file name `a&response-content-type=text/html` has the
+/// same signature as the two parameters.
 pub(super) fn may_have_forged_type(query: &Query) -> bool {
     const TYPE: &str = "response-content-type";
     let is_before = |name: &str| name < TYPE && canonical::is_signed_parameter(name);
     query.has("AWSAccessKeyId") && query.has(TYPE) && query.iter().any(|(name, _)| is_before(name))
 }
 
-/// The access key that a request with Signature Version 2 names.
+/// Returns the access key that a request with Signature Version 2 names.
 pub(super) fn claimed_access_key(head: &Parts) -> Option<String> {
     let query = query_of(head).ok()?;
     Some(Claim::of(&head.headers, &query).ok()?.access_key.to_owned())
@@ -122,7 +124,7 @@ pub(super) fn verify_policy(
     Ok(Arc::clone(&credential.identity))
 }
 
-/// Compares in constant time.
+/// Verifies a signature in constant time.
 fn is_signature_of(text: &[u8], signature: &str, credential: &Credential) -> bool {
     let mut mac = Hmac::<Sha1>::new_from_slice(credential.secret.expose().as_bytes())
         .expect("HMAC takes a key of any length");

@@ -1,4 +1,5 @@
-//! AWS's documented examples, URLs and a form signed by botocore 1.43, and changed requests.
+//! Tests with AWS's documented examples, URLs and a form signed by botocore 1.43, and tampered
+//! requests.
 
 use std::assert_matches;
 
@@ -41,7 +42,7 @@ fn in_header(method: &str, target: &str, headers: &[(&str, &str)], signature: &s
     )
 }
 
-/// Valid for an hour from `NOW_MS`.
+/// Builds a presigned request that is valid for an hour from `NOW_MS`.
 fn in_url(method: &str, target: &str, headers: &[(&str, &str)], signature: &str) -> Parts {
     let target =
         format!("{target}&AWSAccessKeyId={ACCESS_KEY}&Signature={signature}&Expires=1175027802");
@@ -58,7 +59,7 @@ fn verify_at(now_ms: u64, head: &Parts) -> Result<(), AuthError> {
         .map(drop)
 }
 
-/// The name of the error's variant.
+/// Returns the name of the error variant with which the request is refused.
 fn refusal(now_ms: u64, head: &Parts) -> String {
     let error = format!("{:?}", verify_at(now_ms, head).unwrap_err());
     error

@@ -1,35 +1,38 @@
-//! The canonical request: the one form of a request that both sides sign.
+//! Builds the canonical request, the normalized form of a request that both client and server sign.
 //!
-//! Path and query are decoded once and encoded again with S3's own set (everything but letters,
-//! digits and `-._~`, and in a path `/`), so that a client that sends `%7E` or `!` signs the same
-//! as one that sends `~` or `%21`. Nothing is normalised: `//`, `.` and `..` are bytes of a key.
-//! Header values lose outer spaces, and inner runs of spaces become one; a header that is sent
-//! several times is joined with commas. Signers disagree about tabs: see [`Tabs`].
+//! The path and query are decoded once and re-encoded by S3's rules, which escape everything except
+//! letters, digits, `-._~`, and `/` in a path. A client that sends `%7E` or `!` therefore signs the
+//! same text as one that sends `~` or `%21`. Path segments are not normalised: `//`, `.` and `..`
+//! are ordinary parts of a key.
+//!
+//! Header values are trimmed, and inner runs of spaces become one space. The values of a repeated
+//! header are joined with commas. Signers disagree about tabs: see [`Tabs`].
 
 use std::borrow::Cow;
 
 use http::{HeaderMap, Method};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
-/// All but RFC 3986's unreserved characters.
+/// The characters to escape: all except RFC 3986's unreserved characters.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-/// As [`QUERY`], but a slash separates.
+/// As [`QUERY`], but slashes are not escaped.
 const PATH: &AsciiSet = &QUERY.remove(b'/');
 
 /// How a signer treats the tabs in a header's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tabs {
-    /// Like letters, as AWS's signer for Rust does.
+    /// Tabs are preserved, as in AWS's signer for Rust.
     Kept,
-    /// Like spaces, as botocore does.
+    /// Tabs are treated as spaces, as in botocore.
     Folded,
 }
 
-/// A path as S3 signs it. `raw` is as it came over the wire: still encoded, never normalised.
+/// Returns a path in its canonical encoding. `raw` is the path as received, still encoded and not
+/// normalised.
 #[must_use]
 pub fn encode_path(raw: &str) -> String {
     let decoded: Cow<'_, [u8]> = percent_decode_str(raw).into();
@@ -38,14 +41,14 @@ pub fn encode_path(raw: &str) -> String {
     encoded
 }
 
-/// A query name or value as S3 signs it. `decoded` is its bytes.
+/// Returns the canonical encoding of a decoded query name or value.
 #[must_use]
 pub fn encode_query_component(decoded: &[u8]) -> String {
     percent_encode(decoded, QUERY).to_string()
 }
 
-/// Names and values of a query, decoded, in the order in which they came. A `+` is a space, as it
-/// is to every signer that parses its query as a form (the official one does); a plus is `%2B`. A
+/// Decodes the names and values of a query, in request order. A `+` is a space, as it is for every
+/// signer that parses its query as a form, including the official one. A literal plus is `%2B`. A
 /// name without `=` has an empty value.
 #[must_use]
 pub fn decode_query(raw: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -59,7 +62,7 @@ pub fn decode_query(raw: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
         .collect()
 }
 
-/// The canonical query: all parameters but the signature itself, encoded, then sorted.
+/// Returns the canonical query: all parameters except the signature, encoded and then sorted.
 pub(super) fn canonical_query(parameters: &[(Vec<u8>, Vec<u8>)]) -> String {
     let mut encoded: Vec<(String, String)> = parameters
         .iter()
@@ -74,7 +77,7 @@ pub(super) fn canonical_query(parameters: &[(Vec<u8>, Vec<u8>)]) -> String {
     pairs.join("&")
 }
 
-/// The value of header `name` as it is signed: all its lines, each trimmed, joined with commas.
+/// Appends the canonical value of header `name`: all its values, trimmed and joined with commas.
 fn append_header_value(into: &mut Vec<u8>, headers: &HeaderMap, name: &str, tabs: Tabs) {
     for (line, value) in headers.get_all(name).iter().enumerate() {
         if line > 0 {
@@ -96,7 +99,7 @@ fn append_with_spaces_folded(into: &mut Vec<u8>, value: &[u8], tabs: Tabs) {
     }
 }
 
-/// The canonical request. `signed_headers` are lower-case, sorted and without repeats.
+/// Builds the canonical request. `signed_headers` must be lower-case, sorted and unique.
 pub(super) fn canonical_request(
     method: &Method,
     raw_path: &str,
@@ -128,7 +131,7 @@ pub(super) fn canonical_request(
     request
 }
 
-/// The one parameter that can't be part of what it signs.
+/// The only parameter that the signature does not cover.
 const SIGNATURE_PARAMETER: &[u8] = b"X-Amz-Signature";
 
 #[cfg(test)]

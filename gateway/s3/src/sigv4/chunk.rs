@@ -1,7 +1,8 @@
-//! Signatures of chunks, each chained to the one before it, the first to the request's.
+//! Verifies chunk signatures. Each is chained to the previous one, and the first to the request's
+//! signature.
 //!
-//! Because of the chain a chunk can't be dropped, repeated or moved, and because the last chunk is
-//! empty and signed too, nothing can be cut off or appended.
+//! The chain prevents dropping, repeating or reordering chunks. The final chunk is empty and also
+//! signed, which prevents truncating or extending the body.
 
 use super::key::{SigningContext, sha256_hex};
 
@@ -13,14 +14,14 @@ pub struct ChunkSigner {
 }
 
 impl ChunkSigner {
-    /// Starts at the request's own signature.
+    /// Starts the chain at the request's own signature.
     #[must_use]
     pub fn new(context: SigningContext) -> Self {
         let previous = context.seed_signature.clone();
         Self { context, previous }
     }
 
-    /// Whether `signature` is that of the next chunk, whose data hashes to `data_sha256`.
+    /// Returns whether `signature` is valid for the next chunk, whose data hashes to `data_sha256`.
     #[must_use]
     pub fn verify_chunk(&mut self, data_sha256: &[u8; 32], signature: &str) -> bool {
         let to_sign = format!(
@@ -34,7 +35,8 @@ impl ChunkSigner {
         self.advance(&to_sign, signature)
     }
 
-    /// Whether `signature` is that of the trailer, given as `name:value\n` lines in their order.
+    /// Returns whether `signature` is valid for the trailer, which is given as `name:value\n` lines
+    /// in order.
     #[must_use]
     pub fn verify_trailer(&mut self, canonical_trailer: &[u8], signature: &str) -> bool {
         let to_sign = format!(

@@ -1,4 +1,4 @@
-//! What a request says about its signer, before anything is verified.
+//! Extracts the signer that a request claims, before anything is verified.
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -8,15 +8,15 @@ use super::header::{self, Claim};
 use super::query;
 use crate::sigv2;
 
-/// Whether the request carries any part of a signature. A request without one is anonymous; a
-/// request with a broken one is refused, never treated as anonymous.
+/// Returns whether the request carries any part of a signature. A request without one is anonymous.
+/// A request with a malformed signature is refused, and is never treated as anonymous.
 #[must_use]
 pub fn is_signed(head: &Parts) -> bool {
     head.headers.contains_key(AUTHORIZATION)
         || query::claims(&decode_query(head.uri.query().unwrap_or_default()))
 }
 
-/// The access key that the request names, in either version of the signature.
+/// Returns the access key that the request names, in either signature version.
 #[must_use]
 pub fn claimed_access_key(head: &Parts) -> Option<String> {
     if let Some(access_key) = header::access_key(&head.headers) {
@@ -28,7 +28,7 @@ pub fn claimed_access_key(head: &Parts) -> Option<String> {
     }
 }
 
-/// The service in the request's credential scope, such as `s3` or `iam`.
+/// Returns the service in the request's credential scope, such as `s3` or `iam`.
 #[must_use]
 pub fn claimed_service(head: &Parts) -> Option<String> {
     claim(head).map(|claim| claim.scope.service)

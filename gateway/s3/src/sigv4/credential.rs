@@ -1,4 +1,4 @@
-//! Where secrets come from: a store that is asked for one access key.
+//! Credentials, and the store in which they are looked up by access key.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use holdfast_identity::Identity;
 pub struct SecretKey(String);
 
 impl SecretKey {
-    /// Takes the secret as its owner knows it.
+    /// Wraps a plaintext secret.
     #[must_use]
     pub fn new(secret: impl Into<String>) -> Self {
         Self(secret.into())
     }
 
-    /// The secret that the share link `id` is signed with. Releases that would not check whether the link was revoked
-    /// don't derive it, so they refuse the link.
+    /// Derives the secret that signs the share link `id`. Releases that don't check for revoked
+    /// links don't derive it either, so they refuse the link.
     #[must_use]
     pub fn for_share(&self, id: &str) -> Self {
         Self(format!("{}\nshare {id}", self.0))
@@ -35,32 +35,33 @@ impl fmt::Debug for SecretKey {
     }
 }
 
-/// What the store knows of an access key.
+/// The secret and the identity of an access key.
 #[derive(Debug, Clone)]
 pub struct Credential {
-    /// The secret that its requests are signed with.
+    /// The secret that signs the key's requests.
     pub secret: SecretKey,
     /// The owner of the key and its policies. Authentication only passes it on.
     pub identity: Arc<Identity>,
 }
 
-/// The store could not be asked. The request may be sent again.
+/// The credential store is unavailable. The request may be retried.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("credentials can't be read: {reason}")]
 pub struct CredentialStoreError {
-    /// What went wrong, for the log.
+    /// The cause, for the log.
     pub reason: String,
     /// Whether the client is shown the reason too.
     pub is_public: bool,
 }
 
-/// Knows the secrets.
+/// A source of credentials.
 #[async_trait]
 pub trait CredentialStore: Send + Sync + 'static {
-    /// The credential of `access_key`; `None` if there is no such key, it is disabled, or `token` is not its session token.
+    /// Returns the credential of `access_key`. Returns `None` if the key does not exist, is
+    /// disabled, or `token` is not its session token.
     ///
     /// # Errors
-    /// If it can't be known now.
+    /// If the store is currently unavailable.
     async fn credential(
         &self,
         access_key: &str,

@@ -1,17 +1,18 @@
-//! Why a request was not authenticated, in AWS's terms.
+//! Authentication errors, and their mapping to AWS's error codes.
 
 use holdfast_model::timestamp::Timestamp;
 
 use super::credential::CredentialStoreError;
 use crate::error::{ErrorCode, S3Error};
 
-/// Why a request was not authenticated. Its words go to the client; they hold no secret.
+/// The reason why a request was not authenticated. The message is sent to the client and contains
+/// no secret.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AuthError {
     /// The request is not signed.
     #[error("Access Denied")]
     Anonymous,
-    /// Both the header and the query (or two headers) claim to authenticate.
+    /// The request is signed both in the header and in the query, or in two headers.
     #[error(
         "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature \
          query string parameter or the Authorization header should be specified"
@@ -25,7 +26,7 @@ pub enum AuthError {
          S3 requests, start the server with --signature-v2."
     )]
     SignatureV2,
-    /// A request with Signature Version 2 that can't be read, or could be read in two ways.
+    /// A request with Signature Version 2 is malformed or ambiguous.
     #[error("{0}")]
     Version2Malformed(String),
     /// The signature is valid only without a query parameter that selects the operation.
@@ -34,98 +35,100 @@ pub enum AuthError {
          AWS4-HMAC-SHA256 for this request."
     )]
     ParameterNotSigned(String),
-    /// A URL with Signature Version 2 came too late.
+    /// A URL with Signature Version 2 has expired.
     #[error("Request has expired")]
     Version2Expired {
-        /// Its `Expires`, in milliseconds since 1970.
+        /// The URL's `Expires`, in milliseconds since 1970.
         expires_ms: u64,
-        /// Our time, in milliseconds since 1970.
+        /// The server's time, in milliseconds since 1970.
         server_time_ms: u64,
     },
     /// Signed chunks in a request that has no Signature Version 4 to chain them to.
     #[error("A body with signed chunks requires a request that is signed with AWS4-HMAC-SHA256.")]
     ChunksNeedVersion4,
-    /// Signature Version 4A or another algorithm of AWS that is not built.
+    /// Signature Version 4A, or another AWS algorithm that is not implemented.
     #[error("The signature algorithm `{0}` is not implemented. Please use AWS4-HMAC-SHA256.")]
     AlgorithmNotImplemented(String),
-    /// An `Authorization` header of another kind.
+    /// The `Authorization` header has an unknown scheme.
     #[error("Unsupported Authorization Type")]
     UnsupportedType,
-    /// The `Authorization` header can't be read, or its scope is not ours.
+    /// The `Authorization` header is malformed, or its credential scope is wrong.
     #[error("The authorization header is malformed; {reason}")]
     HeaderMalformed {
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
-        /// The region it should name, where that is what is wrong.
+        /// The correct region, if the region is wrong.
         expected_region: Option<String>,
     },
-    /// The query parameters of a presigned request can't be read, or their scope is not ours.
+    /// The query parameters of a presigned request are malformed, or their credential scope is
+    /// wrong.
     #[error("{reason}")]
     QueryMalformed {
-        /// What is wrong with them.
+        /// A description of the problem.
         reason: String,
-        /// The region they should name, where that is what is wrong.
+        /// The correct region, if the region is wrong.
         expected_region: Option<String>,
     },
-    /// A field by which a form is signed is missing or can't be read, or its scope is not ours.
+    /// A signature field of a form is missing or malformed, or its credential scope is wrong.
     #[error("{reason}")]
     FormMalformed {
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
         /// The field's name.
         field: &'static str,
-        /// What it says.
+        /// The field's value.
         value: String,
-        /// The region it should name, where that is what is wrong.
+        /// The correct region, if the region is wrong.
         expected_region: Option<String>,
     },
-    /// Neither `x-amz-date` nor `Date` says when the request was signed.
+    /// The request has no valid `x-amz-date` or `Date`.
     #[error("AWS authentication requires a valid Date or x-amz-date header")]
     DateMissing,
-    /// It was signed too long ago, or in the future.
+    /// The request's date is too far in the past or the future.
     #[error("The difference between the request time and the current time is too large.")]
     TimeTooSkewed {
-        /// When it says it was signed, as it says it.
+        /// The request's date, as the client wrote it.
         request_time: String,
-        /// Our time, in milliseconds since 1970.
+        /// The server's time, in milliseconds since 1970.
         server_time_ms: u64,
-        /// How far apart they may be.
+        /// The maximum allowed difference in milliseconds.
         max_skew_ms: u64,
     },
-    /// A presigned request came too late.
+    /// A presigned request has expired.
     #[error("Request has expired")]
     Expired {
-        /// How long it was good for.
+        /// The validity period in seconds.
         expires_secs: u64,
-        /// When it stopped being good, in seconds since 1970.
+        /// The expiry time, in seconds since 1970.
         expired_at_secs: u64,
-        /// Our time, in milliseconds since 1970.
+        /// The server's time, in milliseconds since 1970.
         server_time_ms: u64,
     },
-    /// A presigned request came before it was signed.
+    /// A presigned request is dated in the future.
     #[error("Request is not valid yet")]
     NotYetValid,
-    /// Headers that must be signed are there and are not.
+    /// The request has unsigned headers that must be signed.
     #[error("There were headers present in the request which were not signed")]
     HeadersNotSigned {
         /// Their names, joined with `, `.
         headers: String,
     },
-    /// No such key, or it is disabled.
+    /// The access key does not exist or is disabled.
     #[error("The AWS Access Key Id you provided does not exist in our records.")]
     UnknownAccessKey {
-        /// The key.
+        /// The access key that the request names.
         access_key: String,
     },
-    /// It was signed with another secret, or changed after it was signed.
+    /// The request was signed with a different secret, or was changed after signing.
     #[error(
         "The request signature we calculated does not match the signature you provided. Check \
          your key and signing method."
     )]
     SignatureMismatch {
-        /// The key it claims.
+        /// The access key that the request names.
         access_key: String,
-        /// The texts that the server signed, without secrets, by the name of their element in the error.
+        /// The texts that the server signed, with secrets removed, each with the name of its
+        /// element in the error document.
         signed: Vec<(&'static str, String)>,
     },
     /// The token does not belong to the access key, or the session was revoked.
@@ -137,17 +140,17 @@ pub enum AuthError {
     /// The session has expired.
     #[error("The provided token has expired.")]
     ExpiredToken,
-    /// `x-amz-content-sha256` is not there.
+    /// `x-amz-content-sha256` is missing.
     #[error("Missing required header for this request: x-amz-content-sha256")]
     ContentSha256Missing,
-    /// `x-amz-content-sha256` is none of the values that it may have.
+    /// `x-amz-content-sha256` has an invalid value.
     #[error(
         "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD, \
          STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, STREAMING-UNSIGNED-PAYLOAD-TRAILER or a \
          valid sha256 value."
     )]
     ContentSha256Invalid,
-    /// The secrets can't be read now.
+    /// The credential store is unavailable.
     #[error(transparent)]
     Store(#[from] CredentialStoreError),
 }

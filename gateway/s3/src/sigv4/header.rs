@@ -1,4 +1,5 @@
-//! The `Authorization` header: `AWS4-HMAC-SHA256 Credential=.., SignedHeaders=.., Signature=..`.
+//! Parses the `Authorization` header:
+//! `AWS4-HMAC-SHA256 Credential=.., SignedHeaders=.., Signature=..`.
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -7,29 +8,29 @@ use super::error::AuthError;
 use super::key::ALGORITHM;
 use super::scope::{AmzDate, CredentialScope, parse_credential, split_credential};
 
-/// What a request claims of itself, wherever it says so.
+/// The unverified signature fields of a request, from its header, query or form.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) access_key: String,
     pub(super) scope: CredentialScope,
-    /// Lower-case, sorted, without repeats.
+    /// Lower-case, sorted and unique.
     pub(super) signed_headers: Vec<String>,
     pub(super) signature: String,
     pub(super) date: AmzDate,
 }
 
-/// Reads the claim of the one `Authorization` header.
+/// Parses the `Authorization` header, of which there must be exactly one.
 pub(super) fn parse(headers: &HeaderMap) -> Result<Claim, AuthError> {
     parse_fields(fields(headers)?, signed_at(headers)?)
 }
 
-/// The access key that [`parse`] returns if it succeeds, at a fraction of the cost.
+/// Returns the access key that [`parse`] would return on success, at a fraction of the cost.
 pub(super) fn access_key(headers: &HeaderMap) -> Option<&str> {
     let [credential, ..] = split_fields(fields(headers).ok()?).ok()?;
     Some(split_credential(credential?)?[0])
 }
 
-/// The header's text after the algorithm.
+/// Returns the header's text after the algorithm.
 fn fields(headers: &HeaderMap) -> Result<&str, AuthError> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else {
@@ -50,7 +51,7 @@ fn fields(headers: &HeaderMap) -> Result<&str, AuthError> {
     Ok(fields)
 }
 
-/// The values of `Credential`, `SignedHeaders` and `Signature`.
+/// Returns the values of `Credential`, `SignedHeaders` and `Signature`.
 fn split_fields(fields: &str) -> Result<[Option<&str>; 3], AuthError> {
     let (mut credential, mut signed_headers, mut signature) = (None, None, None);
     for field in fields.split(',') {
@@ -93,7 +94,7 @@ fn parse_fields(fields: &str, date: AmzDate) -> Result<Claim, AuthError> {
     })
 }
 
-/// Names of signed headers from `host;x-amz-date`.
+/// Parses a list of signed headers such as `host;x-amz-date`.
 pub(super) fn parse_signed_headers(text: &str) -> Result<Vec<String>, &'static str> {
     let mut names: Vec<String> = text.split(';').map(str::to_owned).collect();
     if names
@@ -107,7 +108,7 @@ pub(super) fn parse_signed_headers(text: &str) -> Result<Vec<String>, &'static s
     Ok(names)
 }
 
-/// When the request was signed: `x-amz-date`, else `Date`.
+/// Returns the time of signing, from `x-amz-date` or else from `Date`.
 fn signed_at(headers: &HeaderMap) -> Result<AmzDate, AuthError> {
     let text = |name: &str| {
         headers

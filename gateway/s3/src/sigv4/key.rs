@@ -1,4 +1,4 @@
-//! Signing keys and the two signatures made with them: of a request, and of a chunk.
+//! Signing keys, which sign both requests and chunks.
 
 use std::fmt::{self, Write as _};
 
@@ -9,12 +9,12 @@ use subtle::ConstantTimeEq;
 use super::credential::SecretKey;
 use super::scope::{AmzDate, CredentialScope};
 
-/// The key that a scope's requests are signed with, derived from the secret. Never printed.
+/// The signing key of one credential scope, derived from the secret. Never printed.
 #[derive(Clone)]
 pub struct SigningKey([u8; 32]);
 
 impl SigningKey {
-    /// HMAC chain over day, region, service and terminator.
+    /// Derives the key by an HMAC chain over day, region, service and terminator.
     #[must_use]
     pub fn derive(secret: &SecretKey, scope: &CredentialScope) -> Self {
         let first = hmac_sha256(["AWS4", secret.expose()].concat().as_bytes(), &scope.day);
@@ -23,14 +23,13 @@ impl SigningKey {
         Self(hmac_sha256(&service, "aws4_request"))
     }
 
-    /// The signature of `string_to_sign`: 64 lower-case hexadecimal digits.
+    /// Returns the signature of `string_to_sign` as 64 lower-case hexadecimal digits.
     #[must_use]
     pub fn sign(&self, string_to_sign: &str) -> String {
         hex::encode(hmac_sha256(&self.0, string_to_sign))
     }
 
-    /// Whether `signature` is that of `string_to_sign`, in a time that does not depend on where
-    /// they differ.
+    /// Returns whether `signature` is valid for `string_to_sign`. Compares in constant time.
     #[must_use]
     pub fn verify(&self, string_to_sign: &str, signature: &str) -> bool {
         let own = hex_digits(hmac_sha256(&self.0, string_to_sign));
@@ -44,20 +43,20 @@ impl fmt::Debug for SigningKey {
     }
 }
 
-/// All that is needed to check the signatures that follow the request's own: those of its chunks.
+/// The state needed to verify the signatures of a request's chunks.
 #[derive(Debug, Clone)]
 pub struct SigningContext {
     /// The key of the request's scope.
     pub key: SigningKey,
     /// When the request was signed.
     pub date: AmzDate,
-    /// What the key is good for.
+    /// The request's credential scope.
     pub scope: CredentialScope,
-    /// The request's signature: the first chunk's is chained to it.
+    /// The request's signature, to which the first chunk's signature is chained.
     pub seed_signature: String,
 }
 
-/// What is signed for a request.
+/// Builds the string to sign for a request.
 pub(super) fn string_to_sign(
     date: AmzDate,
     scope: &CredentialScope,
@@ -86,5 +85,5 @@ fn hmac_sha256(key: &[u8], message: &str) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-/// The one algorithm that is accepted.
+/// The only accepted algorithm.
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";

@@ -1,4 +1,5 @@
-//! The signing keys of recent requests. Deriving one takes more hashing than the rest of a signature's check.
+//! Caches the signing keys of recent requests. Deriving a key takes more hashing than the rest of a
+//! signature check.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -7,14 +8,15 @@ use super::credential::SecretKey;
 use super::key::SigningKey;
 use super::scope::CredentialScope;
 
-/// Access keys for each thread. A full cache is emptied.
+/// Number of access keys cached per thread. A full cache is emptied.
 const CAPACITY: usize = 256;
 
 thread_local! {
     static RECENT: RefCell<HashMap<String, (SecretKey, CredentialScope, SigningKey)>> = RefCell::default();
 }
 
-/// [`SigningKey::derive`]. `secret` is the current one of `access_key`, so a replaced secret is never accepted.
+/// A cached [`SigningKey::derive`]. `secret` is the current secret of `access_key`, so a key
+/// derived from a replaced secret is never used.
 pub(super) fn signing_key(
     access_key: &str,
     secret: &SecretKey,

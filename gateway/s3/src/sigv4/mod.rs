@@ -1,15 +1,14 @@
-//! Who sent this request: AWS Signature Version 4, in the header and in the query.
+//! Authenticates requests with AWS Signature Version 4, in the header or in the query.
 //!
-//! Promises that an [`Authenticated`] request was signed with the secret of its access key, for
-//! this service and region, within the allowed time, and that no `x-amz-*` header and no query
-//! parameter was added after it was signed. What the key may do is for others to decide; that the
-//! body is the one that was signed is enforced by `body`, which is given the [`PayloadMode`] and
-//! the [`SigningContext`] from here.
+//! An [`Authenticated`] request was signed with the secret of its access key, for this service and
+//! region, and within the allowed time. No `x-amz-*` header or query parameter was added after
+//! signing. Authorization happens elsewhere. The `body` module verifies that the body is the one
+//! that was signed, using the [`PayloadMode`] and the [`SigningContext`] from this module.
 //!
-//! [`Verifier`] hands Signature Version 2 to `sigv2`, as far as [`Version2`] accepts it.
+//! [`Verifier`] passes Signature Version 2 to `sigv2`, for the requests that [`Version2`] accepts.
 //!
-//! Source: "Authenticating Requests (AWS Signature Version 4)" in the S3 API reference, whose
-//! published vectors are tests here, as is the official signer.
+//! Source: "Authenticating Requests (AWS Signature Version 4)" in the S3 API reference. The tests
+//! use its published vectors and the official signer.
 
 mod canonical;
 mod chunk;

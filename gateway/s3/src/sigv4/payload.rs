@@ -1,4 +1,4 @@
-//! What `x-amz-content-sha256` says of the body.
+//! Parses `x-amz-content-sha256`, which declares how the body is framed and signed.
 
 use http::HeaderMap;
 
@@ -16,7 +16,8 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// The payload of a request without Signature Version 4. A declared hash is still verified.
+    /// Returns the payload of a request without Signature Version 4. A declared hash is still
+    /// verified.
     ///
     /// # Errors
     /// As [`PayloadMode::parse`]; [`AuthError::ChunksNeedVersion4`] for signed chunks.
@@ -42,7 +43,7 @@ impl From<&Authenticated> for Payload {
     }
 }
 
-/// The one value of `x-amz-content-sha256`.
+/// Returns the value of `x-amz-content-sha256`. Several values are an error.
 pub(super) fn declared_hash(headers: &HeaderMap) -> Result<Option<&str>, AuthError> {
     let mut values = headers.get_all("x-amz-content-sha256").iter();
     match (values.next(), values.next()) {
@@ -55,23 +56,23 @@ pub(super) fn declared_hash(headers: &HeaderMap) -> Result<Option<&str>, AuthErr
     }
 }
 
-/// How the body is sent, and what of it is signed.
+/// How the body is framed and signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PayloadMode {
-    /// As it is; it hashes to this.
+    /// A plain body with this SHA-256 hash.
     Signed([u8; 32]),
-    /// As it is; not signed.
+    /// A plain, unsigned body.
     Unsigned,
-    /// In chunks, each signed.
+    /// Signed chunks.
     SignedChunks,
-    /// In chunks, each signed, with a signed trailer.
+    /// Signed chunks with a signed trailer.
     SignedChunksTrailer,
-    /// In chunks, not signed, with a trailer that holds a checksum.
+    /// Unsigned chunks with a trailer that holds a checksum.
     UnsignedChunksTrailer,
 }
 
 impl PayloadMode {
-    /// Reads the header's value.
+    /// Parses the header's value.
     ///
     /// # Errors
     /// [`AuthError::AlgorithmNotImplemented`] for the modes of SigV4A,
@@ -96,7 +97,7 @@ impl PayloadMode {
         Some(Self::Signed(hash))
     }
 
-    /// Whether the body is framed as `aws-chunked`.
+    /// Returns whether the body is framed as `aws-chunked`.
     #[must_use]
     pub const fn is_chunked(self) -> bool {
         matches!(
@@ -105,7 +106,7 @@ impl PayloadMode {
         )
     }
 
-    /// Whether a trailer follows the last chunk.
+    /// Returns whether a trailer follows the last chunk.
     #[must_use]
     pub const fn has_trailer(self) -> bool {
         matches!(

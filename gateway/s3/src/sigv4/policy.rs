@@ -1,4 +1,4 @@
-//! The signature of a form: of its policy's text, with the key of its scope.
+//! Verifies the signature of a form upload, which covers the text of its policy.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use super::scope::{AmzDate, parse_credential};
 use super::verify::Verifier;
 use crate::sigv2;
 
-/// What a form says of its signature.
+/// The unverified signature fields of a form.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PolicyClaim<'f> {
-    /// The policy, in Base64, as it was sent: that is what is signed.
+    /// The policy in Base64, exactly as sent. This text is what the signature covers.
     pub policy: Option<&'f str>,
     /// `x-amz-algorithm`.
     pub algorithm: Option<&'f str>,
@@ -34,12 +34,12 @@ pub struct PolicyClaim<'f> {
 }
 
 impl Verifier {
-    /// Checks a form's signature and returns its signer. `credential` is that of
+    /// Verifies a form's signature and returns its signer. `credential` is that of
     /// [`PolicyClaim::access_key`], or `None` if that key is unknown, disabled or expired. The
-    /// policy states when the form expires; its date does not matter.
+    /// form's date is not checked, because the policy has its own expiry.
     ///
     /// # Errors
-    /// Why it is not authenticated; [`AuthError::Anonymous`] where it does not claim to be.
+    /// The reason why authentication failed, or [`AuthError::Anonymous`] if the form is not signed.
     pub fn verify_form(
         &self,
         form: PolicyClaim<'_>,
@@ -95,7 +95,8 @@ impl Verifier {
 }
 
 impl PolicyClaim<'_> {
-    /// Whether the form has a policy or any field of a signature. If not, its sender is anonymous.
+    /// Returns whether the form has a policy or any signature field. If not, its sender is
+    /// anonymous.
     #[must_use]
     pub fn is_signed(&self) -> bool {
         *self != Self::default()
@@ -105,7 +106,7 @@ impl PolicyClaim<'_> {
         self.signature.is_none() && (self.access_key_v2.is_some() || self.signature_v2.is_some())
     }
 
-    /// The access key that the form names, before anything is verified.
+    /// Returns the access key that the form names, before anything is verified.
     #[must_use]
     pub fn access_key(&self) -> Option<String> {
         if self.is_version_2() {
@@ -135,7 +136,7 @@ fn claim(form: PolicyClaim<'_>) -> Result<Claim, AuthError> {
     })
 }
 
-/// The value of a field that a signed form must have.
+/// Returns the value of a field that a signed form must have.
 fn required<'f>(field: &'static str, value: Option<&'f str>) -> Result<&'f str, AuthError> {
     value.ok_or_else(|| {
         let reason = format!(

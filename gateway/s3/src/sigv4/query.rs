@@ -1,4 +1,4 @@
-//! Presigned requests: the claim is in `X-Amz-*` query parameters.
+//! Parses presigned requests, whose signature is in `X-Amz-*` query parameters.
 
 use super::error::AuthError;
 use super::header::{Claim, parse_signed_headers};
@@ -6,7 +6,7 @@ use super::key::ALGORITHM;
 use super::scope::{AmzDate, parse_credential};
 use super::verify::MAX_PRESIGN_SECS;
 
-/// A claim made in the query.
+/// The unverified signature fields of a presigned request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Presigned {
     pub(super) claim: Claim,
@@ -18,7 +18,7 @@ pub(super) struct Presigned {
 /// Query parameters, decoded.
 pub(super) type Parameters = [(Vec<u8>, Vec<u8>)];
 
-/// Whether the query claims to authenticate, by any version of the signature.
+/// Returns whether the query has a signature parameter of either version.
 pub(super) fn claims(parameters: &Parameters) -> bool {
     let names: [&[u8]; 5] = [
         b"X-Amz-Algorithm",
@@ -32,7 +32,7 @@ pub(super) fn claims(parameters: &Parameters) -> bool {
         .any(|(name, _)| names.contains(&name.as_slice()))
 }
 
-/// Reads the claim.
+/// Parses the signature parameters.
 pub(super) fn parse(parameters: &Parameters) -> Result<Presigned, AuthError> {
     let algorithm = optional(parameters, "X-Amz-Algorithm")?;
     match algorithm.as_deref() {
@@ -79,7 +79,7 @@ pub(super) fn parse(parameters: &Parameters) -> Result<Presigned, AuthError> {
 }
 
 fn parse_expires(text: &str) -> Result<u64, AuthError> {
-    // `u64::from_str` takes a leading plus.
+    // `u64::from_str` would accept a leading plus.
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(malformed("X-Amz-Expires should be a number"));
     }
@@ -96,7 +96,7 @@ fn required(parameters: &Parameters, name: &str) -> Result<String, AuthError> {
     optional(parameters, name)?.ok_or_else(incomplete)
 }
 
-/// The one value of a parameter. Two values could be read two ways, so they are refused.
+/// Returns the single value of a parameter. Several values would be ambiguous, so they are refused.
 fn optional(parameters: &Parameters, name: &str) -> Result<Option<String>, AuthError> {
     let mut values = parameters
         .iter()

@@ -7,7 +7,8 @@ use crate::head::is_hoisted;
 
 const HIDDEN: &str = "(hidden)";
 
-/// The canonical request of Version 4: method, path, query, a line for each header, and three lines without a colon.
+/// Redacts a canonical request of Version 4. Its lines are the method, the path, the query, one for
+/// each header, and three without a colon.
 pub(super) fn canonical_request(text: &[u8]) -> String {
     map_lines(text, |index, line| match index {
         0 | 1 => line.to_owned(),
@@ -19,7 +20,7 @@ pub(super) fn canonical_request(text: &[u8]) -> String {
     })
 }
 
-/// The string to sign of Version 2, which names only `x-amz-*` headers.
+/// Redacts a string to sign of Version 2, which names only `x-amz-*` headers.
 pub(crate) fn version_2(text: &[u8]) -> String {
     map_lines(text, |_, line| hide_value(line, ':', is_secret))
 }

@@ -1,4 +1,4 @@
-//! When and for what a request was signed: `20130524/us-east-1/s3/aws4_request`.
+//! The date and credential scope of a signature, such as `20130524/us-east-1/s3/aws4_request`.
 
 use std::fmt;
 
@@ -12,15 +12,15 @@ const RFC_7231: &[BorrowedFormatItem<'_>] = format_description!(
     "[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT"
 );
 
-/// A moment as SigV4 writes it, `20130524T000000Z`: to the second, in UTC.
+/// A timestamp in SigV4's format, `20130524T000000Z`: whole seconds in UTC.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct AmzDate(OffsetDateTime);
 
 impl AmzDate {
-    /// Reads `20130524T000000Z`.
+    /// Parses `20130524T000000Z`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        // The format alone would take a signed year of more digits.
+        // The format alone would accept a signed year with more digits.
         if text.len() != 16 {
             return None;
         }
@@ -29,7 +29,7 @@ impl AmzDate {
             .map(|at| Self(at.assume_utc()))
     }
 
-    /// Reads a `Date` header: `Fri, 24 May 2013 00:00:00 GMT`.
+    /// Parses a `Date` header: `Fri, 24 May 2013 00:00:00 GMT`.
     #[must_use]
     pub fn parse_http_date(text: &str) -> Option<Self> {
         PrimitiveDateTime::parse(text, RFC_7231)
@@ -37,19 +37,19 @@ impl AmzDate {
             .map(|at| Self(at.assume_utc()))
     }
 
-    /// The moment `secs` seconds after 1970 began; that beginning itself for a number beyond the year 9999.
+    /// Converts seconds since 1970. A time beyond the year 9999 becomes the start of 1970.
     pub(super) fn from_unix_secs(secs: u64) -> Self {
         let at = OffsetDateTime::from_unix_timestamp(secs.cast_signed());
         Self(at.unwrap_or(OffsetDateTime::UNIX_EPOCH))
     }
 
-    /// Seconds since 1970; 0 for anything before.
+    /// Returns the seconds since 1970, or 0 for an earlier time.
     #[must_use]
     pub fn unix_secs(self) -> u64 {
         u64::try_from(self.0.unix_timestamp()).unwrap_or(0)
     }
 
-    /// The day, as a scope has it: `20130524`.
+    /// Returns the day in the format of a scope: `20130524`.
     #[must_use]
     pub fn day(self) -> String {
         let (year, month, day) = self.0.to_calendar_date();
@@ -73,14 +73,14 @@ impl fmt::Display for AmzDate {
     }
 }
 
-/// What a signing key is good for: one day, one region, one service.
+/// The day, region and service for which a signing key is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CredentialScope {
     /// `YYYYMMDD`.
     pub day: String,
-    /// The region that the client believes to talk to.
+    /// The region that the client signed for.
     pub region: String,
-    /// The service that the client believes to talk to.
+    /// The service that the client signed for.
     pub service: String,
 }
 
@@ -94,8 +94,8 @@ impl fmt::Display for CredentialScope {
     }
 }
 
-/// Splits `ACCESS-KEY/20130524/us-east-1/s3/aws4_request`. An access key may hold slashes: the
-/// scope is the last four parts.
+/// Splits `ACCESS-KEY/20130524/us-east-1/s3/aws4_request`. An access key may contain slashes, so
+/// the scope is the last four parts.
 pub(super) fn split_credential(text: &str) -> Option<[&str; 5]> {
     let (mut parts, mut found) = ([""; 5], text.rsplitn(5, '/'));
     for part in parts.iter_mut().rev() {
@@ -104,7 +104,7 @@ pub(super) fn split_credential(text: &str) -> Option<[&str; 5]> {
     Some(parts)
 }
 
-/// The access key and the validated scope of a credential.
+/// Parses a credential into its access key and validated scope.
 pub(super) fn parse_credential(text: &str) -> Result<(String, CredentialScope), &'static str> {
     const SHAPE: &str = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
     let [access_key, day, region, service, terminator] = split_credential(text).ok_or(SHAPE)?;

@@ -14,12 +14,12 @@ pub const SHARE_PARAMETER: &str = "x-holdfast-share";
 
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
-/// Who signs, for what, and when.
+/// The credentials, scope and time with which to sign.
 #[derive(Debug, Clone, Copy)]
 pub struct Signer<'a> {
-    /// The public half of the key.
+    /// The access key id.
     pub access_key: &'a str,
-    /// Its secret.
+    /// The secret key.
     pub secret: &'a SecretKey,
     /// The session token of temporary credentials.
     pub token: Option<&'a str>,
@@ -32,10 +32,11 @@ pub struct Signer<'a> {
 }
 
 impl Signer<'_> {
-    /// Signs all headers of a request, which must include `Host`. Without a `body` the payload is unsigned.
+    /// Signs all headers of a request, which must include `Host`. Without a `body` the payload is
+    /// unsigned.
     ///
     /// # Errors
-    /// If the access key or the region can't stand in a header.
+    /// If the access key or the region is not valid in a header.
     pub fn sign(
         &self,
         head: &mut request::Parts,
@@ -72,10 +73,11 @@ impl Signer<'_> {
         Ok(())
     }
 
-    /// The query of a share link: a presigned GET of `path` at `host` that is valid only while the share `id` exists.
+    /// Returns the query of a share link: a presigned GET of `path` at `host` that is valid only
+    /// while the share `id` exists.
     ///
     /// # Errors
-    /// If `host` can't stand in a header.
+    /// If `host` is not valid in a header.
     pub fn share_query(
         &self,
         id: &str,

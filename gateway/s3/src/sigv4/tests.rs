@@ -1,4 +1,5 @@
-//! Published vectors, the official signer as an oracle, and everything that must be refused.
+//! Tests with published vectors, with the official signer as an oracle, and with requests that must
+//! be refused.
 
 mod client;
 mod oracle;
@@ -20,7 +21,7 @@ use super::{
     PayloadMode, SecretKey, Verifier,
 };
 
-/// Of AWS's examples.
+/// The access key of AWS's examples.
 pub(crate) const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 const DATE: &str = "20130524T000000Z";
@@ -54,7 +55,7 @@ impl CredentialStore for OneKey {
     }
 }
 
-/// A verifier whose clock stands at `now_ms`.
+/// Returns a verifier whose clock is fixed at `now_ms`.
 pub(crate) fn verifier_at(now_ms: u64) -> Verifier {
     let clock = Arc::new(ManualClock::new(now_ms));
     Verifier::new("s3", "us-east-1", Arc::new(OneKey), clock)
@@ -64,7 +65,7 @@ fn date_ms() -> u64 {
     AmzDate::parse(DATE).unwrap().unix_secs() * 1000
 }
 
-/// Authenticates a request at the moment of AWS's examples.
+/// Authenticates a request at the time of AWS's examples.
 async fn authenticate(request: Builder) -> Result<Authenticated, AuthError> {
     verifier_at(date_ms()).authenticate(&head(request)).await
 }

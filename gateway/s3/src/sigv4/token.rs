@@ -11,7 +11,8 @@ use crate::header::SECURITY_TOKEN;
 /// The metadata's clock, by which sessions expire, may be this far ahead of the verifier's.
 const CLOCK_MARGIN_MS: u64 = 2000;
 
-/// The session token in a request's headers or query. Several different ones count as one that is not valid.
+/// Returns the session token in a request's headers or query. Several different tokens are treated
+/// as one invalid token.
 #[must_use]
 pub fn claimed_token(head: &Parts) -> Option<String> {
     let parameters = decode_query(head.uri.query().unwrap_or_default());
@@ -29,7 +30,7 @@ pub fn claimed_token(head: &Parts) -> Option<String> {
     Some(String::from_utf8_lossy(token).into_owned())
 }
 
-/// Refuses a token that did not lead to a session.
+/// Refuses a token that belongs to no session.
 pub(super) fn check(
     token: Option<&str>,
     found: Option<&Credential>,

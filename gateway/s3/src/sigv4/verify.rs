@@ -1,7 +1,7 @@
-//! The check itself, for one service in one region.
+//! Verifies request signatures for one service in one region.
 //!
-//! What can be refused without the secret is refused before it is looked up. The order of the
-//! checks is AWS's: shape, scope, time, headers, key, signature.
+//! All checks that don't need the secret run before it is looked up. The order of the checks is
+//! AWS's: syntax, scope, time, headers, key, signature.
 
 use std::sync::Arc;
 
@@ -24,13 +24,13 @@ use super::token::{self, claimed_token};
 use crate::address::Addressing;
 use crate::sigv2::{self, Version2};
 
-/// How far a client's clock may be from ours, either way.
+/// Maximum difference between a client's clock and the server's, in either direction.
 pub const MAX_CLOCK_SKEW_SECS: u64 = 15 * 60;
 
-/// How long a presigned request may be good for: 7 days.
+/// Maximum validity period of a presigned request: 7 days.
 pub const MAX_PRESIGN_SECS: u64 = 7 * 24 * 60 * 60;
 
-/// Where the signature was.
+/// The location of a request's signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthMethod {
     /// In the `Authorization` header.
@@ -39,18 +39,18 @@ pub enum AuthMethod {
     Query,
 }
 
-/// A request whose signature is right.
+/// A request with a valid signature.
 #[derive(Debug, Clone)]
 pub struct Authenticated {
     /// The key that signed it.
     pub access_key: String,
     /// The owner of that key and its policies.
     pub identity: Arc<Identity>,
-    /// Where the signature was.
+    /// The location of the signature.
     pub method: AuthMethod,
-    /// For the signatures of its chunks. Signature Version 2 has none.
+    /// The context for verifying chunk signatures. `None` for Signature Version 2.
     pub signing: Option<SigningContext>,
-    /// How its body is sent.
+    /// How the body is framed and signed.
     pub payload: PayloadMode,
 }
 
@@ -72,8 +72,8 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// `service` is `s3` at the S3 listener; the admin listener has its own, so that a request
-    /// signed for one is worth nothing at the other.
+    /// Creates a verifier. `service` is `s3` on the S3 listener. The admin listener has its own
+    /// service name, so that a request signed for one listener is invalid on the other.
     #[must_use]
     pub fn new(
         service: impl Into<String>,
@@ -93,14 +93,14 @@ impl Verifier {
         }
     }
 
-    /// The same for requests that may as well be signed for another region.
+    /// Also accepts requests that are signed for `region`.
     #[must_use]
     pub fn also_for(mut self, region: impl Into<String>) -> Self {
         self.also_for = Some(region.into());
         self
     }
 
-    /// Accepts signatures for every region, as a MinIO without a region does.
+    /// Accepts signatures for every region, as MinIO does if it has no region configured.
     #[must_use]
     pub const fn with_any_region(mut self) -> Self {
         self.any_region = true;
@@ -114,18 +114,21 @@ impl Verifier {
         self
     }
 
-    /// Accepts requests without `x-amz-content-sha256`, as MinIO does. They must be signed with the hash of their
-    /// [`BufferedBody`]. Without one it is the hash of an empty body, and their body counts as unsigned.
+    /// Accepts requests without `x-amz-content-sha256`, as MinIO does. They must be signed with the
+    /// hash of their [`BufferedBody`]. A request without that extension must be signed with the
+    /// hash of an empty body, and its body counts as unsigned.
     #[must_use]
     pub const fn with_optional_payload_hash(mut self) -> Self {
         self.needs_payload_hash = false;
         self
     }
 
-    /// Checks a request's signature with a key from the store. The head must be as it was received.
+    /// Verifies a request's signature with a key from the store. The head must be exactly as
+    /// received.
     ///
     /// # Errors
-    /// Why it is not authenticated; [`AuthError::Anonymous`] where it does not claim to be.
+    /// The reason why authentication failed, or [`AuthError::Anonymous`] if the request is not
+    /// signed.
     pub async fn authenticate(&self, head: &Parts) -> Result<Authenticated, AuthError> {
         let parameters = decode_query(head.uri.query().unwrap_or_default());
         let request = self.parse(head, &parameters, &[&self.region])?;
@@ -253,7 +256,7 @@ impl Verifier {
         Unverified::new(&head.headers, claim, AuthMethod::Query, hash)
     }
 
-    /// The region that is served.
+    /// Returns the region that this verifier serves.
     #[must_use]
     pub const fn region(&self) -> &Arc<str> {
         &self.region
@@ -327,7 +330,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// Whether a form may use Signature Version 2.
+    /// Returns whether a form may use Signature Version 2.
     pub(super) fn accepts_version_2_forms(&self) -> bool {
         self.version_2 != Version2::Refused
     }
@@ -457,8 +460,9 @@ pub(super) struct ScopeMismatch {
     pub(super) expected_region: Option<String>,
 }
 
-/// `host`, `x-holdfast-as-of`, `x-holdfast-group` and every `x-amz-*` header: adding one to a request can change
-/// what it does, for instance turn a presigned PUT into a copy.
+/// Requires `host`, `x-holdfast-as-of`, `x-holdfast-group` and every `x-amz-*` header to be signed.
+/// Adding such a header can change what a request does, for instance turn a presigned PUT into a
+/// copy.
 fn check_signed_headers(
     headers: &HeaderMap,
     signed: &[String],
@@ -483,8 +487,9 @@ fn check_signed_headers(
     })
 }
 
-/// AWS's own SDKs send these with a presigned request and never sign them there. The first only adds
-/// checksums to an answer, the second is in what is signed, and the third changes nothing.
+/// AWS's SDKs send these headers unsigned with a presigned request. That is safe: the first only
+/// adds checksums to the response, the second is covered as the payload hash, and the third has no
+/// effect.
 const UNSIGNED_WHEN_PRESIGNED: [&str; 3] = [
     "x-amz-checksum-mode",
     "x-amz-content-sha256",

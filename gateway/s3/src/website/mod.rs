@@ -1,9 +1,9 @@
-//! Static websites: which object or redirect answers a path.
+//! Static websites: maps a request path to an object or a redirect.
 //!
-//! This module knows no store and no rights. It reads through [`Objects`], which the pipeline
-//! implements with anonymous, authorized requests. The order of the steps is AWS's: routing rules
-//! without an error condition, the object, a folder's redirect, rules for the error, the error
-//! document.
+//! This module knows nothing about storage or permissions. It reads through [`Objects`], which the
+//! pipeline implements with anonymous, authorized requests. The order of the steps is AWS's:
+//! routing rules without an error condition, the object, a folder's redirect, rules for the error,
+//! and the error document.
 
 mod page;
 mod redirect;
@@ -37,14 +37,14 @@ pub enum Read {
 
 /// The objects of one bucket, as an anonymous client can read them.
 pub trait Objects: Sync {
-    /// The response of GetObject or HeadObject.
+    /// Returns the response of GetObject or HeadObject.
     fn read(&self, key: ObjectKey, read: Read) -> impl Future<Output = Outcome> + Send;
 
     /// Reports an error that is answered with the error document, for the log and the metrics.
     fn report(&self, error: &S3Error);
 }
 
-/// Answers a GET or HEAD. The query selects nothing; redirects to the same key keep it.
+/// Serves a GET or HEAD. The query is ignored, but redirects to the same key preserve it.
 pub async fn serve(
     configuration: &WebsiteConfiguration,
     head: &Parts,
@@ -95,7 +95,7 @@ async fn page_or_folder(
     }
 }
 
-/// The object, or the redirect that is stored with it.
+/// Returns the object, or the redirect that is stored with it.
 async fn page(key: ObjectKey, objects: &impl Objects) -> Outcome {
     match objects.read(key.clone(), Read::AsRequested).await {
         Ok(response) => {
@@ -110,7 +110,7 @@ async fn page(key: ObjectKey, objects: &impl Objects) -> Outcome {
     }
 }
 
-/// The site's own page for `error`, with the error's status.
+/// Returns the site's error document, with the error's status.
 async fn error_document(
     documents: &WebsiteDocuments,
     error: S3Error,
@@ -140,7 +140,8 @@ async fn error_document(
     Ok(response)
 }
 
-/// A missing key is 403 for a client that may not list the bucket, which is the usual website.
+/// Returns whether the error is 403 or 404. A missing key is 403 for a client that may not list the
+/// bucket, as is usual for a website.
 fn is_unreadable(error: &S3Error) -> bool {
     matches!(
         error.status(),

@@ -1,4 +1,4 @@
-//! The HTML page for an error that the site has no document for.
+//! The default HTML error page, for sites without an error document.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use quick_xml::escape::escape;
 use crate::error::S3Error;
 use crate::response::{ResponseBody, bare, full, reason_phrase};
 
-/// The response for `error`. All text in it is escaped, because keys come from the URL.
+/// Returns the response for `error`. All text is escaped, because keys come from the URL.
 pub fn error_page(error: &S3Error, method: &Method, request_id: &str) -> Response<ResponseBody> {
     let mut response = bare(error.status());
     if let Some(phrase) = reason_phrase(error) {
@@ -34,7 +34,8 @@ pub fn error_page(error: &S3Error, method: &Method, request_id: &str) -> Respons
     response
 }
 
-/// Adds AWS's headers that name the error, which a custom document and a HEAD would hide.
+/// Adds AWS's headers that name the error, which a custom document or a HEAD response would
+/// otherwise not show.
 pub(super) fn name_error(headers: &mut HeaderMap, error: &S3Error) {
     headers.insert(
         "x-amz-error-code",

@@ -16,7 +16,8 @@ use crate::header;
 use crate::op::{KeyReplacement, RedirectProtocol, RoutingRule};
 use crate::response::{ResponseBody, bare};
 
-/// The first rule for `key`. `error` is `None` before the object is read.
+/// Returns the first rule that matches `key` and `error`. `error` is `None` before the object is
+/// read.
 pub(super) fn matching_rule<'r>(
     rules: &'r [RoutingRule],
     key: &str,
@@ -32,7 +33,7 @@ fn prefix(rule: &RoutingRule) -> &str {
     rule.key_prefix.as_deref().unwrap_or_default()
 }
 
-/// The redirect of a rule that matches `key`.
+/// Returns the redirect of a rule that matches `key`.
 pub(super) fn by_rule(head: &Parts, rule: &RoutingRule, key: &str) -> Outcome {
     let target = match &rule.replace {
         None => format!("{}{}", path(&encode_name(key)), query(head)),
@@ -57,7 +58,7 @@ pub(super) fn by_rule(head: &Parts, rule: &RoutingRule, key: &str) -> Outcome {
     )
 }
 
-/// `RedirectAllRequestsTo`.
+/// Returns the redirect for `RedirectAllRequestsTo`.
 pub(super) fn to_host(head: &Parts, host: &str, protocol: Option<RedirectProtocol>) -> Outcome {
     let origin = origin(head, Some(host), protocol);
     let path = head.uri.path();
@@ -68,7 +69,7 @@ pub(super) fn to_host(head: &Parts, host: &str, protocol: Option<RedirectProtoco
     )
 }
 
-/// From `/folder` to `/folder/`, so that relative links in its index document work.
+/// Redirects from `/folder` to `/folder/`, so that relative links in its index document work.
 pub(super) fn to_folder(head: &Parts, key: &str) -> Outcome {
     respond(
         StatusCode::FOUND,
@@ -76,13 +77,13 @@ pub(super) fn to_folder(head: &Parts, key: &str) -> Outcome {
     )
 }
 
-/// The redirect in an object's `x-amz-website-redirect-location`, if it has one.
+/// Returns the redirect in an object's `x-amz-website-redirect-location`, if it has one.
 pub(super) fn stored(object: &HeaderMap) -> Option<Response<ResponseBody>> {
     let location = object.get(header::WEBSITE_REDIRECT_LOCATION)?;
     Some(response(StatusCode::MOVED_PERMANENTLY, location.clone()))
 }
 
-/// Scheme and host of the target; empty if both are those of the request.
+/// Returns the scheme and host of the target, or an empty string if both equal the request's.
 fn origin(head: &Parts, host: Option<&str>, protocol: Option<RedirectProtocol>) -> String {
     let requested = head
         .extensions
@@ -92,7 +93,7 @@ fn origin(head: &Parts, host: Option<&str>, protocol: Option<RedirectProtocol>) 
     match host {
         Some(host) => format!("{scheme}://{}", host.trim_end_matches('/')),
         None if scheme == requested => String::new(),
-        // The request's port does not speak the other protocol.
+        // Drop the request's port, which does not serve the other protocol.
         None => {
             let in_header = || head.headers.get(HOST)?.to_str().ok();
             let host = head.uri.host().or_else(in_header).unwrap_or_default();
@@ -101,7 +102,8 @@ fn origin(head: &Parts, host: Option<&str>, protocol: Option<RedirectProtocol>) 
     }
 }
 
-/// A browser would take a path that begins with two slashes for another host.
+/// Returns the path of a key. A leading slash is escaped, because a browser would read two leading
+/// slashes as another host.
 fn path(encoded_key: &str) -> String {
     match encoded_key.strip_prefix('/') {
         Some(rest) => format!("/%2F{rest}"),
@@ -115,7 +117,8 @@ fn query(head: &Parts) -> String {
         .map_or_else(String::new, |query| format!("?{query}"))
 }
 
-/// Keeps URL syntax in the owner's text: single-page applications redirect to `#!/`.
+/// Encodes a rule's replacement text but preserves URL syntax, because single-page applications
+/// redirect to `#!/`.
 fn encode_replacement(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for character in text.chars() {

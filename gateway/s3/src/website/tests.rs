@@ -1,4 +1,4 @@
-//! Paths, redirects and error pages over a bucket in memory.
+//! Tests of paths, redirects and error pages on an in-memory bucket.
 
 use futures::FutureExt;
 use http::header::{HOST, IF_NONE_MATCH, LOCATION};
@@ -51,7 +51,7 @@ impl Objects for Bucket<'_> {
 
 const INDEX: &str = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument>";
 
-/// The status, and the `Location` or else the body.
+/// Requests a path. Returns the status, and the `Location` or else the body.
 fn visit_with(configuration: &str, path: &str, headers: &[(&str, &str)]) -> (u16, String) {
     let document = format!("<WebsiteConfiguration>{configuration}</WebsiteConfiguration>");
     let configuration = website_configuration(document.as_bytes()).unwrap();
@@ -104,7 +104,7 @@ fn paths_lead_to_documents_and_folders() {
             ("/private/a", 403, "404.html"),
         ],
     );
-    // An outage is not a missing page.
+    // An outage must not be reported as a missing page.
     assert_eq!(visit_with(&configuration, "/down", &[]).0, 503);
 }
 

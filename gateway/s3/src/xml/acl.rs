@@ -63,7 +63,8 @@ fn grant(mut grant: Element) -> Result<RequestedGrant, S3Error> {
     })
 }
 
-/// The child element decides the kind of grantee; the reader does not see `xsi:type`.
+/// Parses a grantee. Its child element determines its kind, because the reader does not expose
+/// `xsi:type`.
 fn grantee(mut grantee: Element) -> Result<RequestedGrantee, S3Error> {
     let id = name(&mut grantee, "ID")?;
     let uri = name(&mut grantee, "URI")?;
@@ -80,7 +81,7 @@ fn grantee(mut grantee: Element) -> Result<RequestedGrantee, S3Error> {
     }
 }
 
-/// The text of a child; an empty one counts as absent.
+/// Returns the trimmed text of a child, treating an empty one as absent.
 fn name(parent: &mut Element, child: &str) -> Result<Option<String>, S3Error> {
     let text = parent.take_text(child)?.map(|it| it.trim().to_owned());
     Ok(text.filter(|text| !text.is_empty()))

@@ -55,7 +55,7 @@ impl FromRequest for PutPublicAccessBlockInput {
     }
 }
 
-/// Reads a PublicAccessBlockConfiguration. A switch that it omits is off, as at AWS.
+/// Reads a PublicAccessBlockConfiguration. An omitted setting is off, as at AWS.
 ///
 /// # Errors
 /// `MalformedXML`.
@@ -106,7 +106,7 @@ pub fn request_payment() -> String {
     })
 }
 
-/// A configuration without content.
+/// Returns an empty configuration document.
 #[must_use]
 pub fn empty(root: &str) -> String {
     XmlWriter::document(root, |_| {})

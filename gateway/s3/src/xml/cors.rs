@@ -1,4 +1,4 @@
-//! The document of a bucket's cross-origin rules, which clients send and get.
+//! Reads and writes the document of a bucket's CORS rules.
 
 use super::reader::Element;
 use super::writer::XmlWriter;
@@ -19,7 +19,7 @@ impl FromRequest for PutBucketCorsInput {
     }
 }
 
-/// The rules of a CORSConfiguration.
+/// Reads the rules of a CORSConfiguration.
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidRequest`; as [`CorsConfiguration::new`].
@@ -68,7 +68,7 @@ fn seconds(text: &str) -> Option<u32> {
     value.filter(|seconds| *seconds <= i32::MAX as u32)
 }
 
-/// GetBucketCors' answer.
+/// The response of GetBucketCors.
 #[must_use]
 pub fn cors_document(configuration: &CorsConfiguration) -> String {
     XmlWriter::document("CORSConfiguration", |xml| {

@@ -1,4 +1,4 @@
-//! The document of a bucket's default encryption, which clients send and get.
+//! Reads and writes the document of a bucket's default encryption.
 
 use super::reader::Element;
 use super::writer::XmlWriter;
@@ -20,7 +20,8 @@ impl FromRequest for PutBucketEncryptionInput {
 /// Reads a ServerSideEncryptionConfiguration, which has one rule.
 ///
 /// # Errors
-/// `MalformedXML`; `NotImplemented` for two layers of encryption; `InvalidArgument` for a key with `AES256`.
+/// `MalformedXML`; `NotImplemented` for dual-layer encryption; `InvalidArgument` for a key id with
+/// `AES256`.
 pub fn encryption_configuration(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     let mut root = Element::parse(body, "ServerSideEncryptionConfiguration")?;
     let mut rule = root.require("Rule")?;
@@ -31,7 +32,7 @@ pub fn encryption_configuration(body: &[u8]) -> Result<BucketEncryption, S3Error
     })?;
     let blocked = rule.take("BlockedEncryptionTypes")?;
     rule.finish()?;
-    // A rule that says nothing is a mistake.
+    // An empty rule is an error.
     if by_default.is_none() && blocked.is_none() {
         return Err(rule.missing("ApplyServerSideEncryptionByDefault"));
     }
@@ -44,7 +45,7 @@ pub fn encryption_configuration(body: &[u8]) -> Result<BucketEncryption, S3Error
     })
 }
 
-/// `None` for `AES256`.
+/// Reads the default algorithm. Returns `None` for `AES256`.
 fn algorithm(mut element: Element) -> Result<Option<KmsDefault>, S3Error> {
     let algorithm = element.require_text("SSEAlgorithm")?;
     let kms_key = element.take_text("KMSMasterKeyID")?;
@@ -80,7 +81,7 @@ fn blocked_types(mut element: Element) -> Result<BlockedEncryption, S3Error> {
     }
 }
 
-/// GetBucketEncryption's answer.
+/// The response of GetBucketEncryption.
 #[must_use]
 pub fn encryption_document(encryption: &BucketEncryption) -> String {
     XmlWriter::document("ServerSideEncryptionConfiguration", |xml| {

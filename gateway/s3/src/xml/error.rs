@@ -1,11 +1,11 @@
-//! The document of an error.
+//! Writes error documents.
 
 use super::writer::XmlWriter;
 use crate::encode::is_forbidden_in_xml;
 use crate::error::S3Error;
 
-/// Writes the document of an error: Code, Message, what the error adds, Resource (the request's
-/// path, still encoded), RequestId, HostId.
+/// Writes an error document: Code, Message, the error's extra elements, Resource (the request's
+/// path, still encoded), RequestId and HostId.
 #[must_use]
 pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -> String {
     let mut xml = XmlWriter::new();
@@ -30,7 +30,8 @@ pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id
     xml.finish()
 }
 
-/// An error must be readable whatever it quotes: what XML can't carry is shown as U+FFFD.
+/// Replaces characters that XML can't represent with U+FFFD, so that an error can be parsed
+/// whatever it quotes.
 fn readable(text: &str) -> String {
     text.chars()
         .map(|c| {

@@ -4,7 +4,7 @@ use super::writer::XmlWriter;
 use crate::name::VersionId;
 use crate::op::GroupOutput;
 
-/// What CreateGroup, GetGroup and CommitGroup answer.
+/// The response of CreateGroup, GetGroup and CommitGroup.
 #[must_use]
 pub fn group_document(group: &GroupOutput) -> String {
     XmlWriter::document("Group", |xml| {

@@ -1,4 +1,4 @@
-//! The document of a bucket's lifecycle rules, which clients send and get.
+//! Reads and writes the document of a bucket's lifecycle rules.
 
 use holdfast_model::timestamp::Timestamp;
 
@@ -30,7 +30,7 @@ impl FromRequest for PutBucketLifecycleInput {
     }
 }
 
-/// The rules of a LifecycleConfiguration.
+/// Reads the rules of a LifecycleConfiguration.
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, `InvalidRequest`, `InvalidTag`, `InvalidStorageClass`; as
@@ -126,7 +126,7 @@ fn tag(mut element: Element) -> Result<(String, String), S3Error> {
     Ok(pair)
 }
 
-/// A number of bytes, of which no object has more than 2^63.
+/// Reads a size in bytes, which must be at least `least` and below 2^63.
 fn size(element: &mut Element, name: &str, least: u64) -> Result<Option<u64>, S3Error> {
     let Some(text) = element.take_text(name)? else {
         return Ok(None);
@@ -140,7 +140,7 @@ fn size(element: &mut Element, name: &str, least: u64) -> Result<Option<u64>, S3
     Ok(Some(size))
 }
 
-/// `None` if it says that nothing expires.
+/// Reads an Expiration. Returns `None` if it expires nothing.
 fn expires(mut element: Element) -> Result<Option<LifecycleExpiration>, S3Error> {
     let days = days(&mut element, "Days", "Expiration")?;
     let date = date(&mut element)?;
@@ -166,7 +166,7 @@ fn date(element: &mut Element) -> Result<Option<u64>, S3Error> {
         return Ok(None);
     };
     let text = text.trim();
-    // A day is the midnight that it begins with.
+    // A date without a time means midnight at the start of that day.
     let midnight = format!("{text}T00:00:00Z");
     let moment = if text.len() == "2030-01-01".len() {
         Timestamp::from_iso8601(&midnight)
@@ -227,7 +227,7 @@ fn noncurrent_transition(mut element: Element) -> Result<LifecycleTransition, S3
     })
 }
 
-/// Whether the class exists is for the store to check.
+/// Reads a transition's storage class. The store checks that it exists.
 fn storage_class(element: &mut Element) -> Result<String, S3Error> {
     let expected = "a storage class other than STANDARD";
     element.require_parsed("StorageClass", expected, |text| {
@@ -288,7 +288,7 @@ fn integer(element: &mut Element, name: &str) -> Result<Option<i64>, S3Error> {
     element.take_parsed(name, "a whole number", |text| text.trim().parse().ok())
 }
 
-/// GetBucketLifecycleConfiguration's answer.
+/// The response of GetBucketLifecycleConfiguration.
 #[must_use]
 pub fn lifecycle_document(configuration: &LifecycleConfiguration) -> String {
     XmlWriter::document("LifecycleConfiguration", |xml| {

@@ -1,8 +1,8 @@
-//! The documents of listings of keys.
+//! Writes the documents of key listings.
 //!
-//! Where a page holds a name that XML 1.0 can't carry (a control character), all its names are
-//! url-encoded and EncodingType says so, whether the client asked or not: a document that no reader
-//! takes would hide the whole page.
+//! If a page contains a name that XML 1.0 can't represent (a control character), all its names are
+//! URL-encoded and EncodingType says so, even if the client did not request it. An unparsable
+//! document would hide the whole page.
 
 use super::writer::XmlWriter;
 use crate::encode::{encode_name, fits_xml, token};
@@ -13,10 +13,10 @@ use crate::op::{
     Owner, StorageClass, UploadEntry, VersionEntry, VersionKind,
 };
 
-/// About what an object with a short key takes in a listing.
+/// Approximate size in a listing of an object with a short key.
 const OBJECT_BYTES: usize = 384;
 
-/// How the names of one page are written.
+/// The encoding of the names on one page.
 #[derive(Clone, Copy)]
 pub(super) struct Names(pub(super) Encoding);
 
@@ -56,7 +56,7 @@ impl Names {
         }
     }
 
-    /// Writes an object; with its owner if `bucket_owner` is given.
+    /// Writes an object, and includes its owner if `bucket_owner` is given.
     fn object(self, xml: &mut XmlWriter, object: &ObjectEntry, bucket_owner: Option<&Owner>) {
         xml.element("Contents", |xml| {
             self.leaf(xml, "Key", object.key.as_str());
@@ -111,7 +111,7 @@ fn all_names<'n>(
         .chain(more)
 }
 
-/// ListObjects' answer.
+/// The response of ListObjects.
 #[must_use]
 pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> String {
     let filter = &input.filter;
@@ -123,8 +123,8 @@ pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> Str
             [input.marker.as_str()],
         ),
     );
-    // AWS names the next marker only with a delimiter; without one it is the last key, and naming
-    // it all the same would be harmless but would not be AWS's answer.
+    // As at AWS, NextMarker is sent only with a delimiter. Without one, the client continues from
+    // the last key.
     let next = output
         .next_marker
         .as_deref()
@@ -146,7 +146,7 @@ pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> Str
     })
 }
 
-/// ListObjectsV2's answer.
+/// The response of ListObjectsV2.
 #[must_use]
 pub fn list_objects_v2(input: &ListObjectsV2Input, output: &ListObjectsV2Output) -> String {
     let filter = &input.filter;
@@ -183,7 +183,7 @@ pub fn list_objects_v2(input: &ListObjectsV2Input, output: &ListObjectsV2Output)
     })
 }
 
-/// ListObjectVersions' answer.
+/// The response of ListObjectVersions.
 #[must_use]
 pub fn list_object_versions(
     input: &ListObjectVersionsInput,
@@ -259,7 +259,7 @@ fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, bucket_owner
     });
 }
 
-/// ListMultipartUploads' answer.
+/// The response of ListMultipartUploads.
 #[must_use]
 pub fn list_multipart_uploads(
     input: &ListMultipartUploadsInput,

@@ -1,4 +1,4 @@
-//! The documents of S3: those that clients send, those that they get.
+//! S3's XML request and response documents.
 
 pub mod acl;
 pub mod configuration;

@@ -1,4 +1,4 @@
-//! The document of who is told of what happens in a bucket, which clients send and get.
+//! Reads and writes the document of a bucket's event notification rules.
 
 use super::reader::Element;
 use super::writer::XmlWriter;
@@ -32,11 +32,11 @@ impl FromRequest for PutBucketNotificationConfigurationInput {
     }
 }
 
-/// The rules of a NotificationConfiguration.
+/// Reads the rules of a NotificationConfiguration.
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, as [`NotificationConfiguration::new`]; `NotImplemented` for
-/// EventBridge, which there is none of here.
+/// EventBridge.
 pub fn notification_configuration(body: &[u8]) -> Result<NotificationConfiguration, S3Error> {
     let mut root = Element::parse(body, "NotificationConfiguration")?;
     let mut rules = Vec::new();
@@ -57,7 +57,7 @@ pub fn notification_configuration(body: &[u8]) -> Result<NotificationConfigurati
     NotificationConfiguration::new(rules)
 }
 
-/// The element of a rule, and the one in it that names the target.
+/// Returns the element name of a rule, and that of its child that names the target.
 const fn elements(kind: TargetKind) -> (&'static str, &'static str) {
     match kind {
         TargetKind::Topic => ("TopicConfiguration", "Topic"),
@@ -86,7 +86,7 @@ fn rule(mut element: Element, kind: TargetKind, target: &str) -> Result<Notifica
 
 type Filter = (Option<String>, Option<String>);
 
-/// Prefix and suffix, each at most once.
+/// Reads a filter's prefix and suffix, each of which may occur at most once.
 fn filter(mut element: Element) -> Result<Filter, S3Error> {
     let key = element.take("S3Key")?;
     element.finish()?;
@@ -121,7 +121,7 @@ fn filter(mut element: Element) -> Result<Filter, S3Error> {
     Ok((prefix, suffix))
 }
 
-/// GetBucketNotificationConfiguration's answer.
+/// The response of GetBucketNotificationConfiguration.
 #[must_use]
 pub fn notification_document(configuration: &NotificationConfiguration) -> String {
     XmlWriter::document("NotificationConfiguration", |xml| {

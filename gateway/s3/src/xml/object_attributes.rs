@@ -1,11 +1,11 @@
-//! GetObjectAttributes' answer.
+//! The response of GetObjectAttributes.
 
 use super::writer::XmlWriter;
 use crate::op::{
     GetObjectAttributesInput, GetObjectAttributesOutput, ObjectAttribute, ObjectPartsPage,
 };
 
-/// The document: what was asked for, and no more. The tag has no quotes here, as at AWS.
+/// Writes only the requested attributes. As at AWS, the ETag has no quotes here.
 #[must_use]
 pub fn get_object_attributes(
     input: &GetObjectAttributesInput,
@@ -19,7 +19,7 @@ pub fn get_object_attributes(
             && let Some(object) = &output.checksum
         {
             xml.element("Checksum", |xml| {
-                // Without the number of parts, which has an element of its own.
+                // Omit the `-<parts>` suffix, because the number of parts has its own element.
                 xml.leaf(object.checksum.algorithm.element(), &object.checksum.text());
                 xml.leaf("ChecksumType", object.kind.as_str());
             });
@@ -38,7 +38,7 @@ pub fn get_object_attributes(
 
 fn parts(xml: &mut XmlWriter, input: &GetObjectAttributesInput, page: &ObjectPartsPage) {
     xml.element("ObjectParts", |xml| {
-        // AWS's TotalPartsCount of the SDKs is this element.
+        // The SDKs call this element TotalPartsCount.
         xml.number("PartsCount", page.total.into());
         xml.number("PartNumberMarker", input.part_number_marker.into());
         if let Some(next) = page.next_part_number_marker {

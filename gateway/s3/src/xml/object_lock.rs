@@ -47,7 +47,7 @@ fn default_retention(mut rule: Element) -> Result<DefaultRetention, S3Error> {
     Ok(DefaultRetention { mode, period })
 }
 
-/// A number from 1 to `most`.
+/// Validates that a retention period is from 1 to `most`.
 fn period(element: &'static str, number: i64, most: u32) -> Result<u32, S3Error> {
     u32::try_from(number)
         .ok()
@@ -60,7 +60,7 @@ fn period(element: &'static str, number: i64, most: u32) -> Result<u32, S3Error>
         })
 }
 
-/// GetObjectLockConfiguration's answer.
+/// The response of GetObjectLockConfiguration.
 #[must_use]
 pub fn object_lock_document(configuration: &ObjectLockConfiguration) -> String {
     XmlWriter::document("ObjectLockConfiguration", |xml| {
@@ -80,7 +80,7 @@ pub fn object_lock_document(configuration: &ObjectLockConfiguration) -> String {
     })
 }
 
-/// Reads a Retention; an empty one takes a version's retention away.
+/// Reads a Retention. An empty one removes the version's retention.
 ///
 /// # Errors
 /// `MalformedXML`.
@@ -98,7 +98,7 @@ pub fn retention(body: &[u8]) -> Result<Option<Retention>, S3Error> {
     }
 }
 
-/// GetObjectRetention's answer.
+/// The response of GetObjectRetention.
 #[must_use]
 pub fn retention_document(retention: &Retention) -> String {
     XmlWriter::document("Retention", |xml| {
@@ -118,7 +118,7 @@ pub fn legal_hold(body: &[u8]) -> Result<LegalHold, S3Error> {
     Ok(status)
 }
 
-/// GetObjectLegalHold's answer.
+/// The response of GetObjectLegalHold.
 #[must_use]
 pub fn legal_hold_document(hold: LegalHold) -> String {
     XmlWriter::document("LegalHold", |xml| xml.leaf("Status", hold.as_str()))

@@ -1,10 +1,13 @@
-//! A strict and bounded reader of the XML that clients send.
+//! A strict, bounded parser for XML request documents.
 //!
-//! A document becomes a small tree, from which its reader takes what it knows; whatever is left over
-//! is `MalformedXML`, as at AWS. Bounded are the depth and the number of elements (and, before this,
-//! the bytes). There are no DTDs and no entities but XML's own five, so nothing expands. Namespaces
-//! are not looked at: AWS takes documents with and without. S3 has no setting in an attribute, so one
-//! that may be meant as a setting is refused: `<Filter Prefix="a"/>` would select all objects.
+//! A document is parsed into a small tree, from which the caller takes the elements that it knows.
+//! Anything left over causes `MalformedXML`, as at AWS. The depth and the number of elements are
+//! limited here, and the size in bytes is limited earlier. DTDs and entities other than XML's five
+//! are rejected, so nothing can expand.
+//!
+//! Namespaces are ignored, because AWS accepts documents with and without them. S3 has no settings
+//! in attributes, so an attribute that may be meant as a setting is rejected. Otherwise
+//! `<Filter Prefix="a"/>` would select all objects.
 //!
 //! Every error names its element by a path such as `LifecycleConfiguration/Rule[2]/Status`.
 
@@ -14,25 +17,25 @@ use quick_xml::events::{BytesRef, BytesStart, Event};
 use super::writer::XmlWriter;
 use crate::error::S3Error;
 
-/// How deep elements may be nested. S3's own documents reach 4.
+/// Maximum nesting depth. S3's own documents reach 4.
 const MAX_DEPTH: usize = 20;
-/// How many elements a document may have: 10,000 parts of 9 elements, and some.
+/// Maximum number of elements: 10,000 parts of 9 elements each, plus a margin.
 const MAX_ELEMENTS: usize = 100_000;
-/// How many characters of a client's text an error quotes.
+/// Maximum number of characters of a client's text that an error quotes.
 const MAX_QUOTED_CHARS: usize = 120;
 
 /// An element with its content.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Element {
     name: String,
-    /// Its path from the root. Set when it is taken out of its parent.
+    /// The element's path from the root. Set when it is taken from its parent.
     path: String,
     text: String,
     children: Vec<Element>,
 }
 
 impl Element {
-    /// Reads a document whose root has this name.
+    /// Parses a document whose root element must be named `root`.
     ///
     /// # Errors
     /// `MalformedXML`.
@@ -49,7 +52,7 @@ impl Element {
         Ok(element)
     }
 
-    /// Takes out all children of this name, in order.
+    /// Removes and returns all children with this name, in order.
     pub fn take_all(&mut self, name: &str) -> Vec<Self> {
         let named = self.children.extract_if(.., |child| child.name == name);
         let mut taken: Vec<Self> = named.collect();
@@ -63,7 +66,7 @@ impl Element {
         taken
     }
 
-    /// Takes out the child of this name, if there is one.
+    /// Removes and returns the child with this name, if there is one.
     ///
     /// # Errors
     /// `MalformedXML` if there are several.
@@ -75,7 +78,7 @@ impl Element {
         }
     }
 
-    /// Takes out the child of this name.
+    /// Removes and returns the child with this name.
     ///
     /// # Errors
     /// `MalformedXML` unless there is exactly one.
@@ -83,18 +86,18 @@ impl Element {
         self.take(name)?.ok_or_else(|| self.missing(name))
     }
 
-    /// Takes out the text of the child of this name, if there is one.
+    /// Removes the child with this name, if there is one, and returns its text.
     ///
     /// # Errors
-    /// `MalformedXML` if there are several, or if it has elements in it.
+    /// `MalformedXML` if there are several, or if it contains elements.
     pub fn take_text(&mut self, name: &str) -> Result<Option<String>, S3Error> {
         self.take(name)?.map(Self::into_text).transpose()
     }
 
-    /// Takes out the texts of all children of this name, in order.
+    /// Removes all children with this name and returns their texts, in order.
     ///
     /// # Errors
-    /// `MalformedXML` if one has elements in it.
+    /// `MalformedXML` if a child contains elements.
     pub fn take_texts(&mut self, name: &str) -> Result<Vec<String>, S3Error> {
         self.take_all(name)
             .into_iter()
@@ -102,15 +105,15 @@ impl Element {
             .collect()
     }
 
-    /// Takes out the text of the child of this name.
+    /// Removes the child with this name and returns its text.
     ///
     /// # Errors
-    /// `MalformedXML` as [`Self::take_text`], and if there is none.
+    /// `MalformedXML` as [`Self::take_text`], and if the child is missing.
     pub fn require_text(&mut self, name: &str) -> Result<String, S3Error> {
         self.require(name)?.into_text()
     }
 
-    /// Takes out and parses the text of the child of this name, if there is one. `expected` describes
+    /// Removes the child with this name, if there is one, and parses its text. `expected` describes
     /// the valid values, as in "Enabled or Disabled".
     ///
     /// # Errors
@@ -190,7 +193,7 @@ impl Element {
         S3Error::malformed_element(&format!("{}/{name}", self.path), problem)
     }
 
-    /// Writes the children that are left, as they were read.
+    /// Writes the remaining children as they were read.
     pub fn write_children(&self, xml: &mut XmlWriter) {
         for child in &self.children {
             if child.children.is_empty() {
@@ -219,7 +222,7 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// Why a document is not XML that this reader accepts.
+/// The reason why a document can't be parsed.
 #[derive(Debug, thiserror::Error)]
 enum SyntaxError {
     #[error("{}", with_causes(.0))]
@@ -242,7 +245,7 @@ enum SyntaxError {
     Empty,
 }
 
-/// quick-xml's own message names only the kind of mistake.
+/// Formats an error with its causes, because quick-xml's own message names only the kind of error.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |it| it.source());
     let texts: Vec<String> = causes.map(ToString::to_string).collect();
@@ -266,7 +269,7 @@ fn build(document: &str, root: &str) -> Result<Element, S3Error> {
     })
 }
 
-/// The text that a reference stands for: a character by its number, or one of XML's five entities.
+/// Resolves a numeric character reference or one of XML's five entities.
 fn resolve(reference: &BytesRef<'_>) -> Result<String, SyntaxError> {
     match (reference.resolve_char_ref()?, &**reference) {
         (Some(character), _) => Ok(character.to_string()),

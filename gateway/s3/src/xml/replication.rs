@@ -1,8 +1,10 @@
-//! The document of a bucket's replication rules, in both of AWS's schemas: with `Prefix` (V1) or `Filter` (V2).
+//! The document of a bucket's replication rules, in both of AWS's schemas: with `Prefix` (V1) or
+//! `Filter` (V2).
 //!
-//! All regions share one namespace, so deletes and changed metadata show everywhere. A rule for a region is refused
-//! if it disables `DeleteMarkerReplication`, and ignores `ReplicaModifications`.
-//! `Role`, `Account` and `Metrics` are only kept.
+//! All regions share one namespace, so deletes and metadata changes are visible everywhere. A rule
+//! for a region is therefore refused if it disables `DeleteMarkerReplication`, and its
+//! `ReplicaModifications` is ignored. `Role`, `Account` and `Metrics` are stored but have no
+//! effect.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +25,7 @@ use crate::parse::{BodyUse, FromRequest, Request};
 const MAX_RULES: usize = 1000;
 const MAX_ID_LEN: usize = 255;
 const MAX_PREFIX_LEN: usize = 1024;
-/// Each has a queue, and a receipt for each version.
+/// Limits the destinations, because each has a queue and a receipt for every version.
 const MAX_DESTINATIONS: usize = 32;
 
 impl FromRequest for PutBucketReplicationInput {
@@ -123,7 +125,7 @@ fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
     (of_regions, routes)
 }
 
-/// The id of each rule. One that has none is given one, as at AWS.
+/// Takes the id of each rule. A rule without an id gets a generated one, as at AWS.
 fn take_ids(rules: &mut [Element]) -> Result<Vec<String>, S3Error> {
     let (mut ids, mut given) = (Vec::new(), BTreeSet::new());
     for rule in rules {
@@ -197,7 +199,7 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
     })
 }
 
-/// A rule's prefix and tags. Its filter is a lifecycle rule's, without sizes.
+/// Reads a rule's prefix and tags. The filter has the form of a lifecycle filter, without sizes.
 fn selection(rule: &mut Element) -> Result<(String, BTreeMap<String, String>), S3Error> {
     let (prefix, pairs) = match (
         rule.take_text("Prefix")?,
@@ -227,7 +229,8 @@ fn selection(rule: &mut Element) -> Result<(String, BTreeMap<String, String>), S
     Ok((prefix, tags))
 }
 
-/// The place, and a rule with the storage class and `ReplicationTime`.
+/// Reads a Destination. Returns the target region or bucket, and a rule with the storage class and
+/// `ReplicationTime`.
 fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, LinkRule), S3Error> {
     let place = place_of(element.require_text("Bucket")?.trim(), bucket)?;
     let class = element.take_text("StorageClass")?.unwrap_or_default();
@@ -284,8 +287,11 @@ fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, Link
     Ok((place, rule))
 }
 
-/// The region of `arn:aws:s3:REGION::BUCKET`, or of `arn:aws:s3:::BUCKET@REGION` for tools that take only AWS's
-/// names in an ARN's region field. Or another bucket: `arn:aws:s3:::OTHER`, or `arn:aws:s3:::LINK/OTHER`.
+/// Parses a destination ARN.
+///
+/// A region is written `arn:aws:s3:REGION::BUCKET`, or `arn:aws:s3:::BUCKET@REGION` for tools that
+/// accept only AWS's names in an ARN's region field. Another bucket is written `arn:aws:s3:::OTHER`
+/// or `arn:aws:s3:::LINK/OTHER`.
 fn place_of(arn: &str, bucket: &BucketName) -> Result<Place, S3Error> {
     let advice = format!(
         "Write arn:aws:s3:::{}@REGION for a region, arn:aws:s3:::BUCKET for another bucket of this store, \
@@ -329,7 +335,7 @@ fn place_of(arn: &str, bucket: &BucketName) -> Result<Place, S3Error> {
     Ok(Place::Region(region.to_owned()))
 }
 
-/// Whether an optional child that has only a `Status` is enabled.
+/// Returns whether an optional child that has only a `Status` is enabled.
 fn switch(parent: &mut Element, name: &str) -> Result<bool, S3Error> {
     Ok(optional_switch(parent, name)?.unwrap_or(false))
 }

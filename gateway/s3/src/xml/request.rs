@@ -1,4 +1,5 @@
-//! The four documents that clients send.
+//! Reads the request documents of CreateBucket, PutBucketVersioning, DeleteObjects and
+//! CompleteMultipartUpload.
 
 use super::reader::Element;
 use super::tags::tag_set;
@@ -10,13 +11,13 @@ use crate::op::{
 };
 use crate::parse::{Comparison, etag_condition};
 
-/// The most bytes of a document that configures a bucket.
+/// Maximum size in bytes of a bucket configuration document.
 pub const MAX_CONFIGURATION_LEN: usize = 256 << 10;
-/// The most bytes of a Delete or a CompleteMultipartUpload: 10,000 parts with checksums, or 1000
-/// keys of 1024 bytes written as references, fit many times over.
+/// Maximum size in bytes of a Delete or CompleteMultipartUpload document. It holds 10,000 parts
+/// with checksums, or 1000 keys of 1024 bytes written as character references.
 pub const MAX_LIST_LEN: usize = 8 << 20;
 
-/// LocationConstraint and tags of a CreateBucketConfiguration; no body at all is one without.
+/// Reads the LocationConstraint and tags of a CreateBucketConfiguration. An empty body has neither.
 ///
 /// # Errors
 /// `MalformedXML`; `NotImplemented` for directory buckets; as [`TagSet::new`].
@@ -40,7 +41,7 @@ pub fn create_bucket_configuration(body: &[u8]) -> Result<(Option<String>, TagSe
     Ok((location.filter(|location| !location.is_empty()), tags))
 }
 
-/// The status of a VersioningConfiguration.
+/// Reads the status of a VersioningConfiguration.
 ///
 /// # Errors
 /// `MalformedXML`; `IllegalVersioningConfigurationException` if there is no status;
@@ -64,11 +65,11 @@ pub fn versioning_configuration(body: &[u8]) -> Result<VersioningStatus, S3Error
     }
 }
 
-/// The objects of a Delete, and whether it is quiet.
+/// Reads the objects of a Delete, and whether it is quiet.
 ///
 /// # Errors
-/// `MalformedXML` for none or more than 1000 objects; `KeyTooLongError`, `InvalidArgument` for
-/// what can be the name of nothing.
+/// `MalformedXML` for none or more than 1000 objects; `KeyTooLongError` or `InvalidArgument` for an
+/// invalid key or version id.
 pub fn delete(body: &[u8]) -> Result<(Vec<ObjectToDelete>, bool), S3Error> {
     let mut root = Element::parse(body, "Delete")?;
     let quiet = match root.take_text("Quiet")?.as_deref() {
@@ -140,11 +141,11 @@ fn object_to_delete(mut element: Element) -> Result<ObjectToDelete, S3Error> {
     })
 }
 
-/// The parts of a CompleteMultipartUpload, in rising order.
+/// Reads the parts of a CompleteMultipartUpload, which must be in ascending order.
 ///
 /// # Errors
-/// `MalformedXML` for none or more than 10,000; `InvalidPartOrder`; `InvalidPart` for a number that
-/// no part has.
+/// `MalformedXML` for none or more than 10,000; `InvalidPartOrder`; `InvalidArgument` for a part
+/// number out of range.
 pub fn complete_multipart_upload(body: &[u8]) -> Result<Vec<CompletedPart>, S3Error> {
     if body.is_empty() {
         return Err(S3Error::invalid_request(
@@ -176,7 +177,7 @@ fn completed_part(mut element: Element) -> Result<CompletedPart, S3Error> {
     let mut checksum = None;
     for algorithm in ChecksumAlgorithm::ALL {
         if let Some(text) = element.take_text(algorithm.element())? {
-            // One part has one checksum: a second would be left unverified.
+            // A part may have only one checksum, because a second would be left unverified.
             if checksum
                 .replace(Checksum::parse(algorithm, &text)?)
                 .is_some()

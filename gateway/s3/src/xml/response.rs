@@ -1,4 +1,4 @@
-//! The documents of answers other than listings of keys.
+//! Writes the response documents other than key listings.
 
 use super::listing::owner_element;
 use super::writer::XmlWriter;
@@ -10,7 +10,7 @@ use crate::op::{
     UploadPartCopyOutput,
 };
 
-/// ListBuckets' answer.
+/// The response of ListBuckets.
 #[must_use]
 pub fn list_buckets(input: &ListBucketsInput, output: &ListBucketsOutput) -> String {
     let shows_region =
@@ -37,10 +37,10 @@ pub fn list_buckets(input: &ListBucketsInput, output: &ListBucketsOutput) -> Str
     })
 }
 
-/// GetBucketLocation's answer: the region, of which the first one has no name here.
+/// The response of GetBucketLocation. `us-east-1` is written as an empty value.
 #[must_use]
 pub fn get_bucket_location(output: &GetBucketLocationOutput) -> String {
-    // The document is one element: its text stands where other documents have elements.
+    // The root element contains text and no child elements.
     let region = if output.region == "us-east-1" {
         ""
     } else {
@@ -51,7 +51,7 @@ pub fn get_bucket_location(output: &GetBucketLocationOutput) -> String {
     xml.finish()
 }
 
-/// GetBucketVersioning's answer.
+/// The response of GetBucketVersioning.
 #[must_use]
 pub fn get_bucket_versioning(output: &GetBucketVersioningOutput) -> String {
     XmlWriter::document("VersioningConfiguration", |xml| {
@@ -59,7 +59,7 @@ pub fn get_bucket_versioning(output: &GetBucketVersioningOutput) -> String {
     })
 }
 
-/// CopyObject's answer.
+/// The response of CopyObject.
 #[must_use]
 pub fn copy_object(output: &CopyObjectOutput) -> String {
     XmlWriter::document("CopyObjectResult", |xml| {
@@ -69,7 +69,7 @@ pub fn copy_object(output: &CopyObjectOutput) -> String {
     })
 }
 
-/// UploadPartCopy's answer.
+/// The response of UploadPartCopy.
 #[must_use]
 pub fn upload_part_copy(output: &UploadPartCopyOutput) -> String {
     XmlWriter::document("CopyPartResult", |xml| {
@@ -79,7 +79,7 @@ pub fn upload_part_copy(output: &UploadPartCopyOutput) -> String {
     })
 }
 
-/// PostObject's answer, where it has one. Unlike all others it is in no namespace.
+/// The response document of PostObject. Unlike the other documents here, it has no namespace.
 #[must_use]
 pub fn post_response(location: &str, bucket: &str, key: &str, etag: &str) -> String {
     let mut xml = XmlWriter::new();
@@ -92,7 +92,7 @@ pub fn post_response(location: &str, bucket: &str, key: &str, etag: &str) -> Str
     xml.finish()
 }
 
-/// DeleteObjects' answer.
+/// The response of DeleteObjects.
 #[must_use]
 pub fn delete_objects(output: &DeleteObjectsOutput, quiet: bool) -> String {
     XmlWriter::document("DeleteResult", |xml| {
@@ -125,7 +125,7 @@ fn delete_result(xml: &mut XmlWriter, result: &DeleteResult) {
     }
 }
 
-/// CreateMultipartUpload's answer.
+/// The response of CreateMultipartUpload.
 #[must_use]
 pub fn create_multipart_upload(output: &CreateMultipartUploadOutput) -> String {
     XmlWriter::document("InitiateMultipartUploadResult", |xml| {
@@ -135,7 +135,7 @@ pub fn create_multipart_upload(output: &CreateMultipartUploadOutput) -> String {
     })
 }
 
-/// ListParts' answer.
+/// The response of ListParts.
 #[must_use]
 pub fn list_parts(input: &ListPartsInput, output: &ListPartsOutput) -> String {
     XmlWriter::document("ListPartsResult", |xml| {
@@ -172,7 +172,7 @@ pub fn list_parts(input: &ListPartsInput, output: &ListPartsOutput) -> String {
     })
 }
 
-/// CompleteMultipartUpload's answer. `location`: where the object is now.
+/// The response of CompleteMultipartUpload. `location` is the URL of the new object.
 #[must_use]
 pub fn complete_multipart_upload(output: &CompleteMultipartUploadOutput, location: &str) -> String {
     XmlWriter::document("CompleteMultipartUploadResult", |xml| {

@@ -37,7 +37,8 @@ pub fn list_snapshots(input: &ListSnapshotsInput, page: &ListSnapshotsOutput) ->
     })
 }
 
-/// The response to ListChanges. As in a listing, a key that XML can't carry makes all keys url-encoded.
+/// The response to ListChanges. As in a listing, all keys are URL-encoded if XML can't represent
+/// one of them.
 #[must_use]
 pub fn list_changes(input: &ListChangesInput, page: &ListChangesOutput) -> String {
     let fits = |it: &Change| fits_xml(&String::from_utf8_lossy(&it.key));
@@ -103,7 +104,8 @@ const fn kind_name(kind: ChangeKind) -> &'static str {
     }
 }
 
-/// The `eventName` of a notification. Changes of locks send none, so their names are our own.
+/// Returns the `eventName` that a notification would have. Lock changes send no notification, so
+/// their names are Holdfast's own.
 const fn event_name(event: ChangeEvent) -> &'static str {
     match event {
         ChangeEvent::Put => "ObjectCreated:Put",

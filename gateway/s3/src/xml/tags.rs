@@ -1,11 +1,11 @@
-//! The document of tags, which clients send and get.
+//! Reads and writes tagging documents.
 
 use super::reader::Element;
 use super::writer::XmlWriter;
 use crate::error::S3Error;
 use crate::op::{TagSet, Tagged};
 
-/// The tags of a Tagging.
+/// Reads the tags of a Tagging document.
 ///
 /// # Errors
 /// `MalformedXML`; as [`TagSet::new`].
@@ -16,7 +16,7 @@ pub fn tagging(body: &[u8], of: Tagged) -> Result<TagSet, S3Error> {
     set.map_or_else(|| Ok(TagSet::default()), |set| tag_set(set, of))
 }
 
-/// The tags in an element.
+/// Reads the Tag children of an element.
 ///
 /// # Errors
 /// `MalformedXML`; as [`TagSet::new`].
@@ -34,7 +34,7 @@ pub fn tag_set(mut set: Element, of: Tagged) -> Result<TagSet, S3Error> {
     TagSet::new(pairs, of)
 }
 
-/// The answer of GetObjectTagging and GetBucketTagging.
+/// The response of GetObjectTagging and GetBucketTagging.
 #[must_use]
 pub fn tagging_document(tags: &TagSet) -> String {
     XmlWriter::document("Tagging", |xml| {

@@ -1,10 +1,11 @@
-//! `MalformedXML` names the element, in every document.
+//! Tests that `MalformedXML` names the offending element in every kind of document.
 
 use super::{configuration, cors, encryption, notification, object_lock, request, tags};
 use crate::error::{ErrorCode, S3Error};
 use crate::op::Tagged;
 
-/// Asserts the message after AWS's sentence, and that `Element` holds the path it begins with.
+/// Asserts that the message is AWS's standard sentence followed by `detail`, and that `Element`
+/// holds the path with which `detail` begins.
 #[track_caller]
 fn says<T: std::fmt::Debug>(read: fn(&[u8]) -> Result<T, S3Error>, document: &str, detail: &str) {
     let error = read(document.as_bytes()).unwrap_err();

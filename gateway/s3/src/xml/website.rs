@@ -128,7 +128,7 @@ fn routing_rule(mut element: Element) -> Result<RoutingRule, S3Error> {
     Ok(rule)
 }
 
-/// A rule without conditions.
+/// Reads a Redirect element as a rule without conditions.
 fn redirect(mut element: Element) -> Result<RoutingRule, S3Error> {
     let prefix = element
         .take_text("ReplaceKeyPrefixWith")?
@@ -194,7 +194,7 @@ fn protocol(element: &mut Element) -> Result<Option<RedirectProtocol>, S3Error> 
     }
 }
 
-/// As at AWS, a port and a path may follow the name.
+/// Validates a host name. As at AWS, a port and a path may follow it.
 fn host(text: String) -> Result<String, S3Error> {
     let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     if !is_plain || text.starts_with('/') || text.contains("://") {

@@ -1,4 +1,4 @@
-//! Writes the XML of answers, in the order in which it is told.
+//! A sequential writer for XML responses.
 
 use std::fmt::Write as _;
 
@@ -6,17 +6,17 @@ use holdfast_model::timestamp::Timestamp;
 
 use crate::encode::is_forbidden_in_xml;
 
-/// The namespace of all of S3's documents but errors.
+/// The namespace of S3's documents. Error documents have none.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// An XML document in the making.
+/// An XML document under construction.
 #[derive(Debug)]
 pub struct XmlWriter {
     text: String,
 }
 
 impl XmlWriter {
-    /// A document, with its declaration.
+    /// Starts a document with the XML declaration.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -24,7 +24,7 @@ impl XmlWriter {
         }
     }
 
-    /// A document whose root is in S3's namespace, filled by `fill`.
+    /// Builds a document whose root is in S3's namespace. `fill` writes the root's content.
     #[must_use]
     pub fn document(root: &str, fill: impl FnOnce(&mut Self)) -> String {
         let mut xml = Self::new();
@@ -34,7 +34,7 @@ impl XmlWriter {
         xml.text
     }
 
-    /// A document that is one element in S3's namespace, with text in it.
+    /// Writes a root element in S3's namespace that contains only text.
     pub fn leaf_in_namespace(&mut self, name: &str, text: &str) {
         self.put(&["<", name, " xmlns=\"", NAMESPACE, "\""]);
         if text.is_empty() {
@@ -46,7 +46,7 @@ impl XmlWriter {
         self.put(&["</", name, ">"]);
     }
 
-    /// An element with elements in it.
+    /// Writes an element with child elements.
     #[inline]
     pub fn element(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
         self.put(&["<", name, ">"]);
@@ -54,7 +54,7 @@ impl XmlWriter {
         self.put(&["</", name, ">"]);
     }
 
-    /// An element whose `xsi:type` says what is in it.
+    /// Writes an element with an `xsi:type` attribute.
     pub fn typed_element(&mut self, name: &str, kind: &str, fill: impl FnOnce(&mut Self)) {
         let instance = "http://www.w3.org/2001/XMLSchema-instance";
         self.put(&[
@@ -70,7 +70,8 @@ impl XmlWriter {
         self.put(&["</", name, ">"]);
     }
 
-    /// An element with text in it. An empty one has an end tag too, as at AWS: naive parsers search for it.
+    /// Writes an element with text. As at AWS, an empty element has an end tag too, because naive
+    /// parsers search for it.
     #[inline]
     pub fn leaf(&mut self, name: &str, text: &str) {
         self.put(&["<", name, ">"]);
@@ -78,7 +79,7 @@ impl XmlWriter {
         self.put(&["</", name, ">"]);
     }
 
-    /// An element with text in double quotes in it.
+    /// Writes an element whose text is enclosed in double quotes.
     #[inline]
     pub fn quoted_leaf(&mut self, name: &str, text: &str) {
         self.put(&["<", name, ">&quot;"]);
@@ -86,14 +87,14 @@ impl XmlWriter {
         self.put(&["&quot;</", name, ">"]);
     }
 
-    /// An element with text in it, if there is some.
+    /// Writes an element with text, if `text` is present.
     pub fn leaf_if(&mut self, name: &str, text: Option<&str>) {
         if let Some(text) = text {
             self.leaf(name, text);
         }
     }
 
-    /// An element with a number in it.
+    /// Writes an element with a number.
     #[inline]
     pub fn number(&mut self, name: &str, number: u64) {
         self.put(&["<", name, ">"]);
@@ -101,36 +102,36 @@ impl XmlWriter {
         self.put(&["</", name, ">"]);
     }
 
-    /// An element with a time in it, in whole seconds.
+    /// Writes an element with a timestamp, truncated to whole seconds.
     #[inline]
     pub fn time(&mut self, name: &str, time: Timestamp) {
         let text = Timestamp::from_ms(time.as_seconds() * 1000).iso8601_bytes();
         self.word(name, str::from_utf8(&text).unwrap_or_default());
     }
 
-    /// An element with a text in it that has no markup and is not empty.
+    /// Writes an element without escaping. The text must not be empty or contain markup.
     #[inline(always)]
     pub(super) fn word(&mut self, name: &str, text: &str) {
         self.put(&["<", name, ">", text, "</", name, ">"]);
     }
 
-    /// Reserves memory for so many more bytes.
+    /// Reserves memory for `bytes` more bytes.
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.text.reserve(bytes);
     }
 
-    /// An element with `true` or `false` in it.
+    /// Writes an element with `true` or `false`.
     pub fn boolean(&mut self, name: &str, value: bool) {
         self.leaf(name, if value { "true" } else { "false" });
     }
 
-    /// The document.
+    /// Returns the document.
     #[must_use]
     pub fn finish(self) -> String {
         self.text
     }
 
-    // Inlined, pieces of known length need no call to `memcpy`.
+    // When this is inlined, pieces of known length need no call to `memcpy`.
     #[inline(always)]
     fn put(&mut self, pieces: &[&str]) {
         for piece in pieces {
@@ -138,9 +139,12 @@ impl XmlWriter {
         }
     }
 
-    /// A carriage return is written as a reference, since a reader would make a newline of it. What
-    /// XML can't carry at all is written as U+FFFD: no reader takes the document otherwise, and the
-    /// client would believe that what was done had failed. (Listings encode such names.)
+    /// Appends escaped text.
+    ///
+    /// A carriage return is written as a character reference, because a parser would convert it to
+    /// a newline. Characters that XML can't represent become U+FFFD. Otherwise the client could not
+    /// parse the document, and would believe that a successful operation had failed. Listings
+    /// URL-encode such names instead.
     fn escape(&mut self, text: &str) {
         if is_plain(text) {
             return self.text.push_str(text);
@@ -159,7 +163,8 @@ impl XmlWriter {
     }
 }
 
-/// Whether it is printable ASCII without markup. No early exit, so that the loop is vectorised.
+/// Returns whether the text is printable ASCII without markup. There is no early exit, so that the
+/// loop is vectorised.
 fn is_plain(text: &str) -> bool {
     text.bytes().fold(true, |is_plain, byte| {
         is_plain

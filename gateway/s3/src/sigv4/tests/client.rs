@@ -1,4 +1,4 @@
-//! A client that can sign anything, also what it should not.
+//! A test client that can also sign invalid requests.
 
 use http::request::Builder;
 use http::{HeaderMap, HeaderValue};
@@ -9,7 +9,7 @@ use crate::sigv4::canonical::{Tabs, canonical_request, decode_query};
 use crate::sigv4::key::string_to_sign;
 use crate::sigv4::{AmzDate, CredentialScope, SecretKey, SigningKey, encode_query_component};
 
-/// Signs as it is told.
+/// Signs requests with the given parameters, without validating them.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) access_key: &'static str,
@@ -64,8 +64,8 @@ impl Client {
         format!("{}/{}", self.access_key, self.scope.join("/"))
     }
 
-    /// A request with a signed header, and headers that it adds after signing where they are not
-    /// among `signed`.
+    /// Builds a request that is signed in its header. Headers in `more` that are not listed in
+    /// `signed` are left unsigned.
     pub(super) fn header(
         &self,
         method: &str,
@@ -131,7 +131,7 @@ pub(super) async fn answer_at(now_ms: u64, request: Builder) -> Result<(), S3Err
         .map_err(S3Error::from)
 }
 
-/// `STATUS Code`, or `ok`.
+/// Returns `STATUS Code` for a refused request, or `ok`.
 pub(super) async fn verdict(request: Builder) -> String {
     verdict_at(date_ms(), request).await
 }

@@ -1,4 +1,5 @@
-//! The official signer signs random requests; what it signs is accepted, and nothing near it.
+//! Signs random requests with the official signer. They must be accepted, and modified versions
+//! must be refused.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -21,10 +22,10 @@ use crate::sigv4::{AuthError, AuthMethod, Authenticated, PayloadMode};
 
 const HOST: &str = "bucket.example.com:9000";
 
-/// Keeps what makes names and values of a query.
+/// Leaves unescaped the characters that delimit a query's names and values.
 const QUERY_NOISE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'&').remove(b'=').remove(b'-');
 
-/// A request to be signed: its key and its query are any bytes, its headers any legal values.
+/// A request to sign, with arbitrary bytes in its key and query, and arbitrary legal header values.
 #[derive(Debug, Clone)]
 struct Plan {
     method: &'static str,
@@ -75,7 +76,7 @@ fn plans() -> impl Strategy<Value = Plan> {
     })
 }
 
-/// The target as a client sends it.
+/// Returns the request target as a client sends it.
 fn target(plan: &Plan) -> String {
     let key = percent_encode(&plan.key, NON_ALPHANUMERIC).to_string();
     let mut target = encode_path(&format!("/bucket/{key}"));
@@ -83,7 +84,7 @@ fn target(plan: &Plan) -> String {
         target.push(if index == 0 { '?' } else { '&' });
         target += &percent_encode(name, NON_ALPHANUMERIC).to_string();
         target.push('=');
-        // Both ways of a space.
+        // Encode spaces as `+` in values and as `%20` in names, to cover both forms.
         target += &percent_encode(value, NON_ALPHANUMERIC)
             .to_string()
             .replace("%20", "+");
@@ -132,7 +133,7 @@ fn sign_it(plan: &Plan, location: SignatureLocation, expires: Option<Duration>) 
     let signable = SignableRequest::new(plan.method, uri, headers.into_iter(), body).unwrap();
     let (instructions, _signature) = sign(signable, &params).unwrap().into_parts();
     instructions.apply_to_request_http1x(&mut request);
-    // As it comes over the wire: the target without its authority.
+    // On the wire, the target has no authority.
     let mut head = request.into_parts().0;
     head.uri = head.uri.path_and_query().unwrap().as_str().parse().unwrap();
     head
@@ -218,7 +219,7 @@ proptest! {
         prop_assert!(refused(&other_host));
     }
 
-    /// Any text at all: an error, never a panic.
+    /// Arbitrary text causes an error, never a panic.
     #[test]
     fn noise_is_no_signature(
         fields in "[ -~]{0,80}",

@@ -1,4 +1,4 @@
-//! Presigned requests: what may be added to one, and how long it is good for.
+//! Tests of presigned requests: which additions are allowed, and when they expire.
 
 use super::client::{CLIENT, Client, PRESIGNER, answer_at, verdict, verdict_at};
 use super::{EMPTY_SHA256, date_ms, head, request, verifier_at};
@@ -128,7 +128,7 @@ async fn a_presigned_hash_is_enforced() {
         PayloadMode::parse(EMPTY_SHA256).unwrap()
     );
 
-    // Some clients send what they signed as a header that they did not sign.
+    // Some clients repeat the signed payload hash in an unsigned header.
     let added = [("x-amz-content-sha256", "UNSIGNED-PAYLOAD")];
     let same = PRESIGNER.presigned("PUT", "/b/k", &added);
     assert_eq!(verdict(same).await, "ok");

@@ -1,4 +1,4 @@
-//! What must be refused, with AWS's code and status.
+//! Tests of requests that must be refused, with AWS's code and status.
 
 use http::HeaderValue;
 
@@ -56,7 +56,7 @@ async fn every_amz_header_must_be_signed() {
     }
     let ordinary = [("content-type", "text/plain")];
     assert_eq!(verdict(CLIENT.header("PUT", "/b/k", &ordinary)).await, "ok");
-    // What AWS's SDKs leave unsigned in presigned requests, and only there.
+    // AWS's SDKs leave these headers unsigned, but only in presigned requests.
     for name in ["x-amz-user-agent", "x-amz-checksum-mode"] {
         let more = [(name, "value")];
         assert_eq!(
@@ -353,7 +353,7 @@ async fn the_hash_of_the_body_must_be_given_and_meant() {
             "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD",
             "501 NotImplemented",
         ),
-        // Another legal one: but that is not what was signed.
+        // A legal value, but not the one that was signed.
         ("UNSIGNED-PAYLOAD", "403 SignatureDoesNotMatch"),
     ] {
         let mut request = CLIENT.header("PUT", "/b/k", &[]);

@@ -89,7 +89,7 @@ async fn presigned_get() {
     assert_eq!(authenticated.payload, PayloadMode::Unsigned);
 }
 
-/// 64 KiB and 1 KiB of the letter a, and the empty chunk.
+/// Returns the hashes of chunks with 64 KiB and 1 KiB of the letter a, and of the empty chunk.
 fn chunk_hashes() -> [[u8; 32]; 3] {
     use sha2::{Digest, Sha256};
     [65536, 1024, 0].map(|len| Sha256::digest(vec![b'a'; len]).into())

@@ -1,4 +1,4 @@
-//! What is read as which rule, what is written of it, and what is refused with which words.
+//! Tests of reading and writing lifecycle rules, and of the errors for invalid rules.
 
 use super::*;
 use crate::error::ErrorCode;
@@ -88,7 +88,7 @@ fn a_day_is_a_date_and_white_space_is_nothing() {
     assert_eq!(rule("<Days>1</Days>").unwrap().id, "rule-1");
 }
 
-/// A rule of a filter and actions, and what AWS says to it.
+/// An invalid rule (filter and actions), with AWS's error code and message for it.
 type Refused = (&'static str, &'static str, ErrorCode, &'static str);
 
 const DAYS: &str = "<Expiration><Days>1</Days></Expiration>";

@@ -1,4 +1,4 @@
-//! Listings, against the documents that AWS shows as examples.
+//! Compares listings with AWS's example documents.
 
 use holdfast_model::timestamp::Timestamp;
 
@@ -13,7 +13,7 @@ fn owner(element: &str) -> String {
     format!("<{element}><ID>{id}</ID><DisplayName>holdfast</DisplayName></{element}>")
 }
 
-/// The document that is expected, without the white space that makes it readable here.
+/// Returns the expected document, without the white space that formats it in this file.
 fn expected(document: &str) -> String {
     let body: String = document.lines().map(str::trim).collect();
     let body = body.replace("[owner]", &owner("Owner"));

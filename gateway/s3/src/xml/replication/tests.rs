@@ -1,8 +1,8 @@
 use super::*;
 use crate::error::ErrorCode;
 
-/// With all elements that Terraform's `aws_s3_bucket_replication_configuration` can send and that are taken, in the
-/// alphabetical order of AWS's SDK for Go.
+/// A rule with every supported element that Terraform's `aws_s3_bucket_replication_configuration`
+/// can send, in the alphabetical order of AWS's SDK for Go.
 const FULL: &str = "<Rule><DeleteMarkerReplication><Status>Enabled</Status></DeleteMarkerReplication>\
     <Destination><Account>1</Account><Bucket>arn:aws:s3:::films@west</Bucket><Metrics><EventThreshold>\
     <Minutes>15</Minutes></EventThreshold><Status>Enabled</Status></Metrics><ReplicationTime>\
@@ -89,7 +89,7 @@ fn rules_for_other_buckets_are_grouped_by_destination() {
 #[test]
 fn what_would_not_be_done_is_refused() {
     for (from, to, code) in [
-        // Because of ReplicaModifications.
+        // A destination in another bucket does not support ReplicaModifications.
         ("films@west", "backup", ErrorCode::NotImplemented),
         ("films@west", "films", ErrorCode::InvalidArgument),
         ("arn:aws:s3:::", "", ErrorCode::InvalidArgument),

@@ -1,4 +1,4 @@
-//! AWS's own examples of documents, and what is wrong with others.
+//! Tests with AWS's example documents and with invalid documents.
 
 use super::*;
 

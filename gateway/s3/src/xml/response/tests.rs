@@ -1,4 +1,4 @@
-//! Documents other than listings, against AWS's examples.
+//! Compares the documents other than listings with AWS's examples.
 
 use holdfast_model::timestamp::Timestamp;
 
