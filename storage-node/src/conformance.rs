@@ -1,7 +1,7 @@
-//! What every fragment store must do, told as stories. All implementations pass all of them.
+//! The conformance suite that every fragment store implementation must pass.
 //!
-//! [`all`] takes a store with at least one online drive (two, to see that drives are apart) and
-//! panics where it does not hold. It leaves nothing behind but what it says it leaves.
+//! [`all`] takes a store with at least one online drive (two, to check that drives are independent)
+//! and panics if a check fails. The checks delete the fragments that they write.
 
 use std::assert_matches;
 
@@ -12,29 +12,30 @@ use holdfast_types::{
     FragmentWriter, Generation, Region, StoreError,
 };
 
-/// A fragment with contents that no other sample has.
+/// A test fragment with pseudorandom contents.
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// Who it is.
+    /// The fragment's id, layout and blob length.
     pub header: FragmentHeader,
-    /// Its blocks.
+    /// The fragment's blocks.
     pub blocks: Vec<Bytes>,
 }
 
 impl Sample {
-    /// A fragment of a new blob of `blob_len` bytes in `layout`; `seed` makes its contents.
+    /// Creates a fragment of a new blob of `blob_len` bytes in `layout`, with contents derived from
+    /// `seed`.
     ///
     /// # Panics
-    /// If `layout` is none.
+    /// If `layout` is invalid.
     #[must_use]
     pub fn new(layout: &str, blob_len: u64, seed: u64) -> Self {
         Self::of(BlobId::generate(), layout, blob_len, seed)
     }
 
-    /// The same of a given blob.
+    /// Like `new`, but for an existing blob id.
     ///
     /// # Panics
-    /// If `layout` is none.
+    /// If `layout` is invalid.
     #[must_use]
     pub fn of(blob: BlobId, layout: &str, blob_len: u64, seed: u64) -> Self {
         let header = FragmentHeader {
@@ -60,10 +61,10 @@ impl Sample {
         Self { header, blocks }
     }
 
-    /// Writes all of it.
+    /// Writes all blocks and commits the fragment.
     ///
     /// # Errors
-    /// What the store says.
+    /// Any error from the store.
     pub async fn put(&self, store: &dyn FragmentStore, drive: DriveId) -> Result<(), StoreError> {
         let mut writer = store.create(drive, self.header.clone()).await?;
         for block in &self.blocks {
@@ -72,10 +73,10 @@ impl Sample {
         writer.commit().await
     }
 
-    /// Reads all of it.
+    /// Reads all blocks of the fragment.
     ///
     /// # Errors
-    /// What the store says.
+    /// Any error from the store.
     pub async fn read(
         &self,
         store: &dyn FragmentStore,
@@ -87,7 +88,7 @@ impl Sample {
             .blocks)
     }
 
-    /// What a read gives if all is well.
+    /// Returns the expected result of reading the intact fragment.
     #[must_use]
     pub fn whole(&self) -> Vec<Option<Bytes>> {
         self.blocks.iter().cloned().map(Some).collect()
@@ -117,10 +118,10 @@ async fn many_fragments_are_read_at_once(store: &dyn FragmentStore, drive: Drive
     }
 }
 
-/// Runs all stories.
+/// Runs all conformance checks.
 ///
 /// # Panics
-/// Where one does not hold.
+/// If a check fails.
 pub async fn all(store: &dyn FragmentStore) {
     let online: Vec<DriveId> = store
         .drives()
@@ -146,7 +147,8 @@ pub async fn all(store: &dyn FragmentStore) {
     }
 }
 
-/// Layouts and lengths around every boundary: blocks, pages, packed or a file of its own.
+/// Returns samples around each size boundary: blocks, pages, and the limit for packing into a
+/// segment.
 fn samples() -> Vec<Sample> {
     let shapes = [
         ("copies:1", 1),
@@ -217,7 +219,8 @@ async fn an_identity_is_written_once(store: &dyn FragmentStore, drive: DriveId) 
         let refused = |again: Result<(), StoreError>| {
             assert_matches!(again, Err(StoreError::Exists { id: found, .. }) if found == *id);
         };
-        // Whoever comes first to the drive, which a store far from it can't tell.
+        // The writer that reaches the drive first wins. With a remote store, that may be either
+        // one.
         let writer = begin(store, drive, &first, first.blocks.len()).await;
         let other = second.put(store, drive).await;
         let (winner, loser) = match writer.commit().await {
@@ -246,14 +249,14 @@ async fn a_dropped_writer_leaves_nothing(store: &dyn FragmentStore, drive: Drive
                 Err(StoreError::NotFound { .. })
             );
         }
-        // And the identity is free again.
+        // The fragment id can be written again.
         put_when_free(store, drive, &sample).await;
         sample.remove(store, drive).await;
     }
 }
 
-/// Begins to write and writes `count` blocks. A dropped writer is cleaned up in the background: its
-/// identity is free soon, not at once.
+/// Creates a writer and writes `count` blocks. Retries while the id is in use, because a dropped
+/// writer is cleaned up in the background.
 async fn begin(
     store: &dyn FragmentStore,
     drive: DriveId,
@@ -300,7 +303,8 @@ async fn a_cancelled_commit_leaves_all_or_nothing(store: &dyn FragmentStore, dri
             }
         }
         drop(commit);
-        // It may yet become visible, and then whole; the identity may be claimed until then.
+        // The fragment may still become visible, but only complete. Until then its id may be in
+        // use.
         for _ in 0..1000 {
             match sample.put(store, drive).await {
                 Ok(()) => {
@@ -437,7 +441,7 @@ async fn what_was_deleted_is_gone(store: &dyn FragmentStore, drive: DriveId) {
             Err(StoreError::NotFound { .. })
         );
         assert!(!list_all(store, drive).await.contains(id));
-        // The same identity may be written again, with other contents.
+        // The same id may be written again with different contents.
         let again = Sample::of(id.blob, "copies:2", len, 82);
         again.put(store, drive).await.expect("the drive is well");
         assert_eq!(

@@ -1,4 +1,4 @@
-//! What a drive has done since it was opened, for metrics.
+//! Per-drive activity counters for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What a drive has done since the process started.
+        /// A drive's activity counters since the process started.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
         #[serde(default)]
         pub struct DriveStats {
@@ -27,39 +27,39 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Bytes of fragments that were read, verified or not.
+    /// Fragment bytes read, whether verified or not.
     read_bytes,
-    /// Bytes that were written to files and segments, with headers and padding.
+    /// Bytes written to files and segments, including headers and padding.
     written_bytes,
-    /// Fragments that were made durable.
+    /// Fragments made durable.
     commits,
-    /// Fragments that were removed.
+    /// Fragments deleted.
     deletes,
-    /// Calls of any kind to the file system.
+    /// File system calls of any kind.
     disk_calls,
     /// Syncs of files and segments.
     file_syncs,
-    /// Syncs of folders.
+    /// Syncs of directories.
     folder_syncs,
-    /// Small writes and deletes that shared a sync with others; `file_syncs` does not grow by them.
+    /// Small writes and deletes that shared another operation's sync. Not counted in `file_syncs`.
     shared_syncs,
-    /// Reads that the disk failed.
+    /// Failed disk reads.
     read_errors,
-    /// Writes, renames and removals that the disk failed.
+    /// Failed disk writes, renames and removals.
     write_errors,
-    /// Syncs that the disk failed.
+    /// Failed disk syncs.
     sync_errors,
     /// Blocks that did not match their checksum.
     bad_blocks,
-    /// Fragments whose header was bad or not theirs.
+    /// Fragments whose header was corrupt or belonged to another fragment.
     bad_headers,
-    /// Damaged regions that the scan of the segments found at the last opening.
+    /// Damaged byte ranges that the segment scan found when the drive was last opened.
     bad_records,
-    /// Bytes of memory that the index holds now, without the allocator's overhead.
+    /// Current memory use of the index in bytes, excluding allocator overhead.
     index_bytes,
-    /// Segments that were compacted away.
+    /// Segments removed by compaction.
     compactions,
-    /// Fragments of which the scrub read every block.
+    /// Fragments that the scrub read completely.
     scrubbed_fragments,
     /// Bytes that the scrub read.
     scrubbed_bytes,

@@ -1,12 +1,12 @@
-//! The seam between Holdfast and a disk: the few synchronous file operations that drives need.
+//! The disk abstraction: the few synchronous file operations that drives need.
 //!
-//! Two implementations: [`RealDisk`] (the operating system) and [`SimDisk`] (in memory, seeded,
-//! with power cuts and every fault we could think of). A [`Disk`] is a *place* that may or may not
-//! have a drive in it just now; a [`Volume`] is what was found there and stays bound to it, so that
-//! a folder that was swapped or unmounted under us can never be written by mistake.
+//! There are two implementations: [`RealDisk`] (the operating system) and [`SimDisk`] (in memory,
+//! seeded, with power cuts and fault injection). A [`Disk`] is a *location* that may or may not
+//! hold a drive at the moment. A [`Volume`] is the directory that was opened there. It stays bound
+//! to that directory, so that an unmount or a swap cannot redirect writes to another file system.
 //!
-//! All paths are relative to the drive's folder, with `/` between names, and are made by this crate
-//! only: nothing that a client or peer says becomes a part of one.
+//! All paths are relative to the drive's directory and use `/` as the separator. Only this crate
+//! builds them, and they never contain input from a client or peer.
 
 mod direct;
 mod look;
@@ -30,101 +30,104 @@ pub use real::RealDisk;
 #[cfg(feature = "testing")]
 pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival, Transfers};
 
-/// Pages are the unit in which a disk writes: nothing smaller is ever assumed to be untouched.
+/// The unit of disk writes in bytes. A write is assumed to affect every page that it touches in
+/// full.
 pub const PAGE: usize = 4096;
 
-/// The names in a folder, a few at a time.
+/// An iterator over a directory's entry names, in batches.
 pub type NamePages = Box<dyn Iterator<Item = io::Result<Vec<String>>> + Send>;
 
-/// A place where a drive may be.
+/// A location that may hold a drive.
 pub trait Disk: Send + Sync + fmt::Debug + 'static {
-    /// Opens what is there now.
+    /// Opens the directory that is currently at this location.
     ///
     /// # Errors
-    /// `NotFound` where there is no folder; else what the operating system says.
+    /// `NotFound` if there is no directory, or another I/O error.
     fn attach(&self) -> io::Result<Arc<dyn Volume>>;
 
-    /// The place, for people.
+    /// Returns a human-readable description of the location.
     fn place(&self) -> String;
 }
 
-/// A drive's folder that was found and opened.
+/// The open directory of a drive.
 pub trait Volume: Send + Sync + 'static {
-    /// Makes a new file, to write and read.
+    /// Creates a file and opens it for reading and writing.
     ///
     /// # Errors
-    /// `AlreadyExists`; else what the operating system says.
+    /// `AlreadyExists`, or another I/O error.
     fn create_new(&self, path: &str) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Opens a file, to read.
+    /// Opens a file for reading.
     ///
     /// # Errors
-    /// `NotFound`; else what the operating system says.
+    /// `NotFound`, or another I/O error.
     fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Renames a file, never over another.
+    /// Renames a file without replacing an existing one.
     ///
     /// # Errors
-    /// `AlreadyExists`, `NotFound`; else what the operating system says.
+    /// `AlreadyExists`, `NotFound`, or another I/O error.
     fn rename_no_replace(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Removes a file's name.
+    /// Unlinks a file.
     ///
     /// # Errors
-    /// `NotFound`; else what the operating system says.
+    /// `NotFound`, or another I/O error.
     fn unlink(&self, path: &str) -> io::Result<()>;
 
-    /// Frees whole pages of a file, which then read as zeros. Only a hint: some file systems can't.
+    /// Frees whole pages of a file, which then read as zeros. Best effort: some file systems lack
+    /// support.
     fn punch_hole(&self, path: &str, range: Range<u64>);
 
-    /// Makes one folder.
+    /// Creates a directory, but not its parents.
     ///
     /// # Errors
-    /// `AlreadyExists`, `NotFound` (of its parent); else what the operating system says.
+    /// `AlreadyExists`, `NotFound` if the parent is missing, or another I/O error.
     fn make_folder(&self, path: &str) -> io::Result<()>;
 
-    /// The names in a folder (`""` is the drive's own), in no order.
+    /// Returns the entry names of a directory in no particular order. `""` is the drive's root.
     ///
     /// # Errors
-    /// `NotFound`; else what the operating system says.
+    /// `NotFound`, or another I/O error.
     fn list(&self, path: &str) -> io::Result<Vec<String>>;
 
-    /// [`Volume::list`] for a folder of any size. Names that are added or removed meanwhile may be left out.
+    /// Like [`Volume::list`], but in batches, for a directory of any size. Names that are added or
+    /// removed concurrently may be omitted.
     ///
     /// # Errors
-    /// The same.
+    /// `NotFound`, or another I/O error.
     fn list_pages(&self, path: &str) -> io::Result<NamePages> {
         Ok(Box::new(std::iter::once(Ok(self.list(path)?))))
     }
 
-    /// Makes a folder's names durable.
+    /// Makes a directory's entries durable.
     ///
     /// # Errors
-    /// What the operating system says. Must not be retried: see [`DiskFile::sync_data`].
+    /// Any I/O error. The call must not be retried: see [`DiskFile::sync_data`].
     fn sync_folder(&self, path: &str) -> io::Result<()>;
 
-    /// Room in the file system.
+    /// Returns the capacity and free space of the file system.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn space(&self) -> io::Result<VolumeSpace>;
 
-    /// Looks a file up **afresh from the drive's place** (not in the opened folder), so that a
-    /// folder which vanished or was swapped gives another answer than before.
+    /// Returns a file's identity. The path is resolved **from the drive's location**, not from the
+    /// open directory, so the result changes if the directory was removed or swapped.
     ///
     /// # Errors
-    /// `NotFound`; else what the operating system says.
+    /// `NotFound`, or another I/O error.
     fn stamp(&self, path: &str) -> io::Result<Stamp>;
 
-    /// Whether its writes should be arranged to save seeks. Never blocks.
+    /// Returns whether writes to this volume should be arranged to save seeks. Never blocks.
     fn is_hard_disk(&self) -> bool {
         false
     }
 
-    /// Takes the one lock on a file, until the returned guard is dropped or the process ends.
+    /// Locks a file exclusively until the returned guard is dropped or the process exits.
     ///
     /// # Errors
-    /// `WouldBlock` where another has it; else what the operating system says.
+    /// `WouldBlock` if the file is already locked, or another I/O error.
     fn lock(&self, path: &str) -> io::Result<Box<dyn Any + Send + Sync>>;
 }
 
@@ -133,19 +136,20 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all of `bytes` at `offset`.
     ///
     /// # Errors
-    /// What the operating system says; any part may have been written.
+    /// Any I/O error. Any part of the bytes may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Reads into `buffer` from `offset`; less than its length only at the end of the file.
+    /// Reads into `buffer` from `offset` and returns the byte count, which is short only at end of
+    /// file.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Writes `pieces` end to end from `offset`. Bypassing the cache makes nothing durable.
+    /// Writes `pieces` consecutively from `offset`. Bypassing the cache does not make them durable.
     ///
     /// # Errors
-    /// As [`DiskFile::write_at`].
+    /// As for [`DiskFile::write_at`].
     fn write_pieces(&self, pieces: &[Bytes], mut offset: u64, _cache: Cache) -> io::Result<()> {
         for piece in pieces {
             self.write_at(piece, offset)?;
@@ -154,56 +158,58 @@ pub trait DiskFile: Send + Sync + 'static {
         Ok(())
     }
 
-    /// [`DiskFile::read_at`] into `pieces`, end to end, as one read.
+    /// Like [`DiskFile::read_at`], but fills `pieces` consecutively in one read.
     ///
     /// # Errors
-    /// The same.
+    /// Any I/O error.
     fn read_pieces(&self, pieces: &mut [Buffer], offset: u64, _cache: Cache) -> io::Result<usize> {
         read_joined(self, pieces, offset)
     }
 
-    /// Puts `len` bytes from `offset` into an empty pipe, as references to the page cache.
+    /// Splices `len` bytes from `offset` into an empty pipe, as references to the page cache.
     ///
     /// # Errors
-    /// `Unsupported`; `UnexpectedEof`; `WouldBlock` if the pipe is too small; else what the operating system says.
+    /// `Unsupported`, `UnexpectedEof`, `WouldBlock` if the pipe is too small, or another I/O error.
     fn splice(&self, _pipe: &io::PipeWriter, _offset: u64, _len: usize) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Asks for contiguous space for bytes that will be written. Only a hint.
+    /// Requests contiguous space for bytes that will be written. Only a hint.
     fn preallocate(&self, _range: Range<u64>) {}
 
     /// Starts to read a range into the page cache, as one request to the device. Only a hint.
     fn prefetch(&self, _range: Range<u64>) {}
 
-    /// Whether the page at `offset` is known not to be in the page cache. It is then loaded, without waiting for it.
+    /// Returns whether the page at `offset` is known to be missing from the page cache. If so,
+    /// starts loading it in the background.
     fn is_first_read(&self, _offset: u64) -> bool {
         false
     }
 
-    /// Starts to write a range from the page cache to the device. Only a hint: it makes nothing durable.
+    /// Starts writing a range from the page cache to the device. Only a hint: it is not a sync.
     fn write_back(&self, _range: Range<u64>) {}
 
     /// Makes the file's bytes and length durable.
     ///
     /// # Errors
-    /// What the operating system says. It must never be retried: after a failure the kernel marks
-    /// the pages clean, and the retry reports a success that is none (Rebello et al., ATC'20).
+    /// Any I/O error. The call must never be retried: after a failure the kernel marks the pages
+    /// clean, so the retry falsely reports success (Rebello et al., ATC'20).
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Cuts the file to `len` bytes.
+    /// Truncates the file to `len` bytes.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     fn len_bytes(&self) -> io::Result<u64>;
 
-    /// Asks that clean cached pages be read again from the device. Only a hint.
+    /// Evicts the file's clean cached pages, so that they are read from the device again. Only a
+    /// hint.
     fn forget_cache(&self);
 }
 
@@ -224,36 +230,37 @@ fn read_joined(
 /// Whether bytes go through the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cache {
-    /// They do.
+    /// Buffered I/O through the page cache.
     Use,
-    /// Direct I/O where the file system has it. Not on a file that another thread uses meanwhile.
+    /// Direct I/O if the file system supports it. No other thread may use the file concurrently.
     Bypass,
 }
 
-/// Room in a file system, in bytes.
+/// The capacity and free space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Space {
-    /// What it can hold.
+    /// Total size in bytes.
     pub capacity_bytes: u64,
-    /// What is free to us now.
+    /// Bytes available to this process.
     pub free_bytes: u64,
 }
 
 /// The bytes and inodes of one file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct VolumeSpace {
-    /// Its size.
+    /// Total size in bytes.
     pub capacity_bytes: u64,
-    /// The bytes that are free to this process.
+    /// Bytes available to this process.
     pub free_bytes: u64,
-    /// The number of its inodes; 0 if that is not limited.
+    /// Total number of inodes, or 0 if unlimited.
     pub inodes: u64,
-    /// The inodes that are free to this process.
+    /// Number of inodes available to this process.
     pub free_inodes: u64,
 }
 
 impl VolumeSpace {
-    /// The inodes that fragments may take. The reserve is for the metadata's journal, without which nothing can be deleted.
+    /// Returns the number of inodes available to fragments. Some are reserved for the metadata
+    /// journal, without which nothing can be deleted.
     pub(crate) fn usable_inodes(self) -> u64 {
         match self.inodes {
             0 => u64::MAX,
@@ -265,7 +272,7 @@ impl VolumeSpace {
         self.usable_inodes() == 0
     }
 
-    /// The bytes that new files can take.
+    /// Returns the number of bytes available to new files.
     pub(crate) fn writable_bytes(self) -> u64 {
         match self.is_out_of_inodes() {
             true => 0,
@@ -273,19 +280,19 @@ impl VolumeSpace {
         }
     }
 
-    /// The share of the inodes that is free, rounded down.
+    /// Returns the percentage of inodes that are free, rounded down.
     pub(crate) fn free_inodes_percent(self) -> Option<u128> {
         (u128::from(self.free_inodes) * 100).checked_div(self.inodes.into())
     }
 }
 
-/// What tells one file from another that took its place.
+/// A file's identity, which distinguishes it from a replacement at the same path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// The file system.
+    /// The file system's device number.
     pub device: u64,
-    /// The file in it.
+    /// The inode number.
     pub inode: u64,
-    /// When the file last changed, in nanoseconds: inode numbers are used again.
+    /// The file's change time in nanoseconds. Needed because inode numbers are reused.
     pub changed_ns: i128,
 }

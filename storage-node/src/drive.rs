@@ -1,9 +1,10 @@
-//! One drive: its folder, its index, its log of small fragments, its state.
+//! A local drive: its directory, index, log of small fragments, and state.
 //!
-//! A [`LocalDrive`] lives as long as the store. What is open now (the [`Core`] and the log's
-//! thread) comes and goes with the folder: when the folder vanishes, is swapped or can't be read, the
-//! core is *retired*. Its files are closed, and nothing that still holds it can write or acknowledge
-//! any more. A new one is built from a scan when a drive with the right identity is there again.
+//! A [`LocalDrive`] lives as long as the store. Its open state (the [`Core`] and the log thread)
+//! lives only as long as the directory is usable. When the directory disappears, is swapped or
+//! becomes unreadable, the core is *retired*: its files are closed, and remaining references to it
+//! can no longer write or acknowledge. When a drive with the right identity appears again, it is
+//! scanned and a new core is built.
 
 pub(crate) mod blocks;
 mod compact;
@@ -57,27 +58,28 @@ use short_reads::SHORT_READ_BYTES;
 pub(crate) use short_reads::ShortReads;
 use watched::WatchedDisk;
 
-/// Where large fragments are.
+/// The directory of large fragments, one file each.
 pub(crate) const FRAGMENTS: &str = "fragments";
-/// Where small fragments are.
+/// The directory of segments, which pack small fragments.
 pub(crate) const SEGMENTS: &str = "segments";
 
-/// A drive whose scan failed is not scanned again sooner: it may take minutes.
+/// Minimum delay before a failed drive scan is retried. A scan may take minutes.
 const SCAN_AGAIN: Duration = Duration::from_secs(60);
-/// The most blocks in a fragment: their checksums are in memory while it is written (32 MiB).
+/// Maximum number of blocks in a fragment. Their checksums (32 MiB) are in memory during the write.
 const MAX_BLOCKS: u64 = 4 << 20;
-/// The most bytes that one read may ask for: they are all in memory at once, for each read that a
-/// drive works on. Four of the longest blocks.
+/// Maximum length of one read in bytes, equal to four blocks of the largest size. Each concurrent
+/// read holds all of its bytes in memory.
 pub const MAX_READ_BYTES: u64 = 16 << 20;
 const _: () = assert!(MAX_READ_BYTES >= 4 * Layout::MAX_BLOCK_LEN as u64);
 
-/// Why a drive that is well takes nothing new.
+/// The reason reported when a healthy drive rejects new fragments because it is draining.
 const DRAINING: &str = "it is being drained at an operator's request";
 
-/// What a fragment takes besides its blocks: header, table, padding, its name in a folder.
+/// Estimated space that a fragment needs for its header, checksum table, padding and directory
+/// entry.
 const OVERHEAD_BYTES: u64 = 4 * PAGE as u64;
 
-/// What is open of a drive.
+/// The state of an open drive.
 pub(crate) struct Core {
     id: DriveId,
     tree: Arc<Tree>,
@@ -86,30 +88,31 @@ pub(crate) struct Core {
     health: Arc<Health>,
     counters: Arc<Counters>,
     config: StoreConfig,
-    /// Of the identity file, when it was verified.
+    /// The identity file's stamp at the time it was verified.
     stamp: Stamp,
     free_bytes: AtomicU64,
-    /// Estimated in the same way.
+    /// An estimate, like `free_bytes`.
     usable_inodes: AtomicU64,
     retired: RwLock<bool>,
-    /// On the identity file, so that no second process opens the drive.
+    /// The lock on the identity file, which keeps other processes from opening the drive.
     lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
-    /// Removals in one folder go one after the other.
+    /// Striped locks that serialize removals within a directory.
     removals: [Mutex<()>; 16],
     file_checks: file_check::FileChecks,
-    /// Large fragments that are being written.
+    /// Number of large fragments that are being written.
     large_writers: AtomicU64,
     seek_time: seek_time::SeekTime,
 }
 
 impl Core {
-    /// Draws the conclusions from `failure`, and makes it one for a caller.
+    /// Records `failure` in the drive's health and converts it to a `StoreError`.
     fn fail(&self, failure: Failure) -> StoreError {
         self.health.note(&failure, &self.counters);
         failure.into_store_error(self.id)
     }
 
-    /// The same for a failure to read the index: the next refresh rebuilds it.
+    /// Like `fail`, for a failed index read. If the disk is at fault, the next refresh rebuilds the
+    /// index.
     fn fail_index(&self, failure: Failure) -> StoreError {
         if !is_the_disks_fault(&failure) {
             return self.fail(failure);
@@ -124,7 +127,7 @@ impl Core {
         self.health.unavailable((DriveState::Faulty, reason))
     }
 
-    /// Where the index has a fragment. May block on the disk.
+    /// Looks up a fragment's location in the index. May block on the disk.
     fn slot(&self, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
         (self.index.get(id)).map_err(|failure| self.fail_index(failure))
     }
@@ -136,7 +139,7 @@ impl Core {
         })
     }
 
-    /// Whether the drive's place still leads to the identity file that was verified.
+    /// Checks that the drive's path still leads to the identity file that was verified.
     fn check_in_place(&self) -> Result<(), StoreError> {
         let reason = match self.tree.volume.stamp(IDENTITY) {
             Ok(stamp) if stamp == self.stamp => return Ok(()),
@@ -147,12 +150,13 @@ impl Core {
         self.health.check_readable()
     }
 
-    /// Marks the drive faulty if its disk is dead. Such a disk stays mounted, and `stat` is still answered from memory.
+    /// Marks the drive faulty if its disk is dead. A dead disk stays mounted, and `stat` still
+    /// succeeds from the cache.
     fn check_alive(&self) {
         if let Some(reason) = self.health.failing() {
             return self.health.set_absent(DriveState::Faulty, reason);
         }
-        // A healthy disk is spared a seek each second.
+        // Use the cache on a healthy disk, to avoid a seek every second.
         let cache = match self.health.has_errors() {
             true => Cache::Bypass,
             false => Cache::Use,
@@ -168,8 +172,8 @@ impl Core {
         }
     }
 
-    /// Lets a change begin, unless the drive was retired or is not in its place; it can't be
-    /// retired before the guard is dropped.
+    /// Admits a modification, unless the drive is retired or no longer at its path. The drive
+    /// cannot be retired until the guard is dropped.
     fn enter(&self) -> Result<RwLockReadGuard<'_, bool>, StoreError> {
         let retired = self.retired.read();
         if *retired {
@@ -189,33 +193,34 @@ impl Core {
         self.enter()
     }
 
-    /// The drive's folder.
+    /// Returns the drive's directory tree.
     pub(crate) const fn tree(&self) -> &Arc<Tree> {
         &self.tree
     }
 
-    /// Whether its disk has owed somebody an answer for a second or more.
+    /// Returns whether a disk call has been outstanding for a second or more.
     pub(crate) fn is_waited_for(&self) -> bool {
         !self.health.calls().oldest().is_zero()
     }
 
-    /// Draws the conclusions from `failure`.
+    /// Records `failure` in the drive's health.
     pub(crate) fn note_failure(&self, failure: &Failure) {
         self.health.note(failure, &self.counters);
     }
 
-    /// Waits for changes that have begun, lets no other begin, gives up the lock, and closes all files.
+    /// Waits for running modifications, rejects new ones, releases the drive's lock, and closes all
+    /// files.
     fn retire(&self) {
         *self.retired.write() = true;
         drop(self.lock.lock().take());
         self.handles.close();
     }
 
-    /// Refuses a write of `len` bytes that would eat into the reserve.
+    /// Rejects a write of `len` bytes if it would use the reserved space.
     fn check_room(&self, len: u64) -> Result<(), StoreError> {
         let len = len.next_multiple_of(PAGE as u64) + OVERHEAD_BYTES;
         let needed = self.config.reserve_bytes.saturating_add(len);
-        // A fragment is a file, and may be the first in its folder.
+        // Count two inodes: one for the fragment's file and one for a directory that it may need.
         let inodes = (self.usable_inodes)
             .try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(2));
         if self.free_bytes.load(Ordering::Relaxed) < needed || inodes.is_err() {
@@ -240,7 +245,8 @@ impl Core {
         Ok(())
     }
 
-    /// Whether `len` bytes that are not needed would fit above the reserve, by the last estimate.
+    /// Returns whether `len` optional bytes would fit without using the reserve, by the last
+    /// estimate.
     pub(crate) fn has_spare_room(&self, len: u64) -> bool {
         self.free_bytes.load(Ordering::Relaxed) >= self.config.reserve_bytes.saturating_add(2 * len)
     }
@@ -250,7 +256,7 @@ impl Core {
         self.tree.volume.is_hard_disk()
     }
 
-    /// `wanted`, unless direct I/O is switched off.
+    /// Returns `wanted`, or `Cache::Use` if direct I/O is disabled.
     pub(crate) const fn allowed(&self, wanted: Cache) -> Cache {
         if self.config.direct_io {
             wanted
@@ -290,8 +296,8 @@ impl Core {
         self.corrupt_as(id, what.to_string(), None)
     }
 
-    /// What lies in the fragment's place (`what`: a file, a record) says that it is another one, or
-    /// made otherwise.
+    /// Returns the corruption error for a stored header that has another id, layout or length than
+    /// expected. `what` is "file" or "record".
     fn another(&self, id: &FragmentId, what: &str, found: &FragmentHeader) -> StoreError {
         let other = (found.id != *id).then(|| Box::new(found.id.clone()));
         let how = match other {
@@ -323,25 +329,25 @@ impl Core {
     }
 }
 
-/// What is open: dropped, it ends the log's thread.
+/// An open drive and its log. Dropping it stops the log thread.
 struct Running {
     core: Arc<Core>,
     log: Log,
 }
 
-/// A folder, and how it is reached.
+/// A drive's path and the disk through which it is accessed.
 #[derive(Clone)]
 struct Place {
     path: PathBuf,
     disk: Arc<dyn Disk>,
 }
 
-/// A drive of this machine, in whatever state.
+/// A local drive in any state, open or not.
 pub(crate) struct LocalDrive {
     cluster: ClusterId,
     config: DriveConfig,
     store: StoreConfig,
-    /// Where it is now; `config` says where it was when it was opened first.
+    /// The current location. `config` keeps the location at which the drive was first opened.
     place: RwLock<Place>,
     is_draining: AtomicBool,
     is_closed: AtomicBool,
@@ -354,8 +360,8 @@ pub(crate) struct LocalDrive {
     scrub: Mutex<ScrubProgress>,
     /// An operator has requested a scrub cycle that has not begun yet.
     pub(crate) is_scrub_requested: AtomicBool,
-    /// One refresh at a time: a drive that hangs must not collect threads. Holds when to open a
-    /// drive again that could not be scanned.
+    /// Serializes refreshes, so that a hung drive does not accumulate threads. Holds the earliest
+    /// time to retry after a failed scan.
     refreshing: Mutex<Option<Instant>>,
 }
 
@@ -393,12 +399,13 @@ impl LocalDrive {
         self.place.read().clone()
     }
 
-    /// Where it is, for people.
+    /// Returns the drive's current path, for display.
     pub(crate) fn path(&self) -> PathBuf {
         self.at().path
     }
 
-    /// Looks for it elsewhere from now on, unless it is open where it is. Whether it will.
+    /// Changes the drive's location, unless it is open at the current one. Returns whether it
+    /// changed.
     pub(crate) fn move_to(&self, path: PathBuf, disk: Arc<dyn Disk>) -> bool {
         if self.running().is_some() && !self.health.is_absent() {
             return false;
@@ -407,7 +414,7 @@ impl LocalDrive {
         true
     }
 
-    /// Takes nothing new from now on, or does so again.
+    /// Sets whether the drive is draining, and so rejects new fragments.
     pub(crate) fn set_draining(&self, is_draining: bool) {
         self.is_draining.store(is_draining, Ordering::SeqCst);
     }
@@ -416,9 +423,10 @@ impl LocalDrive {
         self.is_draining.load(Ordering::SeqCst)
     }
 
-    /// Lets nobody write or acknowledge any more, and gives up its folder. For good.
+    /// Closes the drive permanently: stops all writes and acknowledgements, and releases its
+    /// directory.
     pub(crate) fn close(&self) {
-        // A refresh under way must not open it again after this.
+        // Wait for a running refresh, which could otherwise reopen the drive.
         let _refreshing = self.refreshing.lock();
         self.is_closed.store(true, Ordering::SeqCst);
         if let Some(running) = self.running() {
@@ -437,7 +445,8 @@ impl LocalDrive {
         *self.running.write() = running;
     }
 
-    /// Looks whether the drive is as it was; opens it if it is back. Blocks on the disk.
+    /// Checks the drive's presence and health, and reopens it if it has returned. Blocks on the
+    /// disk.
     pub(crate) fn refresh(&self) {
         let Some(mut not_before) = self.refreshing.try_lock() else {
             return;
@@ -450,8 +459,8 @@ impl LocalDrive {
                 running.core.check_alive();
             }
             if running.log.has_ended() {
-                // It panicked, which was shown when it happened: as after a crash of the process, the
-                // scan finds out what is there.
+                // The log thread panicked, and the panic was already logged. Recover by scanning,
+                // as after a process crash.
                 let reason = "its log has ended: it is opened anew".to_owned();
                 self.health.set_absent(DriveState::Faulty, reason);
             }
@@ -499,7 +508,7 @@ impl LocalDrive {
         }
     }
 
-    /// Whether [`LocalDrive::describe`] would still give `known`.
+    /// Returns whether [`LocalDrive::describe`] would still return `known`.
     pub(crate) fn is_described_by(&self, known: &Drive) -> bool {
         let (state, reason, space) = self.condition();
         let place = self.place.read();
@@ -525,12 +534,12 @@ impl LocalDrive {
         }
     }
 
-    /// Counts `time` as passed, for the limit on how long its disk may take.
+    /// Advances the clock of the disk call timeout by `time`.
     pub(crate) fn pass(&self, time: Duration) {
         self.health.calls().pass(time);
     }
 
-    /// Whether its disk has given no answer for too long.
+    /// Returns whether a disk call has exceeded its timeout.
     pub(crate) fn is_silent(&self) -> bool {
         self.health.calls().is_silent()
     }
@@ -542,7 +551,7 @@ impl LocalDrive {
         self.counters.snapshot()
     }
 
-    /// What is open, where `check` lets the caller have it.
+    /// Returns the open drive if its health passes `check`.
     fn open_for(
         &self,
         check: impl FnOnce(&Health) -> Result<(), StoreError>,
@@ -555,12 +564,12 @@ impl LocalDrive {
         })
     }
 
-    /// What is open, to read files that are no fragments.
+    /// Returns the open drive for reading files other than fragments.
     pub(crate) fn core_to_read(&self) -> Result<Arc<Core>, StoreError> {
         Ok(Arc::clone(&self.open_for(Health::check_readable)?.core))
     }
 
-    /// What is open, to write files that may use the reserve.
+    /// Returns the open drive for writing files that may use the reserve.
     pub(crate) fn core_to_keep(&self) -> Result<Arc<Core>, StoreError> {
         Ok(Arc::clone(&self.open_for(Health::check_deletable)?.core))
     }
@@ -712,8 +721,9 @@ impl LocalDrive {
             Some(Slot::Packed(_)) => small::delete(&core, log, id).await,
             Some(Slot::File) => {
                 let (change, noted) = small::begin_file_change(&core, &log, id).await;
-                // Without space for the note, a removal is the only way to get some. After a crash the
-                // index may then list the file until it is next read.
+                // On a full drive, delete even if the note could not be logged, because only a
+                // delete frees space. After a crash the index may then list the file until it is
+                // next read.
                 if !self.health.is_full() {
                     noted?;
                 }
@@ -751,8 +761,9 @@ impl Drop for LocalDrive {
         let Some(running) = running.take() else {
             return;
         };
-        // Writers that outlive the store can't acknowledge anything, and the lock is free at once:
-        // but for a disk that hangs, which must not keep the process from ending.
+        // Retire the core, so that writers that outlive the store cannot acknowledge and the lock
+        // is released at once. Use another thread, so that a hung disk cannot keep the process from
+        // exiting.
         let core = Arc::clone(&running.core);
         let (closing, closed) = mpsc::channel::<()>();
         let close = move || {
@@ -770,8 +781,8 @@ impl Drop for LocalDrive {
     }
 }
 
-/// Bytes of a fragment that are in memory at once while it is written: all of a small one; of a
-/// large one the block that is being written and the next. Longer batches have a limit of their own.
+/// Returns how many bytes of a fragment are in memory while it is written: all of a small fragment,
+/// or the current and next block of a large one. Longer batches have their own limit.
 fn held_bytes(header: &FragmentHeader, is_packed: bool) -> u64 {
     if is_packed {
         header.len()

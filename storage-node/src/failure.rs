@@ -1,4 +1,4 @@
-//! What went wrong on a disk, in which operation: that decides what becomes of the drive.
+//! Disk errors with the operation that failed. Both determine the drive's new state.
 
 use std::fmt;
 use std::io;
@@ -54,7 +54,7 @@ impl Failure {
         self.source.kind()
     }
 
-    /// The same for a caller of the store.
+    /// Converts the failure to the error that callers of the store see.
     pub(crate) fn into_store_error(self, drive: DriveId) -> StoreError {
         StoreError::Io {
             drive,
@@ -63,7 +63,7 @@ impl Failure {
     }
 }
 
-/// Says which operation on which path it was.
+/// Adds the operation and path to an I/O error.
 pub(crate) trait Context<T> {
     fn during(self, op: Op, path: &str) -> Result<T, Failure>;
 }

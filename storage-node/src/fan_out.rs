@@ -8,10 +8,11 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-/// After this, each job that has not begun gets a thread of its own.
+/// After this time, each job that has not started gets its own thread.
 const SHARED_FOR: Duration = Duration::from_millis(10);
 
-/// The results of the jobs that ended within `limit`, in any order. No job begins after this future has ended.
+/// Returns the results of the jobs that finished within `limit`, in any order. No job starts after
+/// this future has completed or been dropped.
 pub(crate) async fn run<T, J>(jobs: Vec<J>, limit: Duration) -> Vec<T>
 where
     T: Send + 'static,

@@ -1,9 +1,10 @@
-//! Folders as drives, before and beside an open store: which folders are drives of it, which are one
-//! folder or on one file system, and what may become a new drive.
+//! Inspects drive folders without an open store: finds a store's drives, detects folders that are
+//! identical or share a file system, and validates new drives.
 //!
-//! Drives lie below the data folder (`DATA/drives/07`) or wherever an operator put them; a path may be
-//! a link or a mount point, and several may lead to one folder. Who a drive is, it says itself
-//! ([`read_identity`](crate::read_identity)). Which drives a store has is given by the caller.
+//! Drives are below the data folder (`DATA/drives/07`) or at any path that an operator chose. A
+//! path may be a link or a mount point, and several paths may lead to one folder. A drive is
+//! identified by its identity file ([`read_identity`](crate::read_identity)). The caller supplies
+//! the list of the store's drives.
 
 mod disks;
 mod file_systems;
@@ -26,22 +27,22 @@ pub use find::{FindError, LastServed, find, identities, refuse_twins};
 pub use new_drive::{NewDrive, NewDriveError};
 pub use whereabouts::Whereabouts;
 
-/// The folder of the drives in a data folder.
+/// The subfolder of the data folder that contains the drives.
 pub const DRIVES: &str = "drives";
 
-/// A drive, and the folder that has it.
+/// A drive and its folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundDrive {
-    /// Who it is.
+    /// The drive's id.
     pub id: DriveId,
     /// The folder.
     pub path: PathBuf,
 }
 
-/// Looks at something below `root`, whose disk may hang.
+/// Runs `look`, which accesses files below `root`, with a timeout in case the disk hangs.
 ///
 /// # Errors
-/// `TimedOut` if it gives no answer.
+/// `TimedOut` if the disk does not respond.
 pub fn look<T: Send + 'static>(
     root: &Path,
     look: impl FnOnce() -> T + Send + 'static,
@@ -49,7 +50,7 @@ pub fn look<T: Send + 'static>(
     within_limit(&root.display().to_string(), look)
 }
 
-/// What is in a folder; nothing, where it can't be listed.
+/// Returns the paths in a folder, or an empty list if it can't be listed.
 #[must_use]
 pub fn paths_in(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten();
@@ -65,10 +66,10 @@ pub fn same_folder(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// What a folder is to the kernel, whatever path leads to it: device and inode.
+/// A folder's device and inode numbers, which are the same for every path to it.
 type FolderId = (u64, u64);
 
-/// See [`FolderId`]; `None` if it can't be looked at.
+/// Returns the folder's [`FolderId`], or `None` if it is inaccessible.
 fn folder_id(path: &Path) -> Option<FolderId> {
     let asked = path.to_owned();
     let found = look(path, move || fs::metadata(asked)).ok()?.ok()?;

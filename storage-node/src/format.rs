@@ -1,7 +1,9 @@
-//! The bytes on a drive, without any I/O. `docs/internals/formats.md` describes them for people.
+//! Encodes and decodes the on-disk formats, without any I/O. `docs/internals/formats.md` documents
+//! them.
 //!
-//! All numbers are little-endian. Everything carries a magic, a version, its length and a checksum;
-//! a version once released stays readable (its decoder keeps its module, `v1`, when `v2` comes).
+//! All numbers are little-endian. Every structure has a magic number, a version, a length and a
+//! checksum. A released version stays readable: its decoder remains in its own module, such as
+//! `v1`.
 
 pub(crate) mod checkpoint;
 pub(crate) mod fragment_file;

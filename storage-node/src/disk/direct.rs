@@ -1,7 +1,7 @@
-//! Direct I/O: between the device and our memory, without a copy into the page cache.
+//! Direct I/O, which transfers data between the device and process memory without the page cache.
 //!
-//! It takes whole, aligned pages only, and some file systems refuse it. These functions do what can be done that way
-//! and say how far they came; the caller does the rest through the cache.
+//! It works only on whole, aligned pages, and some file systems reject it. These functions transfer
+//! as much as possible and return the byte count. The caller transfers the rest through the cache.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -13,7 +13,7 @@ use rustix::io::{Errno, preadv, pwritev};
 
 use super::PAGE;
 
-/// Writes the whole pages of `pieces`; how many bytes were written.
+/// Writes the whole pages of `pieces` and returns the number of bytes written.
 pub(super) fn write(file: &File, pieces: &[Bytes], offset: u64) -> io::Result<usize> {
     let pages = pages(pieces);
     let mut slices: Vec<IoSlice<'_>> = pages.iter().map(|it| IoSlice::new(it)).collect();
@@ -21,7 +21,7 @@ pub(super) fn write(file: &File, pieces: &[Bytes], offset: u64) -> io::Result<us
     directly(file, || pwritev(file, &slices, offset))
 }
 
-/// Reads into `pieces` as far as they are whole pages; how many bytes were read.
+/// Reads into the leading whole, aligned pages of `pieces` and returns the number of bytes read.
 pub(super) fn read(file: &File, pieces: &mut [Buffer], offset: u64) -> io::Result<usize> {
     let mut slices = Vec::with_capacity(pieces.len());
     for piece in pieces.iter_mut().take_while(|it| Buffer::is_aligned(it)) {
@@ -46,7 +46,7 @@ fn directly(file: &File, call: impl FnOnce() -> Result<usize, Errno>) -> io::Res
     }
 }
 
-/// The whole pages of `pieces` in aligned memory. Pieces are copied only where they must be.
+/// Returns the whole pages of `pieces` in aligned memory. Copies only the unaligned pieces.
 fn pages(pieces: &[Bytes]) -> Vec<Bytes> {
     let is_aligned = |piece: &Bytes| Buffer::is_aligned(piece);
     let mut pages = Vec::with_capacity(pieces.len());

@@ -1,7 +1,7 @@
-//! A disk that is only looked at: what would change it is refused, as on a read-only mount.
+//! A read-only disk wrapper that rejects every modification, like a read-only mount.
 //!
-//! A store over such disks opens, lists and reads, and leaves every byte as it is, what a crash left
-//! behind included: for those who only verify.
+//! Verification uses it. A store on such disks can open, list and read, but changes no byte and
+//! does not clean up after a crash.
 
 use std::any::Any;
 use std::io;
@@ -11,12 +11,12 @@ use rustix::io::Errno;
 
 use super::{Disk, DiskFile, Stamp, Volume, VolumeSpace};
 
-/// Any disk, not to be changed.
+/// A read-only view of a disk.
 #[derive(Debug)]
 pub struct LookDisk<D>(D);
 
 impl<D: Disk> LookDisk<D> {
-    /// The disk, not to be changed.
+    /// Wraps `disk` so that it cannot be modified.
     #[must_use]
     pub const fn new(disk: D) -> Self {
         Self(disk)
@@ -94,7 +94,7 @@ impl DiskFile for LookFile {
         self.0.read_at(buffer, offset)
     }
 
-    /// Nothing was written through here, so there is nothing to make durable.
+    /// Does nothing, because this handle cannot write.
     fn sync_data(&self) -> io::Result<()> {
         Ok(())
     }

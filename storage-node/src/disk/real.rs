@@ -1,7 +1,8 @@
-//! The disk that the operating system gives us.
+//! The disk implementation that uses the operating system's file system.
 //!
-//! Every operation is relative to the folder that was opened, so that after an unmount or a swap
-//! we still hold the file system we checked, and never write to what is under the mount point.
+//! Every operation is relative to the open directory. After an unmount or a swap, the volume
+//! therefore still refers to the file system that was checked, and never writes to the directory
+//! underneath the mount point.
 
 use std::any::Any;
 use std::fs::File;
@@ -26,19 +27,20 @@ use rustix::pipe::{SpliceFlags, splice};
 use super::spindle::Spindle;
 use super::{Cache, Disk, DiskFile, NamePages, Stamp, Volume, VolumeSpace, direct};
 
-/// A few blocks of a folder, each of which may cost a seek.
+/// A batch covers a few directory blocks, each of which may cost a seek.
 const NAMES_PER_PAGE: usize = 256;
-/// Linux cuts longer advice to the device's read-ahead or largest request. The block layer merges the pieces again.
+/// Linux truncates longer advice to the device's read-ahead or maximum request size. The block
+/// layer merges the pieces again.
 const ADVICE_BYTES: u64 = 128 << 10;
 
-/// A folder of this machine.
+/// A local directory.
 #[derive(Debug, Clone)]
 pub struct RealDisk {
     path: PathBuf,
 }
 
 impl RealDisk {
-    /// The folder at `path`, whether or not it is there.
+    /// Refers to the directory at `path`, which need not exist.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
@@ -102,8 +104,9 @@ impl Volume for RealVolume {
 
     fn rename_no_replace(&self, from: &str, to: &str) -> io::Result<()> {
         match renameat_with(&self.root, from, &self.root, to, RenameFlags::NOREPLACE) {
-            // Some file systems can't; a link never replaces anything either. A crash between the
-            // two leaves the old name too, which is in a folder that is swept.
+            // Some file systems lack RENAME_NOREPLACE. A hard link never replaces a file either. A
+            // crash between link and unlink leaves the old name in a directory that is cleaned up
+            // later.
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
                 match linkat(&self.root, from, &self.root, to, AtFlags::empty()) {
                     Err(Errno::PERM | Errno::NOSYS | Errno::OPNOTSUPP) => Err(io::Error::other(
@@ -191,9 +194,10 @@ struct RealLock(OwnedFd);
 impl RealLock {
     /// Locks a file against every process that could write to its drive.
     ///
-    /// Read access comes first, because it works on a read-only mount and does not keep one from becoming so. NFS
-    /// refuses that with EBADF: it grants an exclusive lock only with write access (flock(2)). On a read-only
-    /// NFS mount this process changes nothing, so a shared lock is enough.
+    /// The file is opened read-only first, because that works on a read-only mount and does not
+    /// prevent a read-only remount. NFS then fails with EBADF, because it grants an exclusive lock
+    /// only with write access (flock(2)). On a read-only NFS mount this process changes nothing, so
+    /// a shared lock is enough.
     fn take(
         open: impl Fn(OFlags) -> io::Result<OwnedFd>,
         flock: impl Fn(&OwnedFd, FlockOperation) -> Result<(), Errno>,
@@ -216,16 +220,17 @@ impl RealLock {
 }
 
 impl Drop for RealLock {
-    /// Closing the file would not do: a child process that is just being started has it open too.
+    /// Unlocks explicitly. Closing is not enough, because a child process shares the descriptor
+    /// between fork and exec.
     fn drop(&mut self) {
-        // If it fails, the close that follows unlocks it, if a moment later.
+        // If this fails, closing the file releases the lock slightly later.
         let _left_to_the_close = flock(&self.0, FlockOperation::Unlock);
     }
 }
 
 struct RealFile {
     file: File,
-    /// Gets the durations of its syncs; `None` if it is open only for reading.
+    /// Records the durations of this file's syncs. `None` if the file is open read-only.
     spindle: Option<Arc<Spindle>>,
 }
 
@@ -271,7 +276,7 @@ impl DiskFile for RealFile {
         };
         let mut start = 0;
         for piece in pieces {
-            // Unless the file has ended before it.
+            // Skip the piece if the file ended before it.
             if let Some(rest) = done.checked_sub(start).and_then(|at| piece.get_mut(at..)) {
                 done += self.read_at(rest, offset + done as u64)?;
             }
@@ -299,7 +304,7 @@ impl DiskFile for RealFile {
     }
 
     fn preallocate(&self, range: Range<u64>) {
-        // If there is no room, the write says so.
+        // If the disk is full, the write reports the error.
         let _ = fallocate(
             &self.file,
             FallocateFlags::empty(),
@@ -322,7 +327,7 @@ impl DiskFile for RealFile {
         let is_missing =
             preadv2(&self.file, slices, offset, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN);
         if is_missing {
-            // Only some kernels have started to load it.
+            // Only some kernels start loading the page after a failed NOWAIT read.
             self.prefetch(offset..offset + 1);
         }
         is_missing
@@ -353,7 +358,7 @@ impl DiskFile for RealFile {
     }
 
     fn forget_cache(&self) {
-        // A hint: where the file system has no such thing, nothing is lost.
+        // Only a hint, so it is harmless if the file system does not support it.
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
     }
 }
@@ -369,14 +374,14 @@ mod tests {
         let volume = RealDisk::new(folder.path()).attach().unwrap();
         let held = volume.lock("lock").unwrap();
         assert!(volume.lock("lock").is_err());
-        // As a child process has it until it runs its own program.
+        // Simulates the descriptor that a child process holds between fork and exec.
         let held_file: &RealLock = held.downcast_ref().unwrap();
         let _inherited = held_file.0.try_clone().unwrap();
         drop(held);
         volume.lock("lock").unwrap();
     }
 
-    /// `flock` as an NFS client has it.
+    /// Emulates `flock` on an NFS client.
     fn nfs_flock(file: &OwnedFd, how: FlockOperation) -> Result<(), Errno> {
         let is_writable = rustix::fs::fcntl_getfl(file)?.contains(OFlags::RDWR);
         if how == FlockOperation::NonBlockingLockExclusive && !is_writable {

@@ -1,15 +1,15 @@
-//! A disk in memory that does everything a real one may do to us, from a seed.
+//! An in-memory disk that simulates the failures of a real disk, deterministically from a seed.
 //!
-//! - Writes stay in a cache until they are synced; a power cut keeps any subset of the unsynced
-//!   pages, some of them torn in mid-page, and any subset of the folder entries that were not
-//!   synced, each on its own. This is harsher than ext4: what survives here survives anywhere.
-//! - Any operation can be made to fail; a failed sync marks its pages clean, as Linux does, so that
-//!   a second sync "succeeds" and saves nothing.
-//! - It hangs: calls do not return until it is told to answer.
-//! - It fills up, flips bits, and can be pulled out of its place or swapped with another.
+//! - Writes stay in a cache until they are synced. A power cut keeps any subset of the unsynced
+//!   pages, some of them torn, and any subset of the unsynced directory entries. This is harsher
+//!   than ext4.
+//! - Any operation can be made to fail. As on Linux, a failed sync marks its pages clean, so a
+//!   second sync succeeds without writing them.
+//! - The disk can hang: calls block until the test releases them.
+//! - The disk can fill up, flip bits, and be removed or swapped with another.
 //!
-//! [`SimDisk`] is the place, a [`SimMedium`] is what lies in it. Operations that change something
-//! are counted, so that a test can cut the power after each of them.
+//! [`SimDisk`] is the drive bay, and [`SimMedium`] is the disk in it. Modifying operations are
+//! counted, so that a test can cut the power after each one.
 
 mod arm;
 mod gate;
@@ -33,13 +33,13 @@ use medium::{Fuse, Medium};
 pub use arm::Transfers;
 pub use gate::{Hang, Hanging};
 
-/// A seek of a hard disk, and the transfer after it.
+/// The duration of one hard disk seek and the following transfer.
 const PREFETCH_TIME: Duration = Duration::from_millis(15);
 
 /// A kind of operation that can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SimOp {
-    /// Making a file.
+    /// Creating a file.
     Create,
     /// Opening a file.
     Open,
@@ -49,35 +49,35 @@ pub enum SimOp {
     Read,
     /// Making a file's bytes durable.
     Sync,
-    /// Making a folder's names durable.
+    /// Making a directory's entries durable.
     SyncFolder,
     /// Renaming.
     Rename,
-    /// Removing a name.
+    /// Unlinking a file.
     Unlink,
-    /// Making a folder.
+    /// Creating a directory.
     MakeFolder,
-    /// Cutting a file.
+    /// Truncating a file.
     Truncate,
-    /// Listing a folder.
+    /// Listing a directory.
     List,
 }
 
-/// An operation that is going to fail.
+/// A failure to inject into disk operations.
 #[derive(Debug, Clone, Copy)]
 pub struct Fault {
-    /// Which kind.
+    /// The kind of operation that fails.
     pub op: SimOp,
-    /// How many of that kind go well before.
+    /// Number of such operations that succeed before the first failure.
     pub after: u64,
-    /// How many then fail.
+    /// Number of operations that then fail.
     pub times: u64,
     /// The error number, as in errno.
     pub errno: i32,
 }
 
 impl Fault {
-    /// In place of an error number: whoever asks the disk panics, as over a mistake in the program.
+    /// A special error number that makes the calling thread panic, to simulate a bug.
     pub const PANIC: i32 = 0;
 
     /// The next `op` fails with EIO, once.
@@ -100,31 +100,31 @@ impl Fault {
         }
     }
 
-    /// The same, after `after` operations of the kind went well.
+    /// Delays the fault until `after` operations of its kind have succeeded.
     #[must_use]
     pub const fn after(self, after: u64) -> Self {
         Self { after, ..self }
     }
 
-    /// The same with another error number.
+    /// Sets the error number.
     #[must_use]
     pub const fn errno(self, errno: i32) -> Self {
         Self { errno, ..self }
     }
 }
 
-/// What of the unsynced survives a power cut.
+/// Which unsynced changes survive a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Survival {
-    /// Nothing: the cache is simply gone.
+    /// None: the whole cache is lost.
     Nothing,
-    /// Everything: as after `kill -9`.
+    /// All, as after `kill -9`.
     Everything,
     /// Any subset, chosen by this seed.
     Random(u64),
 }
 
-/// A simulated disk with its cache. Clones are handles of the same one.
+/// A simulated disk with its cache. Clones share the same disk.
 #[derive(Clone)]
 pub struct SimMedium {
     medium: Arc<Mutex<Medium>>,
@@ -146,7 +146,7 @@ impl SimMedium {
     }
 }
 
-/// A place for a simulated disk. Clones are handles of the same place.
+/// A drive bay for a simulated disk. Clones share the same bay.
 #[derive(Clone)]
 pub struct SimDisk {
     slot: Arc<Mutex<Option<SimMedium>>>,
@@ -163,7 +163,7 @@ impl std::fmt::Debug for SimDisk {
 }
 
 impl SimDisk {
-    /// A place with an empty disk of `capacity_bytes` in it.
+    /// Creates a bay with an empty disk of `capacity_bytes`.
     #[must_use]
     pub fn new(capacity_bytes: u64) -> Self {
         let medium = SimMedium::of(Medium::new(capacity_bytes));
@@ -172,18 +172,18 @@ impl SimDisk {
         }
     }
 
-    /// Pulls the disk out. Whoever has it open can still use it: it is no longer in its place.
+    /// Removes the disk from its bay. Open handles remain usable.
     #[must_use]
     pub fn remove(&self) -> Option<SimMedium> {
         hold(&self.slot).take()
     }
 
-    /// Puts a disk in, instead of what was there.
+    /// Inserts a disk, replacing the current one.
     pub fn insert(&self, medium: SimMedium) {
         *hold(&self.slot) = Some(medium);
     }
 
-    /// An independent copy of the disk as it is now, cache and all, in a place of its own.
+    /// Returns an independent copy of the disk, including its cache, in a new bay.
     #[must_use]
     pub fn fork(&self) -> Self {
         let medium = hold(&self.medium().medium).fork();
@@ -203,20 +203,20 @@ impl SimDisk {
         work(&mut hold(&self.medium().medium))
     }
 
-    /// How many operations have changed something so far.
+    /// Returns the number of modifying operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.with(|medium| medium.operations)
     }
 
-    /// Cuts the power once `operations` more have gone well: the one after them may or may not
-    /// take effect, and everything then fails until [`SimDisk::power_cycle`].
+    /// Cuts the power after `operations` more operations have succeeded. The next operation may or
+    /// may not take effect, and all later ones fail until [`SimDisk::power_cycle`].
     pub fn cut_after(&self, operations: u64) {
         self.with(|medium| medium.cut_at = Some(medium.operations + operations));
     }
 
-    /// The same for several disks: the power of all of them goes at one moment, once `operations`
-    /// more have gone well on all of them together.
+    /// Cuts the power of all `disks` at once, after a total of `operations` more operations have
+    /// succeeded on them.
     pub fn cut_all_after<'d>(disks: impl IntoIterator<Item = &'d Self>, operations: u64) {
         let fuse = Arc::new(Fuse::new(operations));
         for disk in disks {
@@ -230,14 +230,14 @@ impl SimDisk {
         self.with(|medium| !medium.is_powered())
     }
 
-    /// Cuts the power (if it is still on), decides what of the unsynced survives, forgets faults
-    /// and locks, and switches the power on. What had the disk open gets errors from now on.
+    /// Cuts the power if it is still on, applies `survival` to the unsynced changes, clears faults
+    /// and locks, and restores the power. Handles opened earlier fail from now on.
     pub fn power_cycle(&self, survival: Survival) {
         self.with(|medium| medium.power_cycle(survival));
     }
 
-    /// Kills the process that uses the disk: its handles and locks are gone, the cache stays as it
-    /// is, still unsynced. Forgets faults and cuts.
+    /// Simulates killing the process that uses the disk. Handles and locks become invalid, and the
+    /// cache stays unsynced. Clears faults and scheduled power cuts.
     pub fn kill(&self) {
         self.with(Medium::kill);
     }
@@ -247,41 +247,41 @@ impl SimDisk {
         self.with(|medium| medium.faults.push(fault));
     }
 
-    /// Takes all faults back.
+    /// Removes all injected faults.
     pub fn heal(&self) {
         self.with(|medium| medium.faults.clear());
     }
 
-    /// Has it give no answer from now on: calls wait until the returned guard is dropped.
+    /// Makes the disk hang: calls block until the returned guard is dropped.
     pub fn hang(&self, hang: Hang) -> Hanging {
         Hanging::begin(self.medium().gate, hang)
     }
 
-    /// How many calls wait for an answer.
+    /// Returns the number of calls that are blocked by a hang.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.medium().gate.waiting()
     }
 
-    /// Makes it a hard disk with an empty cache, and starts to count its [`SimDisk::transfers`] from zero.
+    /// Turns the disk into a hard disk with an empty cache, and resets its [`SimDisk::transfers`].
     pub fn start_cold_hard_disk(&self) {
         self.empty_cache();
         self.with(|medium| medium.arm = Some(Arm::default()));
     }
 
-    /// What a hard disk has done since [`SimDisk::start_cold_hard_disk`].
+    /// Returns the transfers since [`SimDisk::start_cold_hard_disk`].
     #[must_use]
     pub fn transfers(&self) -> Transfers {
         let transfers = self.with(|medium| medium.arm.as_ref().map(|arm| arm.transfers));
         transfers.unwrap_or_default()
     }
 
-    /// Makes the next read of each page a first read.
+    /// Makes `is_first_read` report every page as uncached again.
     pub fn empty_cache(&self) {
         self.with(|medium| medium.marked_pages.clear());
     }
 
-    /// How many reads have bypassed the page cache.
+    /// Returns the number of reads that bypassed the page cache.
     #[must_use]
     pub fn direct_reads(&self) -> u64 {
         self.with(|medium| medium.direct_reads)
@@ -297,30 +297,30 @@ impl SimDisk {
         self.with(|medium| (medium.free_inodes, medium.total_inodes) = (free, total));
     }
 
-    /// How many volumes, files and locks of the disk are open, plus a constant.
+    /// Returns the number of open volumes, files and locks, plus a constant.
     #[must_use]
     pub fn handles(&self) -> usize {
         Arc::strong_count(&self.medium().medium)
     }
 
-    /// The names in a folder; empty if it is not there.
+    /// Returns the entry names of a directory, or an empty list if it does not exist.
     #[must_use]
     pub fn names(&self, folder: &str) -> Vec<String> {
         self.with(|medium| medium.list(folder).unwrap_or_default())
     }
 
-    /// All bytes of a file, behind the back of who uses the disk.
+    /// Returns a file's contents directly, bypassing the `Volume` interface.
     #[must_use]
     pub fn peek(&self, path: &str) -> Option<Vec<u8>> {
         self.with(|medium| medium.peek(path))
     }
 
-    /// Replaces a file's bytes, durably, behind the back of who uses the disk. Makes the file.
+    /// Durably creates or replaces a file, bypassing the `Volume` interface.
     pub fn poke(&self, path: &str, bytes: &[u8]) {
         self.with(|medium| medium.poke(path, bytes));
     }
 
-    /// Removes a name, durably, behind the back of who uses the disk.
+    /// Durably unlinks a path, bypassing the `Volume` interface.
     pub fn erase(&self, path: &str) {
         self.with(|medium| medium.erase(path));
     }

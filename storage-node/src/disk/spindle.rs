@@ -15,16 +15,17 @@ const SLOW_SYNC: Duration = Duration::from_millis(3);
 const MAX_SCORE: u8 = 8;
 const HARD_DISK_SCORE: u8 = 6;
 
-/// What is known about the device of one drive.
+/// The evidence on whether a drive's device is a hard disk.
 pub(super) struct Spindle {
     is_rotational: bool,
-    /// Each slow sync adds one, and each quick sync takes one off.
+    /// Incremented by each slow sync and decremented by each fast sync.
     score: AtomicU8,
     write_back: Mutex<()>,
 }
 
 impl Spindle {
-    /// For a file system with this device number. ZFS, btrfs and NFS have no block device, and count as flash.
+    /// Inspects the device of a file system. ZFS, btrfs and NFS have no block device, and count as
+    /// flash.
     pub(super) fn of_device(device: u64) -> Self {
         let folder = format!("/sys/dev/block/{}:{}", major(device), minor(device));
         // A partition's queue is that of its disk.
@@ -42,7 +43,8 @@ impl Spindle {
         }
     }
 
-    /// Held while a write-back is submitted. Concurrent ones would reach the disk interleaved, with a seek for each piece.
+    /// Returns a lock to hold while submitting a write-back. Concurrent write-backs would reach the
+    /// disk interleaved, with a seek for each piece.
     pub(super) fn write_back_turn(&self) -> MutexGuard<'_, ()> {
         self.write_back.lock()
     }

@@ -1,4 +1,4 @@
-//! Reading blocks and comparing them with their checksums, the same for files and records.
+//! Reads blocks and verifies their checksums, for both fragment files and segment records.
 
 use bytes::Bytes;
 use holdfast_types::{Buffer, FragmentHeader, Layout, StoreError};
@@ -12,7 +12,7 @@ use crate::failure::{Context, Failure, Op};
 /// Consecutive blocks are read in one call, up to this many bytes. On a busy hard disk each call costs a seek.
 const READ_AT_ONCE_BYTES: u64 = 4 << 20;
 
-/// Refuses blocks that the fragment does not have, and more than may be in memory at once.
+/// Rejects a block range that is outside the fragment or exceeds the maximum read length.
 pub(crate) fn check_range(
     header: &FragmentHeader,
     first: u64,
@@ -38,7 +38,7 @@ pub(crate) fn check_range(
     Ok(())
 }
 
-/// Refuses a block that is not the fragment's block `number`.
+/// Rejects a block if `number` is outside the fragment or the block has the wrong length.
 pub(crate) fn check_block(
     header: &FragmentHeader,
     number: u64,
@@ -53,11 +53,11 @@ pub(crate) fn check_block(
     Ok(())
 }
 
-/// Blocks of one fragment in a file.
+/// The location of one fragment's blocks in a file.
 pub(super) struct Source<'f> {
     pub(super) file: &'f dyn DiskFile,
     pub(super) path: &'f str,
-    /// Where block 0 is.
+    /// The file offset of block 0.
     pub(super) data_at: u64,
     pub(super) header: &'f FragmentHeader,
     pub(super) cache: Cache,
@@ -73,10 +73,10 @@ impl Source<'_> {
         self.block_at(last) + u64::from(self.header.block_len(last)) - self.block_at(first)
     }
 
-    /// Reads the blocks from `first` on, one for each checksum in `table`. A block that is cut off,
-    /// unreadable or not as it was written is `None`.
+    /// Reads one block for each checksum in `table`, starting at block `first`. A truncated,
+    /// unreadable or corrupt block is `None`.
     ///
-    /// Errors: the first failure, if no block at all could be read or it was not the disk's fault.
+    /// Errors: the first failure, if no block could be read or the disk was not at fault.
     pub(super) fn read(
         &self,
         core: &Core,
@@ -88,7 +88,8 @@ impl Source<'_> {
         Ok(found)
     }
 
-    /// The first half of [`Source::read`]. Nothing of it may be passed on before [`Source::verify`].
+    /// The first half of [`Source::read`]. The blocks must pass [`Source::verify`] before they are
+    /// used.
     pub(super) fn read_unverified(
         &self,
         core: &Core,
@@ -105,7 +106,8 @@ impl Source<'_> {
             match self.read_run(number, count) {
                 Ok(run) => found.extend(run),
                 Err(_) if count > 1 => {
-                    // One bad sector must not cost its neighbours: each block on its own.
+                    // Retry block by block, so that one bad sector does not fail the neighbouring
+                    // blocks.
                     for one in number..number + count {
                         found.extend(self.read_one(core, one, &mut failed));
                     }
@@ -139,7 +141,7 @@ impl Source<'_> {
     }
 
     fn read_run(&self, first: u64, count: u64) -> Result<Vec<Option<Bytes>>, Failure> {
-        // In pieces of the default block length, which the pool has on huge pages.
+        // Use buffers of the default block length, which the pool keeps on huge pages.
         let block_len = self.header.layout.block_len();
         let per_piece = u64::from((Layout::DEFAULT_BLOCK_LEN / block_len).max(1));
         let end = first + count;

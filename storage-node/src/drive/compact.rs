@@ -1,10 +1,11 @@
-//! Compaction: what is still alive in a mostly-dead segment moves to the active one, and the
-//! segment is removed.
+//! Compaction: copies the live records of a mostly dead segment (the victim) to the active segment,
+//! then removes the victim.
 //!
-//! Safe at each step: the copies are durable before the index points to them, and the segment goes
-//! only when nothing in the index points into it. After a crash in between, both copies are found,
-//! and the newer wins. Checksums are moved with the blocks, never made anew: a bad block stays bad.
-//! A tombstone moves along for as long as a segment exists that may hold what it killed.
+//! Each step is crash-safe. The copies are durable before the index points to them, and the victim
+//! is removed only when no index entry points into it. After a crash in between, both copies are
+//! found and the newer one wins. Checksums are copied and never recomputed, so a corrupt block
+//! stays detectable. A tombstone is copied as long as any segment may still hold the deleted
+//! record.
 
 use std::sync::Arc;
 
@@ -18,17 +19,18 @@ use super::usage::{self, Grave, Segment};
 use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, Record, Tombstone};
 
-/// Bytes that one step moves before writers get their turn.
+/// Bytes that one step copies before it yields to writers.
 const STEP_BYTES: usize = 1 << 20;
-/// Segments below this fraction of the full size are merged when there are several: each opening
-/// of the drive begins a new one.
+/// Segments smaller than the full size divided by this are undersized, and are merged when there
+/// are many. They accumulate because each opening of the drive starts a new segment.
 const UNDERSIZED: u64 = 8;
-/// How many undersized segments are left alone.
+/// Number of undersized segments that are tolerated without merging.
 const UNDERSIZED_LEFT: usize = 8;
-/// A checkpoint lists every segment. It is written for compaction's sake only if that frees this much for each.
+/// A checkpoint lists every segment, so compaction triggers one only if that frees this many bytes
+/// per segment.
 const FREED_BYTES_PER_SEGMENT: u64 = 1 << 10;
 
-/// A segment that is being emptied.
+/// The state of a running compaction.
 pub(super) struct Compaction {
     victim: u64,
     scanner: Scanner,
@@ -48,7 +50,7 @@ impl Appender {
             && self.core.health.check_deletable().is_ok()
     }
 
-    /// One step of the compaction under way, or the choice of the next.
+    /// Runs one compaction step, choosing a new victim first if necessary.
     pub(super) fn compact(&mut self) {
         if self.core.health.check_deletable().is_err() {
             return;
@@ -73,7 +75,7 @@ impl Appender {
         }
     }
 
-    /// Leaves a segment as it is until the drive is opened again.
+    /// Excludes a segment from compaction until the drive is reopened.
     fn pin(&mut self, segment: u64) {
         if let Some(segment) = self.segments.get_mut(&segment) {
             segment.pinned = true;
@@ -128,12 +130,12 @@ impl Appender {
         }
     }
 
-    /// Moves up to a step's bytes; `true` when the victim was read to its end.
+    /// Copies up to `STEP_BYTES`. Returns `true` once the victim has been read to its end.
     fn step(&mut self, compaction: &mut Compaction) -> Result<bool, StoreError> {
         self.buffer.clear();
         let mut moves = Vec::new();
         let mut graves = Vec::new();
-        // A segment in which nothing is kept is not read at all.
+        // A segment with nothing to keep is not read.
         let kept = self
             .segments
             .get(&compaction.victim)
@@ -172,7 +174,7 @@ impl Appender {
         Ok(compaction.scanned)
     }
 
-    /// Puts a record that is still needed into the buffer.
+    /// Copies a record to the buffer if it is still needed.
     fn carry(
         &mut self,
         compaction: &mut Compaction,
@@ -214,7 +216,7 @@ impl Appender {
                     graves.push(self.add_tombstone(place, tombstone));
                 }
             }
-            // A checkpoint has its effect.
+            // Notes are not copied, because a checkpoint already includes their effect.
             Body::Note(_) => {}
         }
         Ok(())
@@ -226,7 +228,7 @@ impl Appender {
             .any(|(number, _)| *number != victim)
     }
 
-    /// Removes the victim, if nothing points into it any more.
+    /// Removes the victim if no index entry points into it.
     fn finish(&mut self, compaction: Compaction) {
         let victim = compaction.victim;
         if self
@@ -234,7 +236,7 @@ impl Appender {
             .get(&victim)
             .is_some_and(|segment| segment.live_records > 0)
         {
-            // Something in it could not be read again. What is there is kept.
+            // Some live records were unreadable and could not be copied, so keep the segment.
             tracing::error!(drive = %self.core.id, segment = victim, "keeping a damaged segment");
             return self.pin(victim);
         }
@@ -251,7 +253,8 @@ impl Appender {
         usage::drop_idle_graves(&mut self.segments, Some(victim));
     }
 
-    /// The fragment's record in `victim` is gone for good: only the present one is left.
+    /// Updates a fragment's `oldest` segment after `victim` was removed, leaving only the current
+    /// record.
     fn forget_older(&self, id: &FragmentId, victim: u64) {
         if let Ok(Some(packed)) = self.core.packed(id)
             && packed.oldest == victim

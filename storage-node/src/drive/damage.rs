@@ -1,16 +1,16 @@
 //! Decides whether a drive has lost so many fragments that new data should go elsewhere.
 //!
-//! It counts different fragments, so one bad sector that is read again and again does not mark a drive. A restart
-//! clears the count.
+//! Only distinct fragments count, so repeated reads of one bad sector do not mark a drive as
+//! damaged. A restart clears the count.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use holdfast_types::{Drive, FragmentId};
 
-/// More than one bad sector can hold.
+/// Number of bad fragments that marks a drive as damaged. One bad sector cannot hold this many.
 const MANY: usize = 50;
-/// The time in which they must be found, and for which the drive then counts as damaged.
+/// The window in which bad fragments are counted, and the time for which the drive stays marked.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Default)]
@@ -31,7 +31,8 @@ impl Damage {
         }
     }
 
-    /// The drive's reason while it counts as damaged. It is constant, because each change is written to the metadata.
+    /// Returns the drive's status reason while it counts as damaged. The text is constant, because
+    /// each change is written to the metadata.
     pub(super) fn reason(&self, now: impl FnOnce() -> Instant) -> Option<String> {
         (self.damaged_until? > now()).then(|| {
             format!(

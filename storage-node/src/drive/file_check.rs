@@ -36,11 +36,11 @@ struct Check {
     folders: Vec<String>,
     /// The folder that is being listed.
     listing: Option<(String, NamePages)>,
-    /// The position in the index.
+    /// The last index entry that was checked.
     after: Option<FragmentId>,
     differences: Differences,
     checked_segments: HashSet<u64>,
-    /// An entry of the index that this step has changed.
+    /// An index entry that this step corrected.
     corrected: Option<FragmentId>,
 }
 
@@ -52,7 +52,8 @@ enum Stage {
     Finished,
 }
 
-/// Shows which ids may have been added an odd number of times. It misses one in 2³², and others in the next check.
+/// A filter of the ids that may have been added an odd number of times. It misses one id in 2³²,
+/// and each check uses a new hash key.
 struct Differences {
     hasher: RandomState,
     buckets: Vec<u32>,
@@ -76,7 +77,8 @@ impl LocalDrive {
         };
         let (is_finished, corrected) = on_thread(&self.health, &self.lanes.reads, step).await?;
         if let Some(fragment) = corrected {
-            // Corrections stay in memory until the log's next batch, so cause one. A read-only drive refuses it.
+            // Corrections stay in memory until the log's next batch, so trigger a batch. A
+            // read-only drive rejects it.
             let (core, log) = {
                 let running = self.open_for(Health::check_readable)?;
                 (Arc::clone(&running.core), running.log.sender())
@@ -136,7 +138,8 @@ impl Check {
         Ok(())
     }
 
-    /// Reads one page of a folder. The files of a folder that can't be listed become suspects.
+    /// Reads one batch of names from a folder. If a folder cannot be listed, its files are opened
+    /// individually later.
     fn read_names(&mut self, core: &Core) -> Result<(), StoreError> {
         let Some((folder, mut pages)) = self.listing.take() else {
             return self.open_next_folder(core);
@@ -209,8 +212,8 @@ impl Check {
         Ok(())
     }
 
-    /// A missing segment makes the drive rebuild its index, as it would at a start: the log may still be appending to
-    /// the deleted file.
+    /// Checks that a segment exists. If it is missing, the drive rebuilds its index as it would at
+    /// startup, because the log may still be appending to the deleted file.
     fn check_segment(
         &mut self,
         core: &Core,
@@ -238,7 +241,8 @@ impl Check {
     }
 }
 
-/// `None` if a file or folder is missing or unreadable. That must not end the check of the others.
+/// Returns `None` if a file or folder is missing or unreadable, so that the check continues with
+/// the others.
 fn tolerate<T>(core: &Core, result: Result<T, Failure>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -282,12 +286,13 @@ impl Differences {
     }
 }
 
-/// As long as a worker's longest rest, so that its pace applies to the drive.
+/// The duration of a step. It equals a worker's longest pause, so that the worker's throttle
+/// applies to the drive.
 const STEP: Duration = Duration::from_millis(250);
 const INDEX_PAGE: usize = 2000;
-/// About as many files are opened for each difference.
+/// About this many files are opened for each difference.
 const FILES_PER_BUCKET: u64 = 8;
-/// The inventory and a few verifications. A check that is dropped starts again with its next step.
+/// Enough for the inventory and a few verifications. An evicted check restarts at its next step.
 const MAX_CHECKS: usize = 4;
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 

@@ -1,8 +1,9 @@
-//! The files and folders that one opening of a drive holds, so that all can be closed at once.
+//! Tracks the open files and folders of a drive, so that all can be closed at once.
 //!
-//! A file system can't be unmounted while one of its files is open, and some users keep theirs for long: the journal
-//! of an idle store, an upload whose client has paused. So users hold only weak references. After
-//! [`Handles::close`] their calls fail with [`Closed`], and a call that is under way closes its file when it returns.
+//! A file system cannot be unmounted while one of its files is open, and some callers keep files
+//! open for long: the journal of an idle store, or an upload whose client has paused. Callers
+//! therefore hold only weak references. After [`Handles::close`] their calls fail with [`Closed`],
+//! and a call in progress closes its file when it returns.
 
 use std::collections::HashMap;
 use std::io;
@@ -37,13 +38,14 @@ pub(super) struct Held<T: ?Sized> {
     handles: Arc<Handles>,
 }
 
-/// The error of a call that never reached the disk. It says nothing about the drive, which may be open again.
+/// The error of a call on a closed handle. It does not indicate a disk fault, and the drive may be
+/// open again.
 #[derive(Debug, thiserror::Error)]
 #[error("the drive was closed")]
 pub(super) struct Closed;
 
 impl Handles {
-    /// Takes over `item`. `kind` is its variant of [`Handle`].
+    /// Takes ownership of `item`. `kind` is its variant of [`Handle`].
     pub(super) fn hold<T: ?Sized>(
         self: &Arc<Self>,
         item: Arc<T>,
@@ -63,7 +65,7 @@ impl Handles {
         }
     }
 
-    /// Closes everything, also what is opened later. May block on the disk.
+    /// Closes all handles, including any that are added later. May block on the disk.
     pub(super) fn close(&self) {
         let mut table = self.0.lock();
         table.is_closed = true;
@@ -74,7 +76,7 @@ impl Handles {
 }
 
 impl<T: ?Sized> Held<T> {
-    /// The item, for the time of one call.
+    /// Returns the item. Keep the reference only for one call.
     pub(super) fn get(&self) -> io::Result<Arc<T>> {
         self.item.upgrade().ok_or_else(|| io::Error::other(Closed))
     }

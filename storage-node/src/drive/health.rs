@@ -1,8 +1,9 @@
-//! A drive's state and what brings it about. A bad drive is a state with a name, never a panic.
+//! Derives a drive's state from its errors. A drive fault changes the state and never causes a
+//! panic.
 //!
-//! Several things can be wrong at once; the worst is shown. What a write or a sync error did lasts
-//! until the process ends: after a failed sync nobody knows what is on the disk. Being full, or not
-//! being there, ends when it ends, and so does giving no answer at all (`outstanding`).
+//! If several conditions apply, the worst is reported. The state caused by a write or sync error
+//! lasts until the process exits, because the disk's contents are unknown after a failed sync. A
+//! drive that is full, absent or unresponsive (see `outstanding`) recovers when the cause ends.
 
 use std::future::Future;
 use std::io;
@@ -20,13 +21,12 @@ use crate::counters::Counters;
 use crate::disk::VolumeSpace;
 use crate::failure::{Failure, Op};
 
-/// What one read error adds to the count that makes a drive faulty, and what a good read takes
-/// off: a single bad sector that is read again and again between good reads does not condemn a
-/// drive, a drive that fails most reads does.
+/// The amount that a read error adds to the error score. A successful read subtracts 1. Occasional
+/// reads of one bad sector therefore do not make a drive faulty, but failing most reads does.
 const READ_ERROR_WEIGHT: u32 = 16;
 const READ_ERRORS_LIMIT: u32 = 16 * READ_ERROR_WEIGHT;
 
-/// Below this share of free inodes a drive warns, as the status does for bytes.
+/// A drive warns below this percentage of free inodes, the same threshold as for free bytes.
 const LOW_INODES_PERCENT: u128 = 10;
 
 pub(crate) struct Health {
@@ -37,24 +37,24 @@ pub(crate) struct Health {
 
 #[derive(Default)]
 struct Wrong {
-    /// Not there, or not ours: until a refresh finds it.
+    /// The drive is missing or has the wrong identity. Cleared when a refresh opens it.
     absent: Option<(DriveState, String)>,
-    /// Reads fail: for good.
+    /// Too many reads failed. Never cleared.
     failing: Option<String>,
-    /// A write or sync failed: for good.
+    /// A write or sync failed. Never cleared.
     broken: Option<String>,
-    /// No room: until there is.
+    /// The drive is out of space. Cleared when space is free again.
     full: Option<String>,
-    /// The share of free inodes, while it is low.
+    /// The percentage of free inodes, while it is low.
     low_inodes_percent: Option<u128>,
     read_errors: u32,
     damage: Damage,
-    /// Until the index is rebuilt.
+    /// Cleared when the index is rebuilt.
     is_index_damaged: bool,
 }
 
 impl Health {
-    /// A drive that was not looked at yet.
+    /// Returns the health of a drive that has not been opened yet.
     pub(crate) fn new(drive: DriveId) -> Self {
         let absent = Some((DriveState::Missing, "not opened yet".to_owned()));
         Self {
@@ -67,12 +67,12 @@ impl Health {
         }
     }
 
-    /// What the drive's disk was asked for and has not answered.
+    /// Returns the tracker of outstanding disk calls.
     pub(super) const fn calls(&self) -> &Arc<Outstanding> {
         &self.calls
     }
 
-    /// Waits for `work`, which is about this drive, but not for a drive that does not answer.
+    /// Awaits `work` on this drive, but fails as soon as the drive is unresponsive.
     pub(super) async fn unless_silent<T>(
         &self,
         work: impl Future<Output = T>,
@@ -86,7 +86,7 @@ impl Health {
         })
     }
 
-    /// The thread that should have answered is gone.
+    /// Returns the error for an I/O thread that exited without a result.
     pub(super) fn stopped(&self) -> StoreError {
         let source = io::Error::other("the drive's I/O thread exited");
         StoreError::Io {
@@ -96,7 +96,7 @@ impl Health {
     }
 
     pub(crate) fn state(&self) -> (DriveState, String) {
-        // What else was wrong was found out before it fell silent.
+        // Unresponsiveness takes precedence, because all other conditions were detected earlier.
         if let Some(reason) = self.calls.silence() {
             return (DriveState::NotResponding, reason);
         }
@@ -121,7 +121,7 @@ impl Health {
         self.now.lock().full.is_some()
     }
 
-    /// Why this process never reads the drive again.
+    /// Returns the reason if read errors have made the drive faulty until the process exits.
     pub(super) fn failing(&self) -> Option<String> {
         self.now.lock().failing.clone()
     }
@@ -171,7 +171,8 @@ impl Health {
         }
     }
 
-    /// A full drive takes deletes, or it would stay full for ever: the reserve is for them.
+    /// Checks that the drive accepts deletes. A full drive does, using its reserve, or it would
+    /// stay full forever.
     pub(crate) fn check_deletable(&self) -> Result<(), StoreError> {
         let now = self.state();
         let only_full = now.0 == DriveState::ReadOnly && self.now.lock().broken.is_none();
@@ -206,7 +207,8 @@ impl Health {
         wrong.full = Some(reason);
     }
 
-    /// Follows a measurement: a drive is full without inodes, and no longer once it has them and bytes above its reserve.
+    /// Updates the state from a space measurement. A drive without usable inodes is full. It stops
+    /// being full once it has inodes and free bytes above its reserve.
     pub(super) fn note_space(&self, space: VolumeSpace, reserve_bytes: u64) {
         if space.is_out_of_inodes() {
             return self.set_full(Drive::NO_INODES.to_owned());
@@ -229,7 +231,7 @@ impl Health {
         wrong.read_errors = wrong.read_errors.saturating_sub(1);
     }
 
-    /// Draws the conclusions from a failed operation.
+    /// Updates the counters and the drive's state after a failed operation.
     pub(crate) fn note(&self, failure: &Failure, counters: &Counters) {
         if is_closed(&failure.source) {
             return;
@@ -243,7 +245,7 @@ impl Health {
             (_, Blame::Process) => {
                 tracing::warn!(drive = %self.drive, error = %failure, "drive I/O failed because the process is out of resources");
             }
-            // Whatever a sync said, what it should have saved may be lost.
+            // After any sync error, the data that it covered may be lost.
             (Op::Sync | Op::SyncFolder, _) => self.break_down(failure),
             (Op::Read | Op::Open | Op::List, blame) => {
                 if blame == Blame::Disk {
@@ -278,7 +280,8 @@ impl Health {
     }
 }
 
-/// In whole percent, because each change of a reason is written to the metadata.
+/// Formats the warning in whole percent, because each change of a reason is written to the
+/// metadata.
 fn low_inodes(percent: u128) -> String {
     format!("{}less than {} % are free", Drive::LOW_INODES, percent + 1)
 }
@@ -287,7 +290,8 @@ fn is_closed(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Closed>())
 }
 
-/// Whether it was the disk that failed, and not this process for want of something.
+/// Returns whether the disk failed, as opposed to this process lacking a resource or having closed
+/// the drive.
 pub(crate) fn is_the_disks_fault(failure: &Failure) -> bool {
     blame(&failure.source) != Blame::Process
 }

@@ -1,8 +1,9 @@
-//! Which fragments a drive has, and where each is: a log-structured merge tree (ADR 19).
+//! The index of a drive's fragments and their locations: a log-structured merge tree (ADR 19).
 //!
-//! Recent changes are in a map in memory. When it is full, the log's thread flushes it to a sorted file, a *run*, of
-//! which only a filter and the first key of each page stay in memory. A drive with few fragments has no runs. The
-//! segments and `fragments/` remain the truth, and the index can always be rebuilt from them.
+//! Recent changes are in an in-memory map. When the map is full, the log thread flushes it to a
+//! sorted file, a *run*. Only a run's filter and the first key of each page stay in memory. A drive
+//! with few fragments has no runs. The segments and `fragments/` are authoritative, and the index
+//! can always be rebuilt from them.
 
 mod files;
 mod load;
@@ -27,7 +28,7 @@ use crate::format::run::{Entry, Key};
 pub(crate) use crate::format::run::{Packed, Slot};
 use crate::format::segment::FileNote;
 
-/// Where runs are.
+/// The directory of runs.
 const INDEX: &str = "index";
 
 #[derive(Default)]
@@ -45,15 +46,15 @@ struct Inner {
     during_flush: Option<Vec<(FragmentId, Option<Slot>)>>,
     files: u64,
     packed: u64,
-    /// Being written: nobody else may begin to.
+    /// Ids that a writer has reserved. No other writer may use them.
     pending: HashSet<FragmentId>,
-    /// Each region's name once, instead of once a fragment.
+    /// Interned region names, so that each is stored once instead of once per fragment.
     regions: HashSet<Region>,
     /// Whether a checkpoint may exist, so that changes of files must be logged.
     is_logging: bool,
-    /// How many operations are creating or removing each file.
+    /// Number of operations that are creating or removing each file.
     changing: HashMap<FragmentId, u32>,
-    /// For the log's next batch.
+    /// File notes waiting for the log's next batch.
     notes: Vec<FileNote>,
 }
 
@@ -91,7 +92,7 @@ impl Inner {
         Some(None)
     }
 
-    /// Recent entries after `after`, until `limit` of them were no removals.
+    /// Returns the recent entries after `after`, up to `limit` entries not counting removals.
     fn recent_after(
         &self,
         after: Option<&FragmentId>,
@@ -108,12 +109,12 @@ impl Inner {
 }
 
 impl Index {
-    /// The answer of [`Index::get`], if it needs no disk.
+    /// Returns the result of [`Index::get`] if that needs no disk access, or else `None`.
     pub(super) fn peek(&self, id: &FragmentId) -> Option<Option<Slot>> {
         self.inner.read().peek(id)
     }
 
-    /// Where a fragment is. May block on the disk.
+    /// Returns a fragment's location. May block on the disk.
     pub(super) fn get(&self, id: &FragmentId) -> Result<Option<Slot>, Failure> {
         let runs = {
             let inner = self.inner.read();
@@ -145,7 +146,8 @@ impl Index {
         !self.inner.read().runs.is_empty()
     }
 
-    /// Changes an entry and not the counts: for a record that moved, and while the drive is opened.
+    /// Sets an entry without updating the counts. Used for a moved record and while opening the
+    /// drive.
     pub(super) fn set(&self, id: FragmentId, slot: Option<Slot>) {
         self.inner.write().set(id, slot);
     }
@@ -167,7 +169,7 @@ impl Index {
         inner.packed = inner.packed.saturating_sub(1);
     }
 
-    /// The ids of [`Index::entries`], if there are no runs.
+    /// Returns the ids that [`Index::entries`] would, or `None` if the index has runs.
     pub(super) fn peek_list(
         &self,
         after: Option<&FragmentId>,
@@ -178,7 +180,7 @@ impl Index {
         inner.runs.is_empty().then(|| ids.collect())
     }
 
-    /// Up to `limit` entries after `after`. May block on the disk.
+    /// Returns up to `limit` entries after `after`. May block on the disk.
     pub(super) fn entries(
         &self,
         after: Option<&FragmentId>,
@@ -202,25 +204,26 @@ impl Index {
         Ok(entries)
     }
 
-    /// How many fragments have a file of their own.
+    /// Returns the number of fragments that have their own file.
     pub(super) fn file_count(&self) -> u64 {
         self.inner.read().files
     }
 
-    /// How many fragments there are.
+    /// Returns the total number of fragments.
     pub(super) fn count(&self) -> u64 {
         let inner = self.inner.read();
         inner.files + inner.packed
     }
 
-    /// Bytes in memory, without the allocator's and the map's overhead.
+    /// Returns the memory use in bytes, excluding allocator and map overhead.
     pub(super) fn memory_bytes(&self) -> u64 {
         let inner = self.inner.read();
         let runs: usize = inner.runs.iter().map(|run| run.memory_bytes()).sum();
         (runs + inner.recent.len() * size_of::<(FragmentId, Option<Slot>)>()) as u64
     }
 
-    /// Claims an id for one writer, which must then check that it is not in the index. `None` if another has it.
+    /// Reserves an id for one writer, which must then check that the id is not in the index.
+    /// Returns `None` if it is already reserved.
     pub(super) fn reserve(self: &Arc<Self>, id: &FragmentId) -> Option<Reservation> {
         let is_free = self.inner.write().pending.insert(id.clone());
         is_free.then(|| Reservation {
@@ -230,7 +233,7 @@ impl Index {
     }
 }
 
-/// One writer's claim on an id, until it is dropped.
+/// A writer's exclusive claim on an id, released on drop.
 pub(crate) struct Reservation {
     index: Arc<Index>,
     id: FragmentId,

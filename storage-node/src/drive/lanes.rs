@@ -1,5 +1,5 @@
-//! How much of the process one drive may tie up: threads that wait for its disk, and the memory of
-//! what waits to be written to it.
+//! Per-drive limits on blocked threads and on memory for pending writes. A *lane* is a semaphore
+//! that limits one kind of operation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,14 +15,14 @@ use super::short_reads::ShortReads;
 /// Operations that each lane of a drive runs at once. All drives share 512 blocking threads, and a drive that hangs
 /// must not take them all.
 const OPERATIONS_AT_ONCE: usize = 16;
-/// What may wait in memory for a drive that may be about to hang. What is beyond it goes elsewhere, or
-/// is owed.
+/// Limit on pending write bytes for a stalled drive. Further fragments go to another drive or
+/// become pending repairs.
 const HELD_BYTES: usize = 64 << 20;
-/// A drive may be about to hang when it has not answered for so long. Other than the time after which
-/// it is silent this does not grow with what was written: memory does not either.
+/// A drive counts as stalled when a disk call takes this long. Unlike the timeout for an
+/// unresponsive drive, this does not grow with the bytes written, because memory is fixed.
 const HESITATION: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The concurrency and memory limits of one drive.
 #[derive(Clone)]
 pub(crate) struct Lanes {
     pub(super) reads: Arc<Semaphore>,
@@ -32,7 +32,7 @@ pub(crate) struct Lanes {
     held_bytes: Arc<AtomicU64>,
 }
 
-/// Memory that waits for a drive, counted until this is dropped.
+/// A guard that counts bytes as pending for a drive until it is dropped.
 pub(super) struct Held {
     held_bytes: Arc<AtomicU64>,
     bytes: u64,
@@ -51,7 +51,7 @@ impl Default for Lanes {
 }
 
 impl Lanes {
-    /// Counts `bytes` that will wait for the drive. Refused where much does and it does not answer.
+    /// Counts `bytes` as pending. Fails if the drive is stalled and the total exceeds the limit.
     pub(super) fn hold(&self, health: &Health, bytes: u64) -> Result<Held, StoreError> {
         let before = self.held_bytes.fetch_add(bytes, Ordering::Relaxed);
         let held = Held {
@@ -72,7 +72,7 @@ impl Drop for Held {
     }
 }
 
-/// Waits until the lane has room.
+/// Waits for a permit of the lane.
 pub(super) async fn enter(
     health: &Health,
     lane: &Arc<Semaphore>,
@@ -82,9 +82,9 @@ pub(super) async fn enter(
     permit.map_err(|_| health.stopped())
 }
 
-/// Runs `work` on a thread that may block, when the lane has room. If the caller is gone before
-/// the work began, it does not begin; once begun, it ends, though the caller is told no later than
-/// the drive is known not to answer.
+/// Runs `work` on a blocking thread once the lane has a permit. If the caller is cancelled before
+/// that, the work never starts. Started work always runs to completion, but the caller gets an
+/// error as soon as the drive is unresponsive.
 pub(super) async fn on_thread<T: Send + 'static>(
     health: &Health,
     lane: &Arc<Semaphore>,
@@ -99,7 +99,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
     done.unwrap_or_else(|_| Err(health.stopped()))
 }
 
-/// [`on_thread`] for one of the `short_reads`, of `len` bytes.
+/// Like [`on_thread`], but runs a read of `len` bytes on the shared `short_reads` threads.
 pub(super) async fn on_shared_thread<T: Send + 'static>(
     health: &Health,
     lane: &Arc<Semaphore>,
@@ -116,7 +116,7 @@ pub(super) async fn on_shared_thread<T: Send + 'static>(
     done.unwrap_or_else(|| Err(health.stopped()))
 }
 
-/// Drops what can only be dropped by asking the disk for something, when the lane has room.
+/// Drops a value whose destructor does disk I/O on a blocking thread, once the lane has a permit.
 pub(super) fn drop_on_thread<T: Send + 'static>(lane: &Arc<Semaphore>, left: T) {
     let Ok(runtime) = tokio::runtime::Handle::try_current() else {
         return;

@@ -1,4 +1,4 @@
-//! Large fragments: one file each.
+//! Large fragments, each stored in its own file.
 
 mod batch;
 mod writer;
@@ -21,11 +21,12 @@ use crate::failure::{Context, Failure, Op};
 use crate::format::fragment_file::{self, ENTRY_LEN, Geometry, HEAD_LEN};
 use crate::format::u64_at;
 
-/// A shorter read is of a slow client or a range, and gains from the kernel's read-ahead.
+/// Shorter reads come from slow clients or range requests, and benefit from the kernel's
+/// read-ahead.
 const MIN_DIRECT_READ_BYTES: u64 = 256 << 10;
 
-/// The folder of a fragment's file: by the last byte of the blob's id, which is random (the first
-/// ones are the time, and would put all new files into one folder).
+/// Returns the folder of a fragment's file, chosen by the last byte of the blob id, which is
+/// random. The first bytes are a timestamp, and would put all new files into one folder.
 pub(super) fn folder(id: &FragmentId) -> String {
     format!("{FRAGMENTS}/{:02x}", id.blob.as_bytes()[15])
 }
@@ -43,7 +44,7 @@ pub(super) fn path(id: &FragmentId) -> String {
     format!("{}/{id}", folder(id))
 }
 
-/// Opens a fragment's file; one that is gone without our doing may mean that the drive is.
+/// Opens a fragment's file. If the file is missing, checks whether the whole drive has disappeared.
 fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, StoreError> {
     core.tree
         .volume
@@ -63,9 +64,9 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
         })
 }
 
-/// Takes a fragment whose file is gone from the index, so that it is listed no more and can be
-/// written anew. While the index has it nobody can begin to write it, and under the lock nobody
-/// can remove it either: what is not there now was taken away by someone else.
+/// Removes a fragment from the index if its file is missing, so that it is no longer listed and can
+/// be written again. No write can start while the index has the fragment, and no delete can run
+/// under the lock. A missing file was therefore removed externally.
 pub(super) fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
     let _one_by_one = core.removal(id);
     let is_gone = matches!(core.slot(id), Ok(Some(Slot::File)))
@@ -82,7 +83,8 @@ pub(super) fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
     }
 }
 
-/// Where a fragment is. A saved index can miss a file, for example one that an operator put back: it is added.
+/// Returns a fragment's location. Adds a file that the saved index lacks, such as one that an
+/// operator restored.
 pub(super) fn find(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
     let slot = core.slot(id)?;
     if slot.is_some() || !core.index.has_runs() {
@@ -97,7 +99,7 @@ pub(super) fn adopt(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreE
     if !exists() {
         return Ok(None);
     }
-    // With both, the file is neither created nor removed meanwhile.
+    // The lock and the reservation together prevent concurrent removal and creation of the file.
     let _one_by_one = core.removal(id);
     let reservation = core.index.reserve(id);
     if reservation.is_some() && !core.index.is_changing(id) && core.slot(id)?.is_none() && exists()
@@ -108,15 +110,15 @@ pub(super) fn adopt(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreE
     core.slot(id)
 }
 
-/// Asks that the fragment be read from the device, not from memory.
+/// Evicts the fragment from the page cache, so that it is next read from the device.
 pub(super) fn forget_cache(core: &Core, id: &FragmentId) {
-    // If it can't be opened, the read that follows says why.
+    // If the open fails, the following read reports the error.
     if let Ok(file) = core.tree.volume.open(&path(id)) {
         file.forget_cache();
     }
 }
 
-/// Reads the header page and, in the same go, a page of the table.
+/// Reads the header page and the first page of the checksum table in one call.
 fn read_head(
     core: &Core,
     id: &FragmentId,
@@ -194,14 +196,15 @@ fn open_blocks(
     })
 }
 
-/// On flash, the first long read of these blocks bypasses the page cache, which takes a quarter of the CPU time. It leaves
-/// one page there, so the next read of them goes through the cache.
+/// Chooses the cache mode for a read. On flash, the first long read of these blocks uses direct
+/// I/O, which takes a quarter of the CPU time. It leaves one page in the page cache as a marker, so
+/// that the next read of these blocks is cached.
 fn choose_cache(core: &Core, open: &OpenBlocks, blocks: Range<u64>) -> Cache {
     let range = open.geometry.block_at(blocks.start)..open.geometry.end_of_blocks(blocks.end);
     let is_direct = range.end >= range.start + MIN_DIRECT_READ_BYTES
         && core.allowed(Cache::Bypass) == Cache::Bypass
         && !core.reads_seek()
-        // The last page, because the read of the head loads the first ones.
+        // Test the last page, because reading the header loads the first pages.
         && open.file.is_first_read(range.end - 1);
     match is_direct {
         true => Cache::Bypass,
@@ -227,7 +230,7 @@ pub(super) fn read(
             Cache::Bypass => Cache::Bypass,
         },
     };
-    // Its failures were noted where they happened.
+    // `Source::read` has already recorded its failures in the drive's health.
     source
         .read(core, first, &open.table)
         .map_err(|failure| failure.into_store_error(core.id))
@@ -272,8 +275,8 @@ pub(super) fn delete(
     id: &FragmentId,
     change: FileChange,
 ) -> Result<Deleted, StoreError> {
-    // Held until the removal is durable: a second caller that finds nothing must be able to rely
-    // on it.
+    // Hold the lock until the removal is durable, so that a concurrent delete reports `Absent` only
+    // for a durable removal.
     let _one_by_one = core.removal(id);
     let _gate = core.enter()?;
     core.health.check_deletable()?;

@@ -1,9 +1,10 @@
-//! The log of small fragments: one thread that appends what all writers wait for, with one sync.
+//! The log of small fragments. One thread appends the records of all waiting writers as a batch,
+//! with one sync (group commit).
 //!
-//! A batch begins on a new page, is written in one go, synced once, and only then becomes visible
-//! and acknowledged. A page that was synced with a record is never written again: the last page of
-//! a batch is padded. The thread is the only one that changes segments, so that puts, tombstones
-//! and compaction are always in one order.
+//! A batch starts on a new page and is written in one call. It becomes visible and is acknowledged
+//! only after the sync. Its last page is padded, so that a page with synced records is never
+//! rewritten. Only this thread changes segments, so puts, tombstones and compaction have a total
+//! order.
 
 mod batch;
 mod checkpoints;
@@ -34,9 +35,9 @@ use crate::format::summary;
 use crate::staged::Staged;
 use crate::zero_fill::ZeroFill;
 
-/// How many writers can wait before the next one waits for a place in the queue.
+/// The capacity of the job queue. Further writers wait for a free slot.
 const QUEUE: usize = 256;
-/// A batch takes no more after this many bytes: it bounds the buffer and the wait of the first.
+/// A batch is closed at this size, which bounds the buffer and the first writer's latency.
 const BATCH_BYTES: usize = 2 << 20;
 
 /// A fragment to be put into the log.
@@ -49,7 +50,7 @@ pub(super) struct PutJob {
     pub(super) _held: Held,
 }
 
-/// What the log's thread is asked for.
+/// A request to the log thread.
 pub(super) enum Job {
     Put(PutJob, oneshot::Sender<Result<(), StoreError>>),
     Delete(FragmentId, oneshot::Sender<Result<Deleted, StoreError>>),
@@ -59,10 +60,10 @@ pub(super) enum Job {
 
 impl Job {
     fn refuse(self, error: StoreError) {
-        // Whoever waited may be gone: then nobody needs the answer.
+        // Send errors are ignored, because the caller may have been cancelled.
         match self {
             Self::Put(put, done) => {
-                // The identity is free before the caller is told, who may try again at once.
+                // Release the id before responding, because the caller may retry at once.
                 drop(put);
                 drop(done.send(Err(error)));
             }
@@ -79,7 +80,7 @@ impl Job {
     }
 }
 
-/// The log's thread; it ends when this and all senders are dropped.
+/// A handle to the log thread, which exits when this handle and all senders are dropped.
 pub(super) struct Log {
     sender: Option<mpsc::Sender<Job>>,
     thread: Option<JoinHandle<()>>,
@@ -102,7 +103,7 @@ impl Log {
         })
     }
 
-    /// Whether the thread is gone, which it never is by itself.
+    /// Returns whether the thread has exited, which happens only after a panic.
     pub(super) fn has_ended(&self) -> bool {
         self.thread.as_ref().is_some_and(JoinHandle::is_finished)
     }
@@ -116,15 +117,15 @@ impl Log {
 
 impl Drop for Log {
     fn drop(&mut self) {
-        // Small writers keep the channel open for as long as they live: then the thread is not
-        // waited for, and can change nothing, since its core is retired. Else it ends at once, and
-        // with it the last hold on the drive's folder.
+        // If writers of small fragments still hold the channel open, do not join the thread. It can
+        // change nothing, because its core is retired. Otherwise the thread exits at once and drops
+        // the last reference to the drive's folder.
         let alone = self
             .sender
             .take()
             .is_some_and(|sender| sender.strong_count() == 1);
         if let Some(thread) = self.thread.take().filter(|_| alone) {
-            // A panic in it was shown when it happened.
+            // A panic in the thread was already logged.
             let _ = thread.join();
         }
     }
@@ -136,24 +137,25 @@ pub(super) struct Active {
     pub(super) generation: u64,
     file: Arc<dyn DiskFile>,
     path: String,
-    /// Where the next batch begins: all before is durable.
+    /// The offset of the next batch. Everything before it is durable.
     pub(super) tail: u64,
-    /// The heads of its records; `None` if it gets no summary.
+    /// The headers of its records, or `None` if the segment gets no summary.
     heads: Option<Vec<u8>>,
     zeros: ZeroFill,
 }
 
-/// The thread's own state.
+/// The state of the log thread.
 pub(super) struct Appender {
     pub(super) core: Arc<Core>,
-    /// All segments that there are, the active one included.
+    /// All segments, including the active one.
     pub(super) segments: BTreeMap<u64, Segment>,
     pub(super) active: Option<Active>,
     pub(super) compaction: Option<Compaction>,
-    /// Something died or was sealed since a victim was looked for.
+    /// Whether a record was deleted or a segment sealed since the last search for a segment to
+    /// compact.
     pub(super) look_for_victims: bool,
     next_segment: u64,
-    /// Of new segments.
+    /// The format version of new segments.
     version: Version,
     commit_delay: CommitDelay,
     pub(super) buffer: Batch,
@@ -161,7 +163,7 @@ pub(super) struct Appender {
     pub(super) since_checkpoint: SinceCheckpoint,
 }
 
-/// What becomes visible when the batch is durable.
+/// A change to apply once its batch is durable.
 enum Effect {
     Put {
         put: PutJob,
@@ -183,10 +185,10 @@ struct Buried {
 
 impl Appender {
     fn new(core: Arc<Core>, segments: BTreeMap<u64, Segment>, index_writer: IndexWriter) -> Self {
-        // Never append to a segment of an earlier life: its last page may be torn.
+        // Never append to a segment from before this opening, because its last page may be torn.
         let next_segment = segments.keys().next_back().map_or(1, |last| last + 1);
         let next_segment = next_segment.max(index_writer.first_replayed());
-        // Compaction moves long records whatever the setting is by now.
+        // Compaction copies existing long records regardless of the current setting.
         let has_long = segment::is_long(core.config.packed_bytes)
             || segments
                 .values()
@@ -228,7 +230,7 @@ impl Appender {
         }
     }
 
-    /// Serves `first` and all who wait with it.
+    /// Writes `first` and the other queued jobs as one batch.
     fn serve(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) {
         std::thread::sleep(self.commit_delay.before(jobs.len()));
         let began = Instant::now();
@@ -252,7 +254,7 @@ impl Appender {
         self.commit_delay.record(writers, began.elapsed());
     }
 
-    /// Refuses what can't be, and puts the rest into the buffer.
+    /// Rejects the jobs that cannot be admitted, and encodes the rest into the buffer.
     fn prepare(&mut self, batch: Vec<Job>) -> Option<(Vec<FileNote>, Vec<Effect>)> {
         self.buffer.clear();
         let mut admitted = Vec::with_capacity(batch.len());
@@ -291,7 +293,7 @@ impl Appender {
         }
     }
 
-    /// `None` if the job was refused.
+    /// Encodes a job into the buffer. Returns `None` if the job was rejected.
     fn encode(&mut self, job: Job, buried: &mut HashSet<FragmentId>) -> Option<Effect> {
         Some(match job {
             Job::Put(put, done) => {
@@ -318,7 +320,8 @@ impl Appender {
                         return None;
                     }
                 };
-                // A second removal in one batch waits with the first and finds nothing.
+                // A second delete of the same fragment in a batch waits for the same sync and
+                // reports `Absent`.
                 let was = was.filter(|_| buried.insert(id.clone()));
                 let grave = was.map(|was| self.bury(id, was));
                 Effect::Bury {
@@ -362,7 +365,7 @@ impl Appender {
         }
     }
 
-    /// Where the next record of the buffer will be.
+    /// Returns the position that the next buffered record will have.
     pub(super) fn next_place(&self) -> Place {
         let active = self
             .active
@@ -379,7 +382,7 @@ impl Appender {
         }
     }
 
-    /// Writes the buffer, makes it durable, and lets its effects be seen.
+    /// Writes and syncs the buffer, then applies its effects.
     fn append_batch(&mut self, notes: Vec<FileNote>, mut effects: Vec<Effect>) {
         match self.append(|| acknowledge_early(&mut effects)) {
             Ok(()) => effects.into_iter().for_each(|effect| self.apply(effect)),
@@ -390,7 +393,8 @@ impl Appender {
         }
     }
 
-    /// Appends the buffer to the active segment, durably. After an error nothing of it counts.
+    /// Durably appends the buffer to the active segment. After an error, none of its records take
+    /// effect.
     pub(super) fn append(&mut self, before_sync: impl FnOnce()) -> Result<(), StoreError> {
         if self.buffer.len() == 0 {
             return Ok(());
@@ -402,7 +406,8 @@ impl Appender {
         let cache = self.core.allowed(Cache::Bypass);
         let written = (self.buffer.write(&*active.file, active.tail, cache)).and_then(|()| {
             let appended = active.tail..active.tail + self.buffer.len() as u64;
-            // A full segment has no zeros left, so its summary ends the file.
+            // Preallocated zeros stop at the segment size, so that the summary is at the end of the
+            // file.
             let limit = self.core.config.segment_bytes;
             (active.zeros).extend(&self.core, &*active.file, appended, limit)
         });
@@ -418,7 +423,7 @@ impl Appender {
         }
         before_sync();
         if let Err(failure) = self.core.tree.sync_file(&*active.file, &active.path) {
-            // The drive takes no more writes: the segment is not written again.
+            // The drive is now read-only, so the segment is not written again.
             return Err(self.core.fail(failure));
         }
         active.tail += self.buffer.len() as u64;
@@ -438,8 +443,8 @@ impl Appender {
         Ok(())
     }
 
-    /// After a write that failed half-way (no room): nothing of it may be found by a later scan,
-    /// or a fragment that was refused, and then removed for good measure, could come back.
+    /// Truncates a partially written batch, such as after ENOSPC. Otherwise a later scan could
+    /// resurrect a fragment whose write failed and that the caller then deleted.
     fn take_back(&mut self) {
         let Some(active) = &mut self.active else {
             return;
@@ -491,11 +496,12 @@ impl Appender {
         }
     }
 
-    /// Gives the file system back the pages of a long payload whose tombstone is durable, without waiting for a compaction.
+    /// Punches a hole for a long payload whose tombstone is durable, to free its space before
+    /// compaction.
     fn free_pages(&self, dead: Packed) {
         let page = PAGE as u64;
         if segment::is_long(u64::from(dead.len).saturating_sub(segment::MAX_RECORD_HEAD as u64)) {
-            // The head stays, so that a scan finds the next record.
+            // Keep the record header, so that a scan can find the next record.
             let start = (dead.at.offset + segment::MAX_RECORD_HEAD as u64).next_multiple_of(page);
             let end = (dead.at.offset + u64::from(dead.len)) / page * page;
             let path = format!("{SEGMENTS}/{}", segment::file_name(dead.at.segment));
@@ -503,21 +509,23 @@ impl Appender {
         }
     }
 
-    /// Ends the active segment with its summary, if it is to have one. The buffer is empty before and after.
+    /// Closes the active segment, appending its summary if it gets one. The buffer is empty before
+    /// and after.
     fn seal(&mut self) {
         if let Some(active) = &mut self.active
             && let Some(heads) = active.heads.take()
         {
             self.buffer
                 .add_bytes(&summary::encode(heads, active.generation, active.tail));
-            // The drive's health has noted a failure, and a segment without a summary is scanned.
+            // A failure is already recorded in the drive's health, and a segment without a summary
+            // is scanned.
             let _optional = self.append(|| {});
             self.buffer.clear();
         }
         self.active = None;
     }
 
-    /// Makes sure that there is a segment with room to append to.
+    /// Starts a new segment unless the active one still has space.
     pub(super) fn ensure_active(&mut self) -> Result<(), StoreError> {
         let full = |active: &Active| active.tail >= self.core.config.segment_bytes;
         if self.active.as_ref().is_some_and(|active| !full(active)) {
@@ -547,8 +555,9 @@ impl Appender {
         });
         let staged = Staged::create(&self.core.tree, &name)?;
         staged.write(&head, 0)?;
-        // A number is never used twice once a file may have had it. A full disk fails before this, and must leave no
-        // gap in the numbers: a gap after a checkpoint makes the next opening rebuild the index.
+        // Never reuse a number that a file may have had. A full disk fails before this point and so
+        // leaves no gap in the numbers. A gap after a checkpoint would force an index rebuild at
+        // the next opening.
         self.next_segment += 1;
         let file = (staged.publish(SEGMENTS, &name)).map_err(|error| error.into_failure(&name))?;
         let path = format!("{SEGMENTS}/{name}");
@@ -577,7 +586,7 @@ impl Effect {
     }
 }
 
-/// The mutant that answers before the sync.
+/// Implements the `AckBeforeFsync` mutant, a deliberate bug that acknowledges before the sync.
 fn acknowledge_early(effects: &mut [Effect]) {
     if !mutant::active(Mutant::AckBeforeFsync) {
         return;

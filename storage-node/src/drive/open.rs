@@ -1,4 +1,4 @@
-//! Opening a drive: is it there, is it ours, what is on it.
+//! Opens a drive: checks its presence and identity, and recovers its contents.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::store::DriveConfig;
 pub(super) struct Absent {
     pub(super) state: DriveState,
     pub(super) reason: String,
-    /// Whether finding out took a scan of the drive: then it is not tried again every second.
+    /// Whether the failed attempt scanned the drive. If so, it is not retried every second.
     pub(super) scanned: bool,
 }
 
@@ -153,7 +153,7 @@ fn check_identity(volume: &dyn Volume, place: &str, expected: DriveIdentity) -> 
     Err(Absent::faulty(format!("foreign: {place} {whose}")))
 }
 
-/// Sweeps what was never published, and makes what was published durable.
+/// Removes unpublished files from the staging folder, and makes published files durable.
 fn tidy(tree: &Tree) -> Result<(), Failure> {
     for folder in [STAGING, FRAGMENTS, SEGMENTS] {
         tree.ensure_folder(folder)?;
@@ -165,8 +165,8 @@ fn tidy(tree: &Tree) -> Result<(), Failure> {
         let path = format!("{STAGING}/{leftover}");
         tree.volume.unlink(&path).during(Op::Unlink, &path)?;
     }
-    // The last process may have been killed between a rename or removal and the folder's sync:
-    // what is seen from now on must also be what a power cut leaves.
+    // The previous process may have been killed between a rename or removal and the folder's sync.
+    // Sync now, so that the visible state also survives a power cut.
     for folder in tree.list(FRAGMENTS)? {
         tree.sync_folder(&format!("{FRAGMENTS}/{folder}"))?;
     }

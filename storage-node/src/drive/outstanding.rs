@@ -1,12 +1,12 @@
-//! Calls to a drive's disk that have not returned yet, and whether it still answers.
+//! Tracks outstanding disk calls to detect a hung drive.
 //!
-//! A disk that hangs gives no error: a stopped FUSE process, a frozen file system, a server or a
-//! controller that is gone just never returns from a call. So every call is registered while it is
-//! under way. Once the oldest is overdue the drive is *silent*: nobody waits for it any more, until
-//! the call returns.
+//! A hung disk returns no error. With a stopped FUSE process, a frozen file system, or a lost
+//! server or controller, calls simply never return. Every call is therefore registered while it
+//! runs. When the oldest call exceeds its timeout, the drive is *silent* (unresponsive), and
+//! operations stop waiting for it until that call returns.
 //!
-//! Time is counted by whoever looks after the drives ([`Outstanding::pass`]): a process or a machine
-//! that stood still has counted none, and takes no disk for silent because of it.
+//! The task that refreshes the drives advances the clock with [`Outstanding::pass`]. A pause of the
+//! process or machine therefore does not count towards the timeout.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,29 +16,29 @@ use holdfast_types::mutant::{self, Mutant};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// How long a call may take where next to nothing waits to be written: Linux gives a command to a
-/// disk as long before it resets the disk, and a busy one takes a second or two for a sync.
+/// The timeout of a call when little data is unsynced. Linux waits as long for a disk command
+/// before it resets the disk. A sync on a busy disk takes a second or two.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
-/// Bytes that even a slow, busy disk writes in a second. A call may take longer by what was written
-/// and not synced: a sync writes all of it, and what else is asked of the file system waits for that.
+/// Bytes that even a slow, busy disk writes per second. The timeout grows with the unsynced bytes
+/// at this rate, because a sync writes them all and other calls wait for it.
 const WRITTEN_IN_A_SECOND: u64 = 16 << 20;
-/// The most that a call may take longer by that: much of what was not synced is written already.
+/// The maximum extension of the timeout. Much of the unsynced data has already been written back.
 const LONGEST_WRITING: Duration = Duration::from_secs(270);
 
-/// See the module.
+/// The outstanding disk calls of one drive.
 pub(crate) struct Outstanding {
     calls: Mutex<Calls>,
     unsynced_bytes: AtomicU64,
-    /// Why the drive is silent, while it is.
+    /// The reason while the drive is unresponsive.
     silence: watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
 struct Calls {
-    /// The time that was counted so far.
+    /// The clock that `pass` advances.
     now: Duration,
     next: u64,
-    /// In the order in which they began.
+    /// The running calls, oldest first.
     under_way: Vec<Call>,
 }
 
@@ -48,7 +48,7 @@ struct Call {
     begun: Duration,
 }
 
-/// A call that is under way until this is dropped.
+/// A guard that keeps a call registered until it is dropped.
 pub(super) struct UnderWay<'o> {
     of: &'o Outstanding,
     number: u64,
@@ -65,7 +65,7 @@ impl Default for Outstanding {
 }
 
 impl Outstanding {
-    /// Registers a call; `what` is it, for people.
+    /// Registers a call. `what` describes it in messages.
     pub(super) fn begin(&self, what: &'static str) -> UnderWay<'_> {
         let mut calls = self.calls.lock();
         let (number, begun) = (calls.next, calls.now);
@@ -78,29 +78,29 @@ impl Outstanding {
         UnderWay { of: self, number }
     }
 
-    /// How many calls there have been.
+    /// Returns the total number of calls started.
     pub(super) fn begun(&self) -> u64 {
         self.calls.lock().next
     }
 
-    /// Counts `time` as passed.
+    /// Advances the clock by `time` and checks the timeout.
     pub(super) fn pass(&self, time: Duration) {
         let mut calls = self.calls.lock();
         calls.now += time;
         self.judge(&calls);
     }
 
-    /// How long the oldest call has been under way.
+    /// Returns the age of the oldest running call.
     pub(super) fn oldest(&self) -> Duration {
         self.calls.lock().oldest()
     }
 
-    /// Bytes were written that no sync has made durable.
+    /// Counts bytes that were written but not synced.
     pub(super) fn add_unsynced(&self, bytes: u64) {
         self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// They are durable, or nobody will ask for it.
+    /// Stops counting bytes that were synced or never will be.
     pub(super) fn forget_unsynced(&self, bytes: u64) {
         self.unsynced_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -110,12 +110,13 @@ impl Outstanding {
         LIMIT + Duration::from_secs(seconds).min(LONGEST_WRITING)
     }
 
-    /// Decides, under the lock of the calls, whether the drive is silent.
+    /// Updates whether the drive is unresponsive. The caller holds the lock on `calls`.
     fn judge(&self, calls: &Calls) {
         let is_overdue = calls.oldest() > self.limit() && !mutant::active(Mutant::TrustHanging);
         let call = calls.under_way.first().filter(|_| is_overdue);
         self.silence.send_if_modified(|silence| {
-            // The reason stays as it was while it is silent: it is compared to see what is new.
+            // Keep the reason constant while the drive is unresponsive, because it is compared to
+            // detect changes.
             let changes = silence.is_some() != call.is_some();
             if changes {
                 *silence = call.map(|call| {
@@ -131,13 +132,13 @@ impl Outstanding {
         self.silence.borrow().is_some()
     }
 
-    /// Why the drive is silent, if it is.
+    /// Returns the reason if the drive is unresponsive.
     pub(super) fn silence(&self) -> Option<String> {
         self.silence.borrow().clone()
     }
 
-    /// Waits for `work`, but only as long as the drive is not silent; `None` if it fell silent.
-    /// What was begun for `work` on other threads goes on.
+    /// Awaits `work`, or returns `None` as soon as the drive is unresponsive. Tasks that `work`
+    /// started on other threads continue.
     pub(super) async fn unless_silent<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut silence = self.silence.subscribe();
         let silent = async move {
@@ -162,7 +163,7 @@ impl Calls {
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
         let mut calls = self.of.calls.lock();
-        // They are few: as many as there are threads for one drive.
+        // The list is short: at most one call per thread of this drive.
         calls.under_way.retain(|call| call.number != self.number);
         if self.of.is_silent() {
             self.of.judge(&calls);
@@ -222,7 +223,7 @@ mod tests {
         drop(sync);
         calls.forget_unsynced(written);
 
-        // However much was written, there is an end to it.
+        // The timeout is bounded regardless of how much was written.
         calls.add_unsynced(u64::MAX / 2);
         let sync = calls.begin("a sync");
         calls.pass(LIMIT + LONGEST_WRITING);

@@ -14,9 +14,9 @@ use super::{Core, LocalDrive, SEGMENTS, blocks, large};
 use crate::format::fragment_file::{Geometry, HEAD_LEN};
 use crate::format::segment;
 
-/// A prefetch that takes longer, and 1 ns for each byte, has waited for a seek.
+/// A prefetch that takes longer than this plus 1 ns per byte has waited for a seek.
 const QUICK_WITH_SEEKS: Duration = Duration::from_millis(3);
-/// Busy flash stays below this.
+/// The same threshold for flash, which stays below it even when busy.
 const QUICK_ON_FLASH: Duration = Duration::from_millis(100);
 
 impl LocalDrive {
@@ -74,7 +74,8 @@ fn load(
     )
 }
 
-/// What a read of `blocks` needs of a fragment's file: the head, their checksums and their bytes.
+/// Returns the file ranges that a read of `blocks` needs: the header, their checksums and their
+/// data.
 fn file_ranges(header: &FragmentHeader, blocks: Range<u64>) -> Vec<Range<u64>> {
     let geometry = Geometry::of(header);
     let (head, end) = (0..2 * HEAD_LEN as u64, geometry.end_of_blocks(blocks.end));

@@ -1,7 +1,8 @@
-//! Brings a drive's index up to date when it is opened.
+//! Brings a drive's index up to date when the drive is opened.
 //!
-//! With a checkpoint only the log after its horizon is read. Without one, or when anything contradicts it, the index is
-//! rebuilt from all segments and the names of all files, in bounded memory if the drive can be written.
+//! With a checkpoint, only the log from its *horizon* (the first position that it does not cover)
+//! is replayed. If the checkpoint is missing or inconsistent with the drive, the index is rebuilt
+//! from all segments and file names. The rebuild uses bounded memory if the drive is writable.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -25,7 +26,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 pub(super) struct Recovered {
     pub(super) writer: IndexWriter,
     pub(super) segments: BTreeMap<u64, Segment>,
-    /// Whether the opening may write the index.
+    /// Whether the index may be written while the drive is opened.
     pub(super) is_writable: bool,
 }
 
@@ -45,7 +46,7 @@ impl From<Failure> for Unused {
     }
 }
 
-/// See the module. Blocks on the disk.
+/// Loads or rebuilds the drive's index. Blocks on the disk.
 pub(super) fn recover(
     owner: &Owner,
     health: &Health,
@@ -76,7 +77,8 @@ pub(super) fn recover(
     })
 }
 
-/// `None` if the drive has no checkpoint.
+/// Loads the checkpoint and replays the log after it. Returns `None` if the drive has no
+/// checkpoint.
 fn resume<'r>(
     owner: &'r Owner,
     health: &'r Health,
@@ -135,7 +137,8 @@ fn rebuild<'r>(
     let mut is_writable = is_writable;
     if let Err(failure) = index::discard(&owner.tree) {
         health.note(&failure, &owner.tree.counters);
-        // A drive that changes under an old checkpoint would be opened wrongly next time.
+        // Continue only if the drive is now read-only. Changes under an old checkpoint would make
+        // the next opening load a wrong index.
         if !health.is_broken() {
             return Err(Unusable::Failed(failure));
         }
@@ -176,7 +179,7 @@ fn rebuild<'r>(
     Ok(replay)
 }
 
-/// Whether it was done. A drive that can't be written can still be read.
+/// Records any failure and returns whether `done` succeeded. An unwritable drive can still be read.
 fn noted(owner: &Owner, health: &Health, done: Result<(), Failure>) -> bool {
     done.inspect_err(|failure| health.note(failure, &owner.tree.counters))
         .is_ok()
@@ -191,7 +194,7 @@ struct Replay<'r> {
     writer: IndexWriter,
     index: Arc<Index>,
     is_writable: bool,
-    /// Of the checkpoint; `None` in a rebuild.
+    /// The checkpoint's horizon, or `None` in a rebuild.
     horizon: Option<Position>,
     segments: BTreeMap<u64, Segment>,
     files: u64,
@@ -230,8 +233,9 @@ impl<'r> Replay<'r> {
         scan::read(self.owner, self.health, number, newest)
     }
 
-    /// Reads the segments again that were damaged when they were indexed. If the cause has gone, such as a bad cable, they
-    /// have records that the index lacks and that compaction would delete.
+    /// Rereads the segments that were damaged when they were indexed. If the cause, such as a bad
+    /// cable, has been fixed, they hold records that the index lacks and that compaction would
+    /// delete.
     fn check_damaged(&mut self, covered: &[u64]) -> Result<(), Unused> {
         for number in covered {
             if self.segments.get(number).is_some_and(|it| it.is_damaged) {
@@ -267,7 +271,8 @@ impl<'r> Replay<'r> {
     fn put(&mut self, id: FragmentId, at: Position, len: u32) -> Result<(), Failure> {
         let mut oldest = at.segment;
         match self.index.get(&id)? {
-            // Compaction moved it. Unless that was cut short, the older record is gone.
+            // Compaction moved the record. The older copy is gone unless the compaction was
+            // interrupted.
             Some(Slot::Packed(older)) => {
                 self.remove_live(older.at.segment, older.len);
                 let is_left = self.numbers.binary_search(&older.at.segment).is_ok();
@@ -299,12 +304,13 @@ impl<'r> Replay<'r> {
         Ok(())
     }
 
-    /// The segment and length of the live record that a tombstone ends. After a checkpoint the tombstone itself usually
-    /// says so, which saves a random read for each delete.
+    /// Returns the segment and length of the live record that a tombstone deletes. After a
+    /// checkpoint the tombstone itself usually has this information, which saves a random read for
+    /// each delete.
     fn killed_by(&self, it: &Tombstone, at: Position) -> Result<Option<(u64, u32)>, Failure> {
         let is_covered = (self.horizon).is_some_and(|horizon| it.newest < horizon.segment);
         if is_covered && it.killed_len > 0 && !self.index.is_recent(&it.id) {
-            // A tombstone that compaction moved had its effect where it was first written.
+            // A tombstone that compaction moved already took effect at its original position.
             return Ok((it.horizon == at).then_some((it.newest, it.killed_len)));
         }
         Ok(match self.index.get(&it.id)? {
@@ -350,7 +356,8 @@ impl<'r> Replay<'r> {
         Ok(())
     }
 
-    /// Moves the entries to the disk when there are enough. If they can't be written, all further ones stay in memory.
+    /// Flushes the in-memory entries when there are enough. If that fails, all further entries stay
+    /// in memory.
     fn spill(&mut self) -> Result<(), Failure> {
         if !self.is_writable || !self.writer.is_full() {
             return Ok(());

@@ -1,9 +1,9 @@
-//! Reading segments from one end to the other: at open for the index, and for compaction.
+//! Scans segments sequentially, to build the index when a drive is opened and for compaction.
 //!
-//! A scan trusts nothing: a record counts only if its head verifies for the very place it is in. A
-//! damaged stretch is skipped by looking for the next record that verifies, and reported. Records
-//! after the last proven sync may be torn, so their payload is verified too; what does not verify
-//! there was never acknowledged. Of a segment that ends with a summary only that is read.
+//! A record is accepted only if its header verifies for its exact position. A damaged range is
+//! reported, and skipped by searching for the next valid record. Records after the last sync known
+//! to have completed may be torn, so their payload is verified too. Those that fail were never
+//! acknowledged. If a segment ends with a summary, only the summary is read.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,23 +25,23 @@ use crate::format::segment::{
 use crate::format::summary;
 use crate::staged::Tree;
 
-/// Bytes that a scan reads at once: more than the longest head.
+/// Bytes that a scan reads at once. Must exceed the longest record header.
 const WINDOW: usize = 512 << 10;
 const _: () = assert!(WINDOW > MAX_RECORD_HEAD + PAGE);
 
-/// What one segment holds.
+/// The result of scanning one segment.
 pub(super) struct Contents {
-    /// With nothing counted as live yet.
+    /// The segment's accounting, with no records counted as live yet.
     pub(super) segment: Segment,
-    /// In order, without those that are torn.
+    /// The records in order, excluding torn ones.
     pub(super) records: Vec<Record>,
-    /// Damaged stretches in what was acknowledged.
+    /// Number of damaged ranges within the acknowledged data.
     pub(super) damaged: u64,
 }
 
 /// Why a drive's segments can't be used at all.
 pub(super) enum Unusable {
-    /// A segment of a newer format: only a newer program knows what lives.
+    /// A segment has a newer format, so this release cannot tell which records are live.
     Newer {
         name: String,
         version: u16,
@@ -55,7 +55,7 @@ impl From<Failure> for Unusable {
     }
 }
 
-/// The numbers of all segments, in the order in which they were written.
+/// Returns the numbers of all segments in the order in which they were written.
 pub(super) fn numbers(tree: &Tree) -> Result<Vec<u64>, Failure> {
     let names = tree.volume.list(SEGMENTS).during(Op::List, SEGMENTS)?;
     let mut numbers: Vec<u64> = names
@@ -78,8 +78,8 @@ pub(super) fn read(
     let path = format!("{SEGMENTS}/{name}");
     let file = tree.volume.open(&path).during(Op::Open, &path)?;
     if Some(number) == newest {
-        // If the last process ended after a failed sync, the cache holds what the disk does
-        // not: the segment it was writing must be read from the disk.
+        // If the previous process exited after a failed sync, the page cache may hold data that is
+        // not on disk. So read its active segment from the disk.
         note(tree, health, tree.sync_file(&*file, &path));
         file.forget_cache();
     }
@@ -110,7 +110,8 @@ enum Refusal {
     Foreign,
 }
 
-/// `None` where the head is damaged: then the records tell the generation.
+/// Reads and validates the segment header. Returns `None` if it is damaged, in which case the
+/// generation is taken from the records.
 fn check_head(
     file: &dyn DiskFile,
     path: &str,
@@ -152,7 +153,8 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
         .iter()
         .any(|record| record.place.at.offset >= proven)
     {
-        // After a mere kill they are in the cache only; once they are in the index they count.
+        // After a process kill, these records may be only in the page cache. They must be durable
+        // before they are indexed.
         note(tree, health, tree.sync_file(&*scanner.file, &scanner.path));
     }
     let damaged = scanner
@@ -195,7 +197,8 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
     })
 }
 
-/// The records that a segment's summary lists. If it can't be read, the scan that follows says why.
+/// Returns the records listed in a segment's summary. If it is unreadable, the caller scans the
+/// segment, which reports any error.
 fn read_summary(file: &dyn DiskFile, generation: u64, file_len: u64) -> Option<Vec<Record>> {
     let read_last = |bytes: &mut [u8]| {
         let count = file.read_at(bytes, file_len.checked_sub(bytes.len() as u64)?);
@@ -217,11 +220,11 @@ pub(super) struct Scanner {
     generation: Option<u64>,
     at: u64,
     end: u64,
-    /// The records that are left, if the segment has a summary.
+    /// The remaining records, if the segment has a summary.
     summary: Option<std::vec::IntoIter<Record>>,
     window: Vec<u8>,
     window_at: u64,
-    /// Stretches that hold no record that verifies, and are not empty.
+    /// Byte ranges that are neither valid records nor zeros.
     damaged: Vec<Range<u64>>,
     failures: Vec<Failure>,
 }
@@ -254,7 +257,7 @@ impl Scanner {
         })
     }
 
-    /// The next record whose head verifies.
+    /// Returns the next record whose header verifies.
     pub(super) fn next(&mut self) -> Result<Option<Record>, Failure> {
         if let Some(summary) = &mut self.summary {
             return Ok(summary.next());
@@ -278,7 +281,8 @@ impl Scanner {
         Ok(None)
     }
 
-    /// Goes on to where the next record may be: past the padding, or one step into damage.
+    /// Advances to the next possible record: past zero padding, or by one alignment step in a
+    /// damaged range.
     fn skip(&mut self) -> Result<(), Failure> {
         let at = self.at;
         let page_end = (at + 1).next_multiple_of(PAGE as u64);
@@ -295,7 +299,7 @@ impl Scanner {
         Ok(())
     }
 
-    /// Up to `len` bytes at `at`, fewer at the end of the file.
+    /// Returns `len` bytes at `at`, or fewer at the end of the file.
     fn bytes(&mut self, at: u64, len: usize) -> Result<&[u8], Failure> {
         let len = len.min((self.end - at) as usize);
         let held = self.window_at..self.window_at + self.window.len() as u64;
@@ -307,7 +311,7 @@ impl Scanner {
         Ok(&self.window[start.min(end)..end])
     }
 
-    /// Reads a window. Pages that can't be read count as empty and damaged.
+    /// Reads a window. Unreadable pages are zeroed and recorded as damaged.
     fn load(&mut self, at: u64) -> Result<(), Failure> {
         self.window_at = at;
         self.window.resize(WINDOW.min((self.end - at) as usize), 0);
@@ -335,7 +339,7 @@ impl Scanner {
         }
     }
 
-    /// A record's payload; shorter where the file was cut.
+    /// Reads a record's payload, which is short if the file was truncated.
     pub(super) fn payload(&self, record: &Record) -> Result<Vec<u8>, Failure> {
         let mut payload = vec![0; record.payload_len];
         let count = self
@@ -346,7 +350,7 @@ impl Scanner {
         Ok(payload)
     }
 
-    /// Whether all blocks of a record are as they were written.
+    /// Returns whether all blocks of a record match their checksums.
     fn is_whole(&self, record: &Record) -> Result<bool, Failure> {
         let Body::Put { header, table } = &record.body else {
             return Ok(true);

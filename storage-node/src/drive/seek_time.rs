@@ -1,7 +1,9 @@
-//! Decides whether a drive's reads wait for seeks, by timing the heads of files that were not in the page cache.
+//! Decides whether a drive's reads wait for seeks, by timing reads of file headers that missed the
+//! page cache.
 //!
-//! Syncs don't tell: a RAID controller's cache makes those of hard disks quick, and a drive that is only read has none.
-//! A drive seeks until its reads show otherwise. ZFS and NFS don't report misses, so they never do.
+//! Sync times are not enough: a RAID controller's cache makes hard disk syncs fast, and a drive
+//! that is only read has none. A drive is assumed to seek until its reads show otherwise. ZFS and
+//! NFS do not report cache misses, so they are always assumed to seek.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -11,10 +13,12 @@ use crate::disk::DiskFile;
 
 /// Below the shortest seek with its rotational delay.
 const QUICK_MISS: Duration = Duration::from_micros(1500);
-/// A quick miss adds this, and a slow one takes 1 off. Busy flash has mostly slow misses, but a hard disk has hardly any quick ones.
+/// A fast miss adds this to the score, and a slow miss subtracts 1. Busy flash has mostly slow
+/// misses, but a hard disk has hardly any fast ones.
 const QUICK_SCORE: u8 = 12;
 const MAX_SCORE: u8 = 3 * QUICK_SCORE;
-/// Timing a head alone costs a hard disk a seek. So after its first misses, a drive that seeks has only a sample timed.
+/// Reading a header separately to time it costs a hard disk a seek. So on a drive that seeks, only
+/// a sample is timed after this many misses.
 const FIRST_MISSES: u64 = 8;
 const SAMPLE_EVERY: u64 = 32;
 
@@ -46,12 +50,13 @@ impl SeekTime {
 }
 
 impl Core {
-    /// The answer affects only speed and CPU time, and may change at any moment.
+    /// Returns whether reads wait for seeks. The result affects only speed and CPU time, and may
+    /// change at any moment.
     pub(super) fn reads_seek(&self) -> bool {
         !self.seek_time.is_flash() || self.is_hard_disk()
     }
 
-    /// May wait for the head of a file, which was just found not to be cached.
+    /// Times a read of an uncached file header, if a sample is due. May block on the disk.
     pub(super) fn time_missing_head(&self, file: &dyn DiskFile) {
         if self.is_hard_disk() || !self.seek_time.should_time_miss() {
             return;

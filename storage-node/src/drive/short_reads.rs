@@ -1,8 +1,9 @@
-//! Short reads that come together share one blocking thread.
+//! Runs concurrent short reads on one blocking thread.
 //!
-//! Waking a thread costs three times as much as reading a cached record. So a read lets the other tasks of its thread run
-//! first, and all that have gathered go to one thread, whatever their drives. No read depends on another drive for that:
-//! one that has not begun after [`PATIENCE`] gets a thread of its own, and so does each while reads wait for disks.
+//! Waking a thread costs three times as much as reading a cached record. So a read first yields to
+//! the other tasks on its thread, and all reads queued by then go to one blocking thread, across
+//! drives. A slow drive cannot stall the others: a read that has not started after [`PATIENCE`]
+//! gets its own thread, and so does every read while reads are slow.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -13,26 +14,27 @@ use tokio::sync::oneshot;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{Instant, timeout};
 
-/// A read of more bytes is worth a thread.
+/// Longer reads get their own thread.
 pub(super) const SHORT_READ_BYTES: u64 = 384 << 10;
-/// How long a read waits behind others.
+/// How long a read waits behind others before it gets its own thread.
 const PATIENCE: Duration = Duration::from_millis(1);
-/// A read that takes longer, and 1 ns for each byte, has waited for a disk or for the processor.
+/// A read that takes longer than this plus 1 ns per byte has waited for a disk or for the CPU.
 const QUICK: Duration = Duration::from_micros(100);
-/// What a slow read adds to [`ShortReads::slowness`], and a quick one takes off a unit: one in eight is tolerated.
+/// A slow read adds this to [`ShortReads::slowness`] and a fast read subtracts 1, so one slow read
+/// in eight is tolerated.
 const SLOW_WEIGHT: u32 = 7;
 const SLOWNESS_LIMIT: u32 = 4 * SLOW_WEIGHT;
 
-/// See the module.
+/// The queue of short reads that all drives share.
 #[derive(Default)]
 pub(crate) struct ShortReads {
-    /// A read whose caller has gone is not done.
+    /// Weak references, so that a cancelled read is skipped.
     gathered: Mutex<Vec<Weak<Job>>>,
     /// A leaky bucket of slow reads.
     slowness: AtomicU32,
 }
 
-/// Done by whoever takes it first.
+/// A read that is run by the first thread to take it.
 struct Job(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
 impl Job {

@@ -1,4 +1,4 @@
-//! Small fragments: records in the drive's log.
+//! Small fragments, stored as records in the drive's log.
 
 use std::io;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, MAX_RECORD_HEAD, Record, put_head_len};
 
-/// How often a read looks again for a record that compaction moved meanwhile.
+/// Maximum number of index lookups for a record that compaction moves concurrently.
 const LOOKS: usize = 8;
 
-/// A fragment that is collected in memory (it is small) and handed to the log as a whole.
+/// Collects a small fragment in memory and passes it to the log at the commit.
 pub(super) struct SmallWriter {
     core: Arc<Core>,
     log: mpsc::Sender<Job>,
@@ -59,7 +59,7 @@ impl FragmentWriter for SmallWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         let number = self.put.blocks.len() as u64;
         check_block(&self.put.header, number, &block)?;
-        // Here, while the block is still in the processor's cache.
+        // Compute the checksum now, while the block is still in the CPU cache.
         self.put.table.push(self.checksum.of(number, &block));
         self.put.blocks.push(block);
         Ok(())
@@ -76,7 +76,7 @@ impl FragmentWriter for SmallWriter {
     }
 }
 
-/// Has the log's thread do a job, and waits for its answer as long as the drive gives any.
+/// Sends a job to the log thread and waits for the result, unless the drive becomes unresponsive.
 async fn ask<T>(
     core: &Core,
     log: &mpsc::Sender<Job>,
@@ -112,7 +112,8 @@ pub(super) async fn begin_file_change(
     (change, noted)
 }
 
-/// Such a record is read whole with its head. That also takes one seek, and costs less CPU time than a prefetch.
+/// A record up to this size is read in one call with its header. Like a prefetch, that takes one
+/// seek, but it costs less CPU time.
 const SHORT_RECORD_BYTES: usize = 2 * PAGE;
 
 /// An opened segment and the record in it.
@@ -122,8 +123,8 @@ struct Opened {
     packed: Packed,
 }
 
-/// Opens the segment that holds `id`. A compaction may move the record and remove the segment
-/// between the look and the open: then the index knows the new place.
+/// Opens the segment that holds `id`. Retries with the new location if compaction moved the record
+/// and removed the segment after the lookup.
 fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, StoreError> {
     for _ in 0..LOOKS {
         let path = format!("{SEGMENTS}/{}", segment::file_name(packed.at.segment));
@@ -146,7 +147,7 @@ fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, Stor
     Err(core.not_found(id))
 }
 
-/// Reads and checks the head of a record, which has at most `head_len` bytes.
+/// Reads and verifies a record's header, which has at most `head_len` bytes.
 fn read_head(
     core: &Core,
     id: &FragmentId,
@@ -164,7 +165,7 @@ fn read_head(
         .ok_or_else(|| core.corrupt(id, "its record in the segment is damaged"))
 }
 
-/// Requests a record's head and its blocks before `end` together, so that they take one seek.
+/// Prefetches a record's header and its blocks before `end` together, so that they take one seek.
 fn prefetch(opened: &Opened, header: &FragmentHeader, end: u64) {
     let start = opened.packed.at.offset;
     let unwanted = (header.len()).saturating_sub(end * u64::from(header.layout.block_len()));
@@ -216,7 +217,8 @@ pub(super) fn read(
     };
     let blocks = source.read_unverified(core, first, table.len());
     let mut blocks = blocks.map_err(|failure| failure.into_store_error(core.id))?;
-    // The pages of a long record are freed when it is deleted, and then read as zeros: that is no damage.
+    // Deleting a long record frees its pages, which then read as zeros. Do not report that as
+    // corruption.
     if segment::is_long(found.len()) {
         let now = core.packed(&header.id)?;
         let now = now.ok_or_else(|| core.not_found(&header.id))?;

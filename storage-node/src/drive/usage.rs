@@ -1,7 +1,7 @@
-//! How much of each segment is still needed, in constant memory for each segment.
+//! Tracks how much of each segment is still needed, in constant memory per segment.
 //!
-//! Live records are counted exactly. Tombstones are estimated from a sample, which only decides when a segment is
-//! compacted: compaction checks each tombstone itself.
+//! Live records are counted exactly. Needed tombstones are estimated from a sample. The estimate
+//! only decides when a segment is compacted, and compaction checks each tombstone itself.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,22 @@ use crate::format::segment::{TOMBSTONE_RECORD_LEN, Version};
 /// How many tombstones of a segment are kept in memory.
 const SAMPLE: u64 = 8;
 
-/// A segment as the log's thread knows it.
+/// The log thread's accounting for one segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Segment {
     pub(crate) len: u64,
-    /// `None` where nothing tells.
+    /// `None` if the version could not be determined.
     pub(crate) version: Option<Version>,
     pub(crate) generation: Option<u64>,
     pub(crate) live_bytes: u64,
     pub(crate) live_records: u64,
     pub(crate) graves: Graves,
-    /// It belongs to another drive, and is left alone.
+    /// The segment belongs to another drive and is never modified.
     pub(crate) is_foreign: bool,
-    /// A part of it could not be read or did not verify when it was indexed, so the index may lack some of its records.
+    /// Part of the segment was unreadable or corrupt when it was indexed, so the index may lack
+    /// some of its records.
     pub(crate) is_damaged: bool,
-    /// Not to be compacted: something in it can't be read.
+    /// Excluded from compaction because part of it can't be read.
     pub(crate) pinned: bool,
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct Grave {
 }
 
 impl Grave {
-    /// No segment has the number 0.
+    /// Marks a tombstone that is no longer needed. No segment has the number 0.
     const IDLE: Self = Self {
         oldest: 0,
         newest: 0,
@@ -47,7 +48,7 @@ impl Grave {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Graves {
     pub(crate) count: u64,
-    /// Evenly spaced among them.
+    /// An evenly spaced sample of the tombstones.
     pub(crate) sample: Vec<Grave>,
 }
 
@@ -102,7 +103,7 @@ impl Segment {
         self.live_records = self.live_records.saturating_sub(1);
     }
 
-    /// About how many bytes a compaction would have to move.
+    /// Estimates how many bytes a compaction would have to copy.
     pub(super) fn kept_bytes(&self) -> u64 {
         self.live_bytes + self.graves.estimated_bytes()
     }
@@ -117,7 +118,8 @@ impl Segment {
     }
 }
 
-/// Marks the sampled tombstones whose segments are all gone. With `removed`, only those that needed this segment.
+/// Marks sampled tombstones as unneeded if all their segments are gone. With `removed`, checks only
+/// the tombstones whose range includes that segment.
 pub(super) fn drop_idle_graves(segments: &mut BTreeMap<u64, Segment>, removed: Option<u64>) {
     let numbers: Vec<u64> = segments.keys().copied().collect();
     let is_idle = |grave: &Grave| {

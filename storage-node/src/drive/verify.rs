@@ -1,8 +1,8 @@
-//! Reading a fragment for no other reason than to see whether it is still as it was written.
+//! Reads fragments for the scrub, to verify their checksums.
 //!
-//! A look reads one piece of a fragment, at most [`PIECE_BYTES`] (or one block, where that is
-//! longer), through the same lane, checks and counters as any read. The pages are asked to be read
-//! from the device: what rots there does not show in memory.
+//! Each call reads one piece of a fragment: at most [`PIECE_BYTES`], or one block if that is
+//! longer. It uses the same lane, checks and counters as any read. It asks for the data to be read
+//! from the device, because the page cache would hide corruption on disk.
 
 use std::sync::Arc;
 
@@ -18,22 +18,22 @@ use crate::format::segment;
 use crate::scrub::ScrubProgress;
 use crate::scrub::cursor::{self, Cursor, Stored};
 
-/// Bytes that are read at once: a fraction of a tenth of a second of any disk.
+/// Bytes read at once. Any disk needs well under 0.1 s for them.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// What a look at a piece of a fragment found.
+/// The result of verifying one piece of a fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Looked {
-    /// The piece is as it was written.
+    /// The piece is intact.
     Sound {
         /// Bytes that were read.
         bytes: u64,
-        /// The block to go on from; `None`: that was the last.
+        /// The next block to verify, or `None` at the end of the fragment.
         next: Option<u64>,
     },
     /// The drive has no such fragment.
     NotFound,
-    /// A block or the header is not as it was written, or can't be read.
+    /// A block or the header is corrupt or unreadable.
     Corrupt,
 }
 
@@ -58,21 +58,21 @@ impl LocalDrive {
         *self.scrub.lock() = progress;
     }
 
-    /// How many fragments the drive has.
+    /// Returns the number of fragments on the drive.
     pub(crate) fn fragment_count(&self) -> Result<u64, StoreError> {
         Ok(self.open_for(Health::check_readable)?.core.index.count())
     }
 
-    /// Whether the drive should have a fragment: it was written and not deleted.
+    /// Returns whether the index lists the fragment, meaning that it was written and not deleted.
     pub(crate) async fn is_listed(&self, id: &FragmentId) -> Result<bool, StoreError> {
         let running = self.open_for(Health::check_readable)?;
         Ok(self.slot(&running.core, id).await?.is_some())
     }
 
-    /// Reads a piece of a fragment, from block `first` on.
+    /// Verifies one piece of a fragment, starting at block `first`.
     ///
-    /// Errors: where nothing can be said, because the drive is away or the process is short of
-    /// something.
+    /// Errors: the result is unknown because the drive is unavailable or the process lacks a
+    /// resource.
     pub(crate) async fn look(&self, id: &FragmentId, first: u64) -> Result<Looked, StoreError> {
         let header = match self.stat(id).await {
             Ok(header) => header,
@@ -94,12 +94,12 @@ impl LocalDrive {
         }
     }
 
-    /// What a failed read says of the fragment, if it says anything.
+    /// Converts a read error to a finding about the fragment, or returns it if it is inconclusive.
     fn judge(&self, error: StoreError) -> Result<Looked, StoreError> {
         match &error {
             StoreError::NotFound { .. } => Ok(Looked::NotFound),
             StoreError::Corrupt { .. } => Ok(Looked::Corrupt),
-            // The drive may have become faulty by it: then it is the drive that is bad.
+            // If the error has made the drive faulty, blame the drive and not the fragment.
             StoreError::Io { source, .. } if self.health.check_readable().is_ok() => {
                 let failure = source.get_ref().and_then(|e| e.downcast_ref::<Failure>());
                 match failure {
@@ -116,7 +116,7 @@ impl LocalDrive {
         self.health.note_damage(id);
     }
 
-    /// Counts a fragment whose last block was looked at, or that was found bad.
+    /// Counts a fragment that was verified completely or found bad.
     pub(crate) fn count_looked(&self, found_bad: bool) {
         self.counters.scrubbed_fragments.one();
         if found_bad {
@@ -124,8 +124,9 @@ impl LocalDrive {
         }
     }
 
-    /// Asks that a fragment's pages be read from the device. Small fragments follow each other in
-    /// one segment: only when it is another than `segment` is that one asked for.
+    /// Evicts a fragment from the page cache. Consecutive small fragments share a segment, so a
+    /// segment is evicted only if it differs from `segment`, the one evicted last. Returns the new
+    /// value for `segment`.
     pub(crate) async fn forget_cache(
         &self,
         id: &FragmentId,
@@ -155,7 +156,7 @@ impl LocalDrive {
         .await
     }
 
-    /// Where the scrub was when it last said so; `None` where no (readable) note of it is left.
+    /// Loads the scrub's saved position. The result has no cursor if no readable one exists.
     pub(crate) async fn load_cursor(&self) -> Result<Stored, StoreError> {
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
         on_thread(&self.health, &self.lanes.reads, move || {
@@ -164,7 +165,7 @@ impl LocalDrive {
         .await
     }
 
-    /// Makes a cursor durable in the place of those in `stored`.
+    /// Durably saves a cursor, replacing those in `stored`.
     pub(crate) async fn save_cursor(
         &self,
         cursor: Cursor,

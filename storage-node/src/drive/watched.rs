@@ -1,5 +1,5 @@
-//! A drive's disk, with every call registered while it is under way (`outstanding`), and every file while it is open
-//! (`handles`).
+//! A disk wrapper that registers each running call (see `outstanding`) and each open file (see
+//! `handles`).
 
 use std::any::Any;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::handles::{Handle, Handles, Held};
 use super::outstanding::Outstanding;
 use crate::disk::{Cache, Disk, DiskFile, NamePages, Stamp, Volume, VolumeSpace};
 
-/// See the module.
+/// A disk whose calls and open files are tracked.
 pub(super) struct WatchedDisk {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) calls: Arc<Outstanding>,
@@ -208,7 +208,7 @@ impl DiskFile for WatchedFile {
             let _call = self.calls.begin("syncing a file");
             self.file.get().and_then(|file| file.sync_data())
         };
-        // Failed or not: it is never synced again.
+        // Stop counting these bytes even after a failure, because a sync is never retried.
         let left = |unsynced: u64| Some(unsynced.saturating_sub(synced_bytes));
         let before = self
             .unsynced_bytes

@@ -33,14 +33,14 @@ enum Kind {
 }
 
 impl DiskId {
-    /// Whether the failure of one disk can affect both.
+    /// Returns whether one disk failure can affect both folders.
     #[must_use]
     pub fn shares_disk_with(&self, other: &Self) -> bool {
         self.file_system == other.file_system || !self.devices.is_disjoint(&other.devices)
     }
 }
 
-/// The number of groups of these that fail independently.
+/// Counts the groups of folders that fail independently of each other.
 pub(super) fn count_disks(mut rest: Vec<&DiskId>) -> usize {
     let mut count = 0;
     while let Some(first) = rest.pop() {
@@ -53,7 +53,7 @@ pub(super) fn count_disks(mut rest: Vec<&DiskId>) -> usize {
     count
 }
 
-/// The storage that `path` is on. Follows symbolic links, and blocks on the disk.
+/// Returns the storage that `path` is on. Follows symbolic links, and blocks on the disk.
 ///
 /// # Errors
 /// If `path` does not exist or can't be reached.
@@ -75,7 +75,8 @@ fn in_sysfs(device: u64) -> PathBuf {
     format!("/sys/dev/block/{}:{}", major(device), minor(device)).into()
 }
 
-/// Follows a partition to its disk, and a mapped device or an array to its members. Empty for what is no block device.
+/// Resolves a partition to its disk, and a mapped device or array to its members. Returns an empty
+/// set if `folder` is not a block device.
 fn whole_devices(folder: &Path) -> BTreeSet<PathBuf> {
     let Ok(mut folder) = fs::canonicalize(folder) else {
         return BTreeSet::new();
@@ -89,7 +90,8 @@ fn whole_devices(folder: &Path) -> BTreeSet<PathBuf> {
     }
 }
 
-/// The whole devices of the pool that has `source`. A container may lack the file `source`, and then goes by its name.
+/// Returns the whole devices of the btrfs pool that includes `source`. If the device file is
+/// missing, as in a container, it is looked up by name.
 fn btrfs_devices(source: &Path) -> BTreeSet<PathBuf> {
     let by_name = Path::new("/sys/class/block").join(source.file_name().unwrap_or_default());
     let source = fs::metadata(source).map_or(by_name, |it| in_sysfs(it.rdev()));
@@ -102,7 +104,8 @@ fn btrfs_devices(source: &Path) -> BTreeSet<PathBuf> {
     members.flat_map(|it| whole_devices(it)).collect()
 }
 
-/// The kernel names the mount of an open file, which is right even where mounts hide each other.
+/// Returns the btrfs or ZFS pool of `path`. Uses the mount id of an open file, which is correct
+/// even where mounts hide each other.
 fn pool_of(path: &Path) -> Option<Kind> {
     let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).ok()?;

@@ -1,5 +1,5 @@
-//! Which drives share a file system or a disk, so that space is not counted twice, and six folders or partitions
-//! of one disk are not taken for six disks.
+//! Tracks which drives share a file system or a disk, so that space is not counted twice and six
+//! folders or partitions of one disk do not count as six disks.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -15,19 +15,20 @@ use super::disks::count_disks;
 use super::{DiskId, FoundDrive, disk_of};
 use crate::disk::Space;
 
-/// The file system of each drive: of one that is away, the last that is known.
+/// The file system of each drive, as far as it is known.
 #[derive(Debug, Default)]
 pub struct FileSystems(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     known: Mutex<HashMap<DriveId, DiskId>>,
-    /// Somebody looks: a disk that hangs costs one thread and not one a second.
+    /// Whether a lookup is running. Limits a hung disk to one blocked thread instead of one per
+    /// second.
     looking: AtomicBool,
 }
 
 impl FileSystems {
-    /// Looks at the drives that there are at the start.
+    /// Looks up the file systems of the drives that are present at startup.
     #[boxed]
     pub async fn of(drives: &[FoundDrive]) -> Self {
         let file_systems = Self::default();
@@ -36,8 +37,8 @@ impl FileSystems {
         file_systems
     }
 
-    /// Looks at drives that can be read and that nothing is known of: they came since the start. One
-    /// that was away is looked at anew, because it may have come back on another file system.
+    /// Looks up the readable drives whose file system is unknown, such as those added since
+    /// startup. Forgets unreadable drives, because they may return on another file system.
     #[boxed]
     pub async fn learn(&self, drives: &[Drive]) {
         let new: Vec<(DriveId, PathBuf)> = {
@@ -55,7 +56,7 @@ impl FileSystems {
         }
     }
 
-    /// A disk that hangs holds up nobody for long: without an answer nothing is shared.
+    /// Looks up the drives, with a timeout. A drive without a result counts as sharing nothing.
     async fn look(&self, places: Vec<(DriveId, PathBuf)>) {
         if self.0.looking.swap(true, Ordering::SeqCst) {
             return;
@@ -72,7 +73,7 @@ impl FileSystems {
         let _late = tokio::time::timeout(PATIENCE, looked).await;
     }
 
-    /// One more drive, which was just written to.
+    /// Records a new drive that was just written to.
     pub fn add(&self, drive: DriveId, path: &Path) {
         if let Ok(disk) = disk_of(path) {
             self.known().insert(drive, disk);
@@ -96,7 +97,7 @@ impl FileSystems {
         count_disks(known.values().collect()) < known.len()
     }
 
-    /// How many more these drives are than the disks that they are on.
+    /// Returns the number of `drives` minus the number of independent disks that they are on.
     #[must_use]
     pub fn surplus_drives(&self, drives: &[Drive]) -> usize {
         let known = self.known();
@@ -104,7 +105,7 @@ impl FileSystems {
         disks.len() - count_disks(disks)
     }
 
-    /// The room on all readable drives, each file system counted once.
+    /// Returns the total and free space of the readable drives, counting each file system once.
     #[must_use]
     pub fn space(&self, drives: &[Drive]) -> Space {
         let mut space = Space::default();
@@ -124,7 +125,7 @@ impl FileSystems {
     }
 }
 
-/// How long one look waits for a disk to say which it is.
+/// How long a caller waits for a lookup.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
@@ -213,7 +214,7 @@ mod tests {
         assert_eq!(file_systems.space(&back), once);
         assert!(file_systems.are_shared());
 
-        // Away again, and back on a file system of its own: /proc is one.
+        // The drive goes offline again and returns on a separate file system, here /proc.
         file_systems.learn(&before).await;
         let elsewhere = Drive {
             path: "/proc".to_owned(),

@@ -1,8 +1,8 @@
-//! Finds a store's drives by what they say of themselves, below DATA/drives and where they were last.
+//! Finds a store's drives by their identity files, below DATA/drives and at their last known paths.
 //!
-//! A drive may be a link or a mount point, and several paths may lead to it: it is still one folder.
-//! A data folder that is a copy of another has the drives that were copied with it, and none that
-//! the original uses: two stores on one drive delete each other's bytes.
+//! A drive may be a link or a mount point, and several paths to one folder count as one drive. A
+//! copy of a data folder may use only the drives that were copied with it. It must not use the
+//! original's drives, because two stores on one drive delete each other's data.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -13,20 +13,20 @@ use holdfast_types::{ClusterId, Drive, DriveId};
 use super::{DRIVES, FolderId, FoundDrive, folder_id, look, paths_in};
 use crate::identity::{DriveIdentity, read_identity};
 
-/// Where a store was served last, seen from the data folder that it is in now.
+/// The data folder from which a store was last served, relative to its current one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LastServed {
-    /// In this folder, or never.
+    /// The current folder, or the store was never served.
     Here,
-    /// In a folder that has no store (any more): this one was moved.
+    /// Another folder that no longer has a store, so the store was moved.
     Moved(PathBuf),
-    /// In a folder that still has it: this one is a copy.
+    /// Another folder that still has the store, so the current folder is a copy.
     CopyOf(PathBuf),
 }
 
 impl LastServed {
-    /// Where a drive is expected that was at `recorded`: what was below the old data folder is below
-    /// `data`.
+    /// Returns the expected path of a drive that was at `recorded`. Paths below the old data folder
+    /// are mapped to `data`.
     fn expected(&self, data: &Path, recorded: &Path) -> PathBuf {
         let (Self::Moved(last) | Self::CopyOf(last)) = self else {
             return recorded.to_owned();
@@ -38,7 +38,7 @@ impl LastServed {
     }
 }
 
-/// Why a store's drives can't be told or must not be used.
+/// Why a store's drives can't be identified or must not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FindError {
     /// The folder of the drives can't be listed.
@@ -46,10 +46,10 @@ pub enum FindError {
     Unreadable {
         /// The folder.
         folder: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Whether this is a copy can't be told now.
+    /// The possible original is not responding, so it is unknown whether this folder is a copy.
     #[error(
         "this folder may be a copy of {original}, which is not responding. A copy must not use \
          the original's drives. If {original} no longer exists, unmount it",
@@ -58,7 +58,7 @@ pub enum FindError {
     SilentOriginal {
         /// The data folder that it may be a copy of.
         original: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// A copy would use drives of the original.
@@ -71,18 +71,18 @@ pub enum FindError {
         /// The drives that were not copied.
         shared: Vec<PathBuf>,
     },
-    /// A copy has its own drives and also ways to those of the original: when one of its own is away,
-    /// the other would be taken for it.
+    /// A copy has its own drives but also links to the original's. If one of its own drives went
+    /// offline, the original's would be used in its place.
     #[error("{}", links_to(data, original, links))]
     LinksToOriginal {
         /// The copy.
         data: PathBuf,
         /// The data folder that it is a copy of.
         original: PathBuf,
-        /// The ways there.
+        /// The paths that lead to the original's drives.
         links: Vec<PathBuf>,
     },
-    /// Two folders say that they are one drive.
+    /// Two folders have the same drive identity.
     #[error(
         "{} and {} both identify as drive {drive}: move the copy out of the data folder, and \
          keep it until the store is healthy",
@@ -92,28 +92,28 @@ pub enum FindError {
     Twins {
         /// The drive.
         drive: DriveId,
-        /// A folder.
+        /// The first folder.
         one: PathBuf,
-        /// Another.
+        /// The second folder.
         other: PathBuf,
     },
-    /// Two paths of a first start lead to one folder.
+    /// Two drive paths given at the first start lead to the same folder.
     #[error(
         "{} and {} are the same folder, but each drive needs its own: check the links and mounts",
         one.display(),
         other.display()
     )]
     OneFolder {
-        /// A path.
+        /// The first path.
         one: PathBuf,
-        /// Another.
+        /// The second path.
         other: PathBuf,
     },
 }
 
-/// Finds the drives of `cluster` that are known of the store in the data folder `data`, by their
-/// identity. One that is nowhere keeps its last folder if no other drive is there now, so that its state
-/// says what is wrong with that folder.
+/// Finds the `known` drives of `cluster` by their identity, for the store in the data folder
+/// `data`. A drive that is not found keeps its last path unless another drive is there now, so that
+/// its state reports the problem with that path.
 ///
 /// # Errors
 /// See [`FindError`].
@@ -154,7 +154,7 @@ pub fn find(
             shared.push(place.path(&last));
             continue;
         } else if is_copy && !last.starts_with(&drives) {
-            // It is away now, and would be both stores' when it is back.
+            // The drive is offline now, and both stores would use it when it returns.
             shared.push(last);
             continue;
         } else if taken.contains(&last) {
@@ -222,7 +222,7 @@ fn words(paths: &[PathBuf]) -> String {
     paths.join(", ")
 }
 
-/// The folders that are drives of the original: those below it, and those that the metadata names
+/// Returns the original's drive folders: those below it, and those that the metadata records
 /// outside this data folder.
 fn folders_of(original: &Path, data: &Path, known: &[Drive]) -> io::Result<HashSet<FolderId>> {
     let drives = original.join(DRIVES);
@@ -234,7 +234,7 @@ fn folders_of(original: &Path, data: &Path, known: &[Drive]) -> io::Result<HashS
     Ok(all.filter_map(|path| folder_id(&path)).collect())
 }
 
-/// A folder that says it is a drive, and the paths that lead to it.
+/// A folder with a drive identity, and the paths that lead to it.
 #[derive(Debug)]
 struct Place {
     folder: FolderId,
@@ -242,20 +242,20 @@ struct Place {
 }
 
 impl Place {
-    /// `wanted` if it leads there, else the first path.
+    /// Returns `wanted` if it leads to this folder, or else the first path.
     fn path(mut self, wanted: &Path) -> PathBuf {
         let at = self.paths.iter().position(|path| path == wanted);
         self.paths.swap_remove(at.unwrap_or(0))
     }
 }
 
-/// Folders that say they are drives of a cluster, by drive.
+/// The folders with a drive identity of one cluster, by drive id.
 struct Places(BTreeMap<DriveId, Vec<Place>>);
 
 impl Places {
     fn look(data: &Path, cluster: ClusterId, known: &[Drive]) -> Result<Self, FindError> {
         let mut identities = identities(data)?;
-        // A drive that was added later may be anywhere, and two of them may have changed places.
+        // A drive that was added later may be at any path, and two drives may have been swapped.
         for path in known.iter().map(|drive| PathBuf::from(&drive.path)) {
             if let Ok(identity) = read_identity(&path) {
                 identities.insert(path, identity);
@@ -299,7 +299,8 @@ impl Places {
     }
 }
 
-/// Of several folders that all say they are one drive, the one where it was last time.
+/// Chooses among folders with the same drive identity. If there are several, one must be at the
+/// drive's last path.
 fn choose(id: DriveId, mut places: Vec<Place>, last: &Path) -> Result<PathBuf, FindError> {
     let is_last = |place: &Place| place.paths.iter().any(|path| path == last);
     let at = match places.iter().position(is_last) {
@@ -326,7 +327,7 @@ fn twins(drive: DriveId, one: &Path, other: &Path) -> FindError {
     }
 }
 
-/// Refuses two folders of a first start that are one drive.
+/// Rejects the drives of a first start if two have the same identity.
 ///
 /// # Errors
 /// `OneFolder`, `Twins`.
@@ -347,8 +348,8 @@ pub fn refuse_twins(drives: &[FoundDrive]) -> Result<(), FindError> {
     Ok(())
 }
 
-/// Every folder below DATA/drives that says which drive it is, by path; `data` is the data folder. One
-/// that can't say is left to the drive's state.
+/// Returns the identity of each drive folder below DATA/drives, where DATA is `data`. Skips folders
+/// without a readable identity, which the drive's state reports later.
 ///
 /// # Errors
 /// `Unreadable`.

@@ -1,4 +1,4 @@
-//! Makes a drive of a folder, unless that could harm what is there or what other drives have.
+//! Formats a folder as a new drive, unless that could harm its contents or those of other drives.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,7 +9,7 @@ use holdfast_types::{ClusterId, Drive, DriveId, DriveState};
 use super::{DRIVES, FoundDrive, disk_of};
 use crate::identity::{FormatError, IdentityError, format_drive, read_identity};
 
-/// A folder that is to become a drive, and what the store has beside it.
+/// A folder to format as a drive, and the store's existing drives to check it against.
 #[derive(Debug, Clone)]
 pub struct NewDrive {
     /// The folder.
@@ -20,34 +20,35 @@ pub struct NewDrive {
     pub cluster: ClusterId,
     /// Every drive that the store has.
     pub known: BTreeSet<DriveId>,
-    /// Drives that it had once.
+    /// Drives that were removed from the store.
     pub removed: BTreeSet<DriveId>,
-    /// Drives whose folders and disks are taken.
+    /// Drives whose folders and disks are already in use.
     pub others: Vec<Drive>,
     /// Whether it may be on the file system of the data folder, or on the disk of another drive.
     pub may_share_disk: bool,
-    /// Whether it may be a drive of this store that holds data, and that restored metadata does not know.
+    /// Whether to accept a drive of this store that holds data but is missing from restored
+    /// metadata.
     pub may_adopt: bool,
 }
 
-/// Why a folder did not become a drive. Nothing in it was changed.
+/// Why a folder was not added as a drive. The folder is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum NewDriveError {
-    /// Ask with an absolute path.
+    /// The path is not absolute.
     #[error("{} is not an absolute path", folder.display())]
     NotAbsolute {
-        /// What was asked for.
+        /// The requested path.
         folder: PathBuf,
     },
-    /// Make or mount it first.
+    /// The folder must be created or mounted first.
     #[error("{}: {source}: mount the drive or create the folder first", folder.display())]
     NoFolder {
-        /// What was asked for.
+        /// The requested path.
         folder: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// One is inside the other.
+    /// The folder contains, or is inside, another drive or the data folder.
     #[error(
         "{} and {} overlap: create an empty folder that is neither inside the second nor above it, and name that",
         folder.display(),
@@ -59,7 +60,7 @@ pub enum NewDriveError {
         /// Another drive, or the data folder.
         with: PathBuf,
     },
-    /// Both would be lost at once.
+    /// The folder shares a disk with another drive or the data folder, so both would fail together.
     #[error(
         "{} is on the same disk as {}, and would be lost with it: mount the drive first, \
          or pass --shared-disk",
@@ -72,15 +73,15 @@ pub enum NewDriveError {
         /// Another drive, or the data folder.
         with: PathBuf,
     },
-    /// It is another store's.
+    /// The folder is a drive of another store.
     #[error("{} is a drive of another cluster, {cluster}: it was not changed", folder.display())]
     OtherCluster {
         /// The folder.
         folder: PathBuf,
-        /// Whose it is.
+        /// The cluster that owns the drive.
         cluster: ClusterId,
     },
-    /// It is one of ours that was never recorded, and yet has fragments.
+    /// The folder is a drive of this cluster that holds fragments but is not in the metadata.
     #[error(
         "{} is drive {drive} of this cluster and holds data, but is not in the metadata: it was \
          not changed",
@@ -89,10 +90,10 @@ pub enum NewDriveError {
     Unknown {
         /// The folder.
         folder: PathBuf,
-        /// Who it is.
+        /// The drive's id.
         drive: DriveId,
     },
-    /// A drive that was removed never comes back.
+    /// The drive was removed from the store and cannot be added again.
     #[error(
         "{} is drive {drive}, which was removed from this store: empty the folder to use it as a \
          new drive",
@@ -101,28 +102,28 @@ pub enum NewDriveError {
     Removed {
         /// The folder.
         folder: PathBuf,
-        /// Who it is.
+        /// The drive's id.
         drive: DriveId,
     },
-    /// The store has it.
+    /// The folder is already a drive of this store.
     #[error("{} is already drive {drive} of this store", folder.display())]
     Known {
         /// The folder.
         folder: PathBuf,
-        /// Who it is.
+        /// The drive's id.
         drive: DriveId,
     },
-    /// It can't be told whose it is.
+    /// The folder's identity can't be determined.
     #[error(transparent)]
     Identity(IdentityError),
-    /// It is not empty, or its disk failed.
+    /// The folder is not empty, or its disk failed.
     #[error(transparent)]
     Format(FormatError),
 }
 
 impl NewDrive {
-    /// Makes a drive of the folder, or takes up one that was made of it and never recorded. Blocks on
-    /// the disk.
+    /// Formats the folder as a drive, or adopts it if it was formatted earlier but never recorded.
+    /// Blocks on the disk.
     ///
     /// # Errors
     /// See [`NewDriveError`].
@@ -162,7 +163,8 @@ impl NewDrive {
         Ok(FoundDrive { id, path })
     }
 
-    /// Refuses a drive of this cluster that the store has or had, or that has something.
+    /// Rejects a drive of this cluster that is in use, was removed, or holds data and may not be
+    /// adopted.
     fn refuse_used(&self, path: &Path, drive: DriveId) -> Result<(), NewDriveError> {
         let folder = path.to_owned();
         if self.removed.contains(&drive) {
@@ -185,7 +187,7 @@ fn holds_nothing(path: &Path) -> bool {
     })
 }
 
-/// A drive inside another one, or around it, would be deleted from by both.
+/// Rejects nested folders, because each drive could delete the other's files.
 fn refuse_nested(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(), NewDriveError> {
     let refused = |with: &Path| NewDriveError::Overlap {
         folder: path.to_owned(),
@@ -206,13 +208,14 @@ fn refuse_nested(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(
     Ok(())
 }
 
-/// A folder on the disk of another drive dies with it. There, or on the file system of the data folder, the new
-/// disk is most often just not mounted yet.
+/// Rejects a folder on the disk of another drive, because both would fail together. Such a folder,
+/// or one on the data folder's file system, usually means that the new disk is not mounted yet.
 fn refuse_shared(path: &Path, data: Option<&Path>, others: &[Drive]) -> Result<(), NewDriveError> {
     let Ok(own) = disk_of(path) else {
         return Ok(());
     };
-    // One that does not answer would hold this up; and the new one, which did, is not on its disk.
+    // Skip unresponsive drives, which would block. The new drive responded, so it is not on their
+    // disks.
     let mut others = others
         .iter()
         .filter(|other| other.state != DriveState::NotResponding)

@@ -1,8 +1,9 @@
-//! Finds drives by what they say of themselves: a drive that is not in its folder may be in another
-//! one, because two were mounted in each other's place, or one was mounted elsewhere.
+//! Finds moved drives by their identity files. A drive that is missing from its folder may have
+//! been swapped with another or mounted elsewhere.
 //!
-//! Looked through are the numbered folders below DATA/drives (`DATA/drives/07`) and those where drives
-//! are or were last. A folder of another name there is one that somebody put aside.
+//! The search covers the numbered folders below DATA/drives (`DATA/drives/07`) and the current or
+//! last paths of all drives. Folders with other names are assumed to have been set aside on
+//! purpose.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use holdfast_types::{ClusterId, Drive, DriveId};
 use super::folder_id;
 use crate::identity::read_identity;
 
-/// Where drives are looked for.
+/// The folders to search for moved drives.
 #[derive(Debug, Clone)]
 pub struct Whereabouts {
     cluster: ClusterId,
@@ -20,14 +21,14 @@ pub struct Whereabouts {
 }
 
 impl Whereabouts {
-    /// Drives of `cluster`, below `folder` and wherever they were.
+    /// Searches for drives of `cluster` below `folder` and at their last paths.
     #[must_use]
     pub const fn new(cluster: ClusterId, folder: PathBuf) -> Self {
         Self { cluster, folder }
     }
 
-    /// Which of the drives that can't be read are in another folder than where they are looked for,
-    /// and in which. One that is in two folders at once is in none. Blocks on the disks.
+    /// Returns the unreadable drives that were found in another folder, with that folder. A drive
+    /// found in two folders is omitted. Blocks on the disks.
     #[must_use]
     pub fn moved(&self, drives: &[Drive]) -> Vec<(DriveId, PathBuf)> {
         let away: HashMap<DriveId, &Path> = drives
@@ -65,7 +66,7 @@ impl Whereabouts {
     fn folders(&self, drives: &[Drive]) -> BTreeSet<PathBuf> {
         let mut folders: BTreeSet<PathBuf> =
             drives.iter().map(|drive| (&drive.path).into()).collect();
-        // A folder that can't be listed has no drives that can be found.
+        // If the folder can't be listed, search only the known paths.
         if let Ok(entries) = std::fs::read_dir(&self.folder) {
             let paths = entries.flatten().map(|entry| entry.path());
             folders.extend(paths.filter(|path| is_numbered(path)));

@@ -1,13 +1,15 @@
-//! A checkpoint: which runs make up the index, and from where in the log they must be brought up to date.
+//! The checkpoint format. A checkpoint names the runs that make up the index, and the log position
+//! (the horizon) at which replay starts.
 //!
-//! After the magic "HFCHKPNT" it is all words of 8 bytes:
+//! The magic "HFCHKPNT" is followed by 8-byte words:
 //!
 //! ```text
 //! version, drive id (2), inode of the identity file, index id, last flush, horizon segment, horizon offset, files
-//! count, then for each segment: number, length, version (0: unknown), flags (1: has a generation, 2: foreign),
+//! count, then for each segment: number, length, version (0: unknown),
+//!     flags (1: has a generation, 2: foreign, 4: damaged),
 //!     generation, live bytes, live records, tombstones, count of samples, oldest and newest segment of each
 //! count, then for each file that is being created or removed: its key (7)
-//! CRC-64 of all before
+//! CRC-64 of all preceding bytes
 //! ```
 
 use std::collections::BTreeMap;
@@ -31,14 +33,15 @@ const DAMAGED: u64 = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) drive: DriveId,
-    /// Of the identity file. A copy of a drive that was in use has files of different moments.
+    /// The identity file's inode number. It detects a copy of the drive, whose files may be from
+    /// different moments.
     pub(crate) inode: u64,
     /// See [`super::run::RunId`].
     pub(crate) index: u64,
     pub(crate) last_flush: u64,
-    /// The runs hold the effect of every record before it.
+    /// The runs include the effect of every record before this position.
     pub(crate) horizon: Position,
-    /// How many fragments are files.
+    /// Number of fragments that have their own file.
     pub(crate) files: u64,
     /// Files that were being created or removed.
     pub(crate) changing: Vec<FragmentId>,
@@ -89,7 +92,7 @@ pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<
     out
 }
 
-/// `None` if it is damaged or of another version.
+/// Decodes a checkpoint. Returns `None` if it is damaged or has another version.
 pub(crate) fn decode(bytes: &[u8]) -> Option<(Checkpoint, BTreeMap<u64, Segment>)> {
     let (body, sum) = bytes.split_last_chunk::<8>()?;
     let mut words = Words(body.strip_prefix(MAGIC)?);

@@ -28,7 +28,7 @@ const MAGIC: &[u8; 8] = b"HFFRAGMT";
 const VERSION: u16 = 1;
 const CHECKSUM_AT: usize = PAGE - 8;
 
-/// Where things are in a fragment file.
+/// The offsets within a fragment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Geometry {
     table_at: u64,
@@ -50,17 +50,17 @@ impl Geometry {
         }
     }
 
-    /// Where block `number`'s checksum is.
+    /// Returns the offset of block `number`'s checksum.
     pub(crate) const fn entry_at(self, number: u64) -> u64 {
         self.table_at + number * ENTRY_LEN as u64
     }
 
-    /// Where block `number` is.
+    /// Returns the offset of block `number`.
     pub(crate) const fn block_at(self, number: u64) -> u64 {
         self.data_at + number * self.block_len
     }
 
-    /// Where the first `count` blocks end.
+    /// Returns the offset at which the first `count` blocks end.
     pub(crate) fn end_of_blocks(self, count: u64) -> u64 {
         self.block_at(count).min(self.file_len())
     }
@@ -71,7 +71,7 @@ impl Geometry {
     }
 }
 
-/// Why a header page is not to be used.
+/// Why a header page is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadHead {
     #[error("the file is too short for a header")]
@@ -84,7 +84,7 @@ pub(crate) enum BadHead {
     Nonsense,
 }
 
-/// The header page and the table, padded: everything before block 0.
+/// Encodes everything before block 0: the header page and the padded checksum table.
 pub(crate) fn encode(header: &FragmentHeader, checksums: &[u64]) -> Vec<u8> {
     let geometry = Geometry::of(header);
     let mut bytes = vec![0; geometry.data_at as usize];
@@ -122,7 +122,7 @@ pub(crate) fn decode(page: &[u8]) -> Result<(FragmentHeader, Geometry), BadHead>
 }
 
 mod v1 {
-    //! The first format, as the table above.
+    //! Version 1, as shown in the parent module's comment.
 
     use super::{FragmentHeader, Geometry, header, u64_at};
 
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(decode(&bytes), Err(BadHead::Newer(9)));
     }
 
-    /// What version 1 writes must stay what it is: files of it are out there.
+    /// The version 1 encoding must not change, because such files exist in deployed stores.
     #[test]
     fn version_1_is_frozen() {
         let bytes = encode(&header(), &[1, 2, 3, 4, 5, 6]);

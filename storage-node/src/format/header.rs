@@ -1,4 +1,4 @@
-//! What a fragment says of itself, in 72 bytes: the same in fragment files and in segment records.
+//! The 72-byte fragment header, used in both fragment files and segment records.
 //!
 //! ```text
 //!  0 16 blob id              52  1 m (0 for copies)
@@ -40,7 +40,7 @@ pub(crate) fn encode(header: &FragmentHeader) -> [u8; LEN] {
     bytes
 }
 
-/// `None` if the bytes are no header. They are verified by a checksum before.
+/// Decodes a header, or returns `None` if it is invalid. The caller must verify the checksum first.
 pub(crate) fn decode(bytes: &[u8]) -> Option<FragmentHeader> {
     if bytes.len() < LEN {
         return None;
@@ -65,7 +65,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<FragmentHeader> {
         layout: layout.checked().ok()?,
         blob_len: u64_at(bytes, 64),
     };
-    // One header has one encoding: what does not encode to the same bytes is something newer.
+    // The encoding is canonical, so bytes that do not round-trip come from a newer format.
     (encode(&header) == bytes[..LEN]).then_some(header)
 }
 

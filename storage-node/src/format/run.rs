@@ -41,7 +41,7 @@ const FILE: u32 = 1;
 const KEYS_PER_WORD: u64 = 5;
 const BITS_SET_PER_KEY: u32 = 5;
 
-/// Where a fragment is.
+/// A fragment's location on the drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Slot {
     /// In a file of its own, whose name follows from the id.
@@ -56,15 +56,16 @@ pub(crate) struct Packed {
     pub(crate) at: Position,
     /// Bytes of the record.
     pub(crate) len: u32,
-    /// The oldest segment that may still hold a record of the same fragment: a compaction that a
-    /// crash cut short leaves two.
+    /// The oldest segment that may still hold a record of this fragment. A compaction interrupted
+    /// by a crash leaves two records.
     pub(crate) oldest: u64,
 }
 
 /// A key and its slot. `None` is a removal, which hides the key in older runs.
 pub(crate) type Entry = (Key, Option<Slot>);
 
-/// A fragment id as bytes that sort as ids do: blob, region, a zero, generation (big-endian), index, zeros.
+/// A fragment id encoded to sort like the id: blob, region, a zero, generation (big-endian), index,
+/// zeros.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key(pub(crate) [u8; KEY_LEN]);
 
@@ -79,7 +80,7 @@ impl Key {
         Self(key)
     }
 
-    /// Bytes that keys of this region need.
+    /// Returns the key length in bytes for this region.
     pub(crate) fn width(region: &Region) -> usize {
         KEY_FIXED_LEN + region.as_str().len()
     }
@@ -94,7 +95,8 @@ impl Key {
         })
     }
 
-    /// Its word in a filter of `filter_len` bytes, and its bits in that word.
+    /// Returns the offset of this key's word in a filter of `filter_len` bytes, and its bits in
+    /// that word.
     fn in_filter(&self, filter_len: usize) -> (usize, u64) {
         let words = (0..KEY_LEN).step_by(8).map(|at| u64_at(&self.0, at));
         let hash = words.fold(0, |hash, word| mix(hash ^ word));
@@ -143,7 +145,8 @@ impl RunId {
         Some(Self { index, first, last }).filter(|id| first <= last && id.file_name() == name)
     }
 
-    /// Seeded, so that a page in another place or run does not verify.
+    /// The checksum covers the run's id and the page number, so that a misplaced page does not
+    /// verify.
     fn page_checksum(&self, number: u64, page: &[u8]) -> u64 {
         let mut digest = Crc64::default();
         for field in [self.index, self.first, self.last, number] {
@@ -163,7 +166,7 @@ impl RunId {
     }
 }
 
-/// A run's trailer, from which the place of everything else follows.
+/// A run's trailer, which determines all other offsets in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) id: RunId,
@@ -202,7 +205,7 @@ impl Shape {
         (self.pages() as usize + 1) * self.width
     }
 
-    /// Where the fences, the filter and the trailer are in the file.
+    /// Returns the file range of the fences, the filter and the trailer.
     pub(crate) const fn tail(&self) -> Range<u64> {
         let start = self.pages() * PAGE as u64;
         start..start + (self.fences_len() + self.filter_len + TRAILER_LEN) as u64

@@ -5,26 +5,28 @@
 //!    0  8 magic "HFSEGMNT"               0  4 magic "HFRC"
 //!    8  2 version                        4  1 1 put, 2 tombstone
 //!   10  6 zero                           5  3 zero
-//!   16 16 drive id                       8  8 segment          \  where the record is: part of what
-//!   32  8 segment                       16  8 generation        > is checksummed, so that a record
-//!   40  8 generation (random)           24  8 offset           /  elsewhere never verifies
+//!   16 16 drive id                       8  8 segment          \  the record's position, which is
+//!   32  8 segment                       16  8 generation        > checksummed so that a misplaced
+//!   40  8 generation (random)           24  8 offset           /  record never verifies
 //!   48    zero                          32  8 synced up to
 //! 4088  8 CRC-64 of 0..4088             40  4 length of the payload
 //!                                       44  4 number of blocks
 //!                                       48 72 fragment header (`header.rs`)
 //!                                      120    put: 8 bytes a block, its seeded CRC-64
 //!                                             tombstone: 8 horizon segment, 8 horizon offset,
-//!                                             8 oldest and 8 newest segment of what it kills
+//!                                             8 oldest and 8 newest segment of the deleted records
 //!                                          8 CRC-64 of the record so far
 //!                                             the payload: the blocks; zeros to the next 8 bytes
 //! ```
-//! Version 2 adds *long* records, whose payload is above [`SHORT_UP_TO`] and begins on a page boundary,
-//! and may end with a summary (`summary.rs`).
+//! A record's *head* is everything before its payload. Version 2 adds *long* records, whose payload
+//! exceeds [`SHORT_UP_TO`] and begins on a page boundary. A version 2 segment may also end with a
+//! summary (`summary.rs`).
 //!
-//! A tombstone whose horizon is in segment 0 ends nothing. It is a [`FileNote`], which older releases ignore.
+//! A tombstone whose horizon is in segment 0 deletes nothing. It encodes a [`FileNote`], which
+//! older releases ignore.
 //!
-//! "Synced up to" is how far the segment was durable when the record was written: a record before
-//! the highest of these was acknowledged, one after it may be a torn leftover that never was.
+//! "Synced up to" is the durable length of the segment when the record was written. Records before
+//! the highest such value were acknowledged. Later records may be torn and unacknowledged.
 
 use holdfast_types::{DriveId, FragmentHeader, FragmentId, Layout};
 
@@ -40,9 +42,10 @@ pub(crate) const SHORT_UP_TO: u64 = 128 << 10;
 pub(crate) const LONG_UP_TO: u64 = 384 << 10;
 /// Records begin at multiples of this.
 pub(crate) const ALIGN: usize = 8;
-/// The longest head of a record: blocks of 4096 bytes, and one that is shorter.
+/// The maximum length of a record head, reached by the longest payload in 4096-byte blocks plus one
+/// partial block.
 pub(crate) const MAX_RECORD_HEAD: usize = TABLE_AT + (LONG_UP_TO as usize / PAGE + 1) * 8 + 8;
-/// What a record begins with.
+/// The first bytes of every record.
 pub(crate) const MAGIC: &[u8; 4] = b"HFRC";
 const SEGMENT_MAGIC: &[u8; 8] = b"HFSEGMNT";
 const CHECKSUM_AT: usize = PAGE - 8;
@@ -56,14 +59,14 @@ const NOTE_CHANGING: u64 = 1;
 const NOTE_PRESENT: u64 = 2;
 const NOTE_ABSENT: u64 = 4;
 
-/// See the module.
+/// The segment format version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Version {
     V1 = 1,
     V2 = 2,
 }
 
-/// What a segment says of itself.
+/// The contents of a segment's header page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHead {
     pub(crate) version: Version,
@@ -72,21 +75,21 @@ pub(crate) struct SegmentHead {
     pub(crate) generation: u64,
 }
 
-/// Why a segment's header page is not to be used.
+/// Why a segment's header page is unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadHead {
     Newer(u16),
     Damaged,
 }
 
-/// A place in the log; places are ordered as the log was written.
+/// A position in the log. Positions sort in write order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
 }
 
-/// Where a record is.
+/// A record's position, with the segment's generation and durable length when it was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) at: Position,
@@ -94,18 +97,19 @@ pub(crate) struct Place {
     pub(crate) synced_to: u64,
 }
 
-/// Ends the life of one fragment's records before `horizon`, all in segments `oldest..=newest`.
+/// Deletes one fragment's records before `horizon`. They are all in segments `oldest..=newest`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     pub(crate) id: FragmentId,
     pub(crate) horizon: Position,
     pub(crate) oldest: u64,
     pub(crate) newest: u64,
-    /// Bytes of the record in `newest`; 0 from releases before 0.7.0.
+    /// The length of the deleted record in `newest`, or 0 if a release before 0.7.0 wrote the
+    /// tombstone.
     pub(crate) killed_len: u32,
 }
 
-/// Tells the index about a fragment that is a file.
+/// A log record of the intent or outcome of creating or removing a fragment file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileNote {
     pub(crate) id: FragmentId,
@@ -113,11 +117,11 @@ pub(crate) struct FileNote {
     pub(crate) is_changing: bool,
     /// The outcome of a change, if the note has one.
     pub(crate) is_present: Option<bool>,
-    /// With an outcome: how many files the drive had after it.
+    /// If the note has an outcome, the drive's file count after the change.
     pub(crate) files: u64,
 }
 
-/// What a record says.
+/// The contents of a record, without its payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Body {
     Put {
@@ -144,7 +148,7 @@ impl Record {
         end.next_multiple_of(ALIGN)
     }
 
-    /// Where its payload is in the segment.
+    /// Returns the payload's offset in the segment.
     pub(crate) const fn payload_at(&self) -> u64 {
         let head_end = self.place.at.offset + self.head_len as u64;
         payload_at(head_end, self.payload_len as u64)
@@ -156,7 +160,7 @@ pub(crate) const fn is_long(payload_len: u64) -> bool {
     payload_len > SHORT_UP_TO
 }
 
-/// Where a payload begins, behind a head that ends at `head_end`.
+/// Returns the offset of a payload that follows a head ending at `head_end`.
 pub(crate) const fn payload_at(head_end: u64, payload_len: u64) -> u64 {
     if is_long(payload_len) {
         head_end.next_multiple_of(PAGE as u64)
@@ -201,7 +205,8 @@ pub(crate) fn decode_head(page: &[u8]) -> Result<SegmentHead, BadHead> {
     })
 }
 
-/// Appends the head of a put record to `out`. Zeros up to [`payload_at`] and the payload are the caller's to add.
+/// Appends the head of a put record to `out`. The caller adds the zeros up to [`payload_at`] and
+/// the payload.
 pub(crate) fn encode_put_head(
     out: &mut Vec<u8>,
     place: Place,
@@ -294,15 +299,15 @@ fn encode_record_head(
     out.extend_from_slice(&checksum.to_le_bytes());
 }
 
-/// Reads the head of the record that begins at `bytes[0]`, which is at `at` in the segment.
-/// `None` if there is none, or it is damaged, or it was written somewhere else.
+/// Decodes the record head at the start of `bytes`, which was read at position `at`. Returns `None`
+/// if there is no head, it is damaged, or it was written for another position.
 pub(crate) fn decode_record(bytes: &[u8], at: Position, generation: Option<u64>) -> Option<Record> {
     decode_record_head(bytes).filter(|Record { place, .. }| {
         place.at == at && generation.is_none_or(|generation| generation == place.generation)
     })
 }
 
-/// Reads the head at `bytes[0]`, wherever it says that its record is.
+/// Decodes the record head at the start of `bytes` without checking its position.
 pub(super) fn decode_record_head(bytes: &[u8]) -> Option<Record> {
     if bytes.len() < TABLE_AT || !bytes.starts_with(MAGIC) {
         return None;
@@ -508,7 +513,7 @@ mod tests {
         assert_eq!(parse_file_name("ff.seg"), None);
     }
 
-    /// What version 1 writes must stay what it is: segments of it are out there.
+    /// The version 1 encoding must not change, because such segments exist in deployed stores.
     #[test]
     fn version_1_is_frozen() {
         let drive = DriveId::from_bytes([8; 16]);

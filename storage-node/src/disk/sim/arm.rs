@@ -5,26 +5,26 @@ use std::ops::Range;
 
 use crate::disk::PAGE;
 
-/// The transfers that would each move the arm of a busy hard disk.
+/// Counts of the transfers that would each need a seek on a busy hard disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Transfers {
     /// Reads and prefetches that missed the cache.
     pub reads: u64,
-    /// Their bytes.
+    /// Bytes that those reads and prefetches loaded.
     pub read_bytes: u64,
-    /// Writes past the cache, write-backs, and syncs of files with cached writes.
+    /// Direct writes, write-backs, and syncs of files with cached writes.
     pub writes: u64,
     /// Syncs of files that have grown, which also commit the file system's journal.
     pub growing_syncs: u64,
 }
 
-/// See the module.
+/// The cache state and transfer counts of a simulated hard disk.
 #[derive(Clone, Default)]
 pub(super) struct Arm {
     pub(super) transfers: Transfers,
-    /// By inode and page.
+    /// Cached pages, as inode and page number.
     cached: HashSet<(u64, u64)>,
-    /// Inodes with cached writes that were not started yet.
+    /// Inodes with cached writes whose write-back has not started.
     dirty: HashSet<u64>,
 }
 

@@ -1,17 +1,17 @@
-//! What a disk that hangs does to who asks it: no error, no answer.
+//! Simulates a hung disk, on which calls block instead of failing.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// What a disk gives no answer to.
+/// Which calls block on a hung disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hang {
-    /// To nothing: as where the process behind a FUSE mount was stopped.
+    /// All calls, as when the process behind a FUSE mount is stopped.
     Everything,
-    /// To what would change it: as after `fsfreeze`.
+    /// Only modifying calls, as after `fsfreeze`.
     Changes,
 }
 
-/// A disk that hangs until this is dropped; then it answers what it was asked meanwhile.
+/// A guard that keeps a disk hung. Blocked calls resume when it is dropped.
 #[must_use]
 pub struct Hanging(Arc<Gate>);
 
@@ -50,17 +50,17 @@ impl Gate {
         self.opened.notify_all();
     }
 
-    /// Calls that wait for an answer now.
+    /// Returns the number of blocked calls.
     pub(super) fn waiting(&self) -> usize {
         self.state().waiting
     }
 
-    /// Lets a call through that changes nothing, or holds it.
+    /// Blocks a read-only call while all calls hang.
     pub(super) fn look(&self) {
         self.pass(|hang| hang == Hang::Everything);
     }
 
-    /// Lets a call through that changes something, or holds it.
+    /// Blocks a modifying call during any hang.
     pub(super) fn change(&self) {
         self.pass(|_| true);
     }

@@ -1,4 +1,4 @@
-//! The simulated disk's contents: what is durable, what is only cached, and what a power cut does.
+//! The simulated disk's durable and cached contents, and the effect of a power cut on them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
@@ -12,24 +12,24 @@ use super::{Fault, SimOp, Survival};
 use crate::disk::PAGE;
 
 const ROOT: u64 = 1;
-/// What a real disk writes as one: a page can be torn between sectors.
+/// The unit that a real disk writes atomically. A page can be torn between sectors.
 const SECTOR: usize = 512;
 
 pub(super) struct Medium {
     pub(super) serial: u64,
     pub(super) capacity_bytes: u64,
-    /// Only reported: no operation takes an inode.
+    /// Only reported: no operation consumes an inode.
     pub(super) total_inodes: u64,
     pub(super) free_inodes: u64,
     pub(super) powered: bool,
     pub(super) boot: u64,
     pub(super) operations: u64,
     pub(super) cut_at: Option<u64>,
-    /// What its power comes through, if that is shared with other disks.
+    /// The power supply, if it is shared with other disks.
     pub(super) fuse: Option<Arc<Fuse>>,
     pub(super) faults: Vec<Fault>,
     pub(super) locked: HashSet<u64>,
-    /// Only a hard disk has one.
+    /// Transfer accounting, present only for a hard disk.
     pub(super) arm: Option<Arm>,
     /// The inodes and offsets that `is_first_read` has loaded.
     pub(super) marked_pages: HashSet<(u64, u64)>,
@@ -38,9 +38,9 @@ pub(super) struct Medium {
     next_inode: u64,
 }
 
-/// Power for several disks at once: it lasts for so many operations on all of them together.
+/// A power supply shared by several disks. It fails after a total number of operations on them.
 pub(super) struct Fuse {
-    /// One more than the operations that are left; 0 once the power is gone.
+    /// The number of remaining operations plus one, or 0 after the power has failed.
     left: AtomicU64,
 }
 
@@ -51,7 +51,7 @@ impl Fuse {
         }
     }
 
-    /// Uses an operation up; `false` if the power fails during it.
+    /// Counts one operation. Returns `false` if the power fails during it.
     fn take(&self) -> bool {
         let taken = self
             .left
@@ -130,7 +130,7 @@ impl Medium {
         }
     }
 
-    /// Fails if a fault says so.
+    /// Returns an error if an injected fault applies to `op`.
     pub(super) fn fail(&mut self, op: SimOp) -> io::Result<()> {
         for fault in &mut self.faults {
             if fault.op != op || fault.times == 0 {
@@ -151,7 +151,7 @@ impl Medium {
         self.powered && !self.fuse.as_ref().is_some_and(|fuse| fuse.is_blown())
     }
 
-    /// Counts an operation; `false` if the power fails during it.
+    /// Counts one operation. Returns `false` if the power fails during it.
     fn count(&mut self) -> bool {
         let is_over = self.cut_at.is_some_and(|cut_at| self.operations >= cut_at);
         if is_over || self.fuse.as_ref().is_some_and(|fuse| !fuse.take()) {
@@ -162,7 +162,8 @@ impl Medium {
         self.powered
     }
 
-    /// Does what changes the cached state. If the power fails during it, it may have happened.
+    /// Runs an operation that changes the cached state. If the power fails during it, the change
+    /// may take effect despite the error.
     pub(super) fn change<T>(
         &mut self,
         op: SimOp,
@@ -178,7 +179,7 @@ impl Medium {
         }
     }
 
-    /// Counts a sync; one that the power cut hits makes nothing durable.
+    /// Counts a sync. A sync that the power cut interrupts makes nothing durable.
     pub(super) fn begin_sync(&mut self) -> io::Result<bool> {
         if self.count() {
             Ok(true)
@@ -360,7 +361,7 @@ impl Medium {
         Ok(())
     }
 
-    /// What Linux does when a sync fails: the pages are marked clean, and are still not on disk.
+    /// Emulates a failed sync on Linux: marks the pages clean although they are not on disk.
     pub(super) fn lose_dirty(&mut self, inode: u64) {
         if let Ok(file) = self.file(inode) {
             file.dirty.clear();
@@ -484,7 +485,7 @@ impl FolderNode {
     }
 }
 
-/// Decides what survives.
+/// Decides which unsynced changes survive a power cut.
 struct Choice {
     survival: Survival,
     state: u64,

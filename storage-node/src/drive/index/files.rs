@@ -1,7 +1,9 @@
-//! Keeps the index right about fragment files across a crash, without listing their folders.
+//! Keeps the index consistent with the fragment files across a crash, without listing their
+//! folders.
 //!
-//! Once a checkpoint exists, a note is made durable in the log before a file is created or removed. A second note with
-//! the outcome goes with the log's next batch. After a crash only the files without an outcome are looked up.
+//! Once a checkpoint exists, an intent record (a *note*) is made durable in the log before a file
+//! is created or removed. A second note with the outcome is written with the log's next batch.
+//! After a crash, only the files without an outcome are looked up.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -11,10 +13,10 @@ use holdfast_types::FragmentId;
 use super::{Index, Inner, Slot};
 use crate::format::segment::FileNote;
 
-/// The creation or removal of a file, while it is in progress. Dropping it says that the file did not change.
+/// A file creation or removal in progress. Dropping it records that the file did not change.
 pub(in crate::drive) struct FileChange {
     index: Arc<Index>,
-    /// `None` once it has ended.
+    /// `None` once the change has ended.
     id: Option<FragmentId>,
     /// Whether the log must have a note before the file changes.
     pub(in crate::drive) needs_note: bool,
@@ -35,17 +37,18 @@ impl Index {
         self.inner.read().changing.contains_key(id)
     }
 
-    /// Records that a file has appeared or disappeared, where the index said the opposite.
+    /// Records that a file exists or not. The index must currently say the opposite.
     pub(in crate::drive) fn set_file(&self, id: FragmentId, is_present: bool) {
         self.inner.write().set_file(id, is_present);
     }
 
-    /// The outcomes that the log does not have yet. They go before all other records of a batch.
+    /// Takes the outcome notes that are not logged yet. They must precede all other records of a
+    /// batch.
     pub(in crate::drive) fn take_notes(&self) -> Vec<FileNote> {
         std::mem::take(&mut self.inner.write().notes)
     }
 
-    /// Takes back the notes of a batch that failed.
+    /// Requeues the notes of a failed batch.
     pub(in crate::drive) fn return_notes(&self, notes: Vec<FileNote>) {
         self.inner.write().notes.splice(..0, notes);
     }
@@ -79,7 +82,7 @@ impl Inner {
 }
 
 impl FileChange {
-    /// The file was created or removed, durably.
+    /// Records that the file was durably created or removed.
     pub(in crate::drive) fn finish(mut self, is_present: bool) {
         if let Some(id) = self.id.take() {
             let mut inner = self.index.inner.write();
@@ -88,7 +91,8 @@ impl FileChange {
         }
     }
 
-    /// The disk failed and the outcome is unknown: the file counts as changing until the drive is opened again.
+    /// Ends a change whose outcome is unknown after a disk error. The file counts as changing until
+    /// the drive is reopened.
     pub(in crate::drive) fn abandon(mut self) {
         self.id = None;
     }

@@ -1,4 +1,4 @@
-//! Finds the index that an earlier process left on the drive, or removes it.
+//! Loads or discards the index that an earlier process left on the drive.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ pub(in crate::drive) struct Loaded {
 }
 
 impl Loaded {
-    /// Removes unused runs, and makes the checkpoint and its runs durable: their writer may have been killed.
+    /// Syncs the checkpoint and its runs, because their writer may have been killed. Then removes
+    /// older checkpoints and unused runs.
     pub(in crate::drive) fn tidy(&self, tree: &Tree) -> Result<(), Failure> {
         tree.sync_folder(INDEX)?;
         tree.sync_folder(STAGING)?;
@@ -80,13 +81,13 @@ pub(in crate::drive) fn discard(tree: &Tree) -> Result<(), Failure> {
     let mut runs = tree.list(INDEX)?;
     runs.retain(|name| RunId::parse(0, name).is_some());
     if !runs.is_empty() {
-        // An older release sweeps the checkpoint without a sync.
+        // An older release deletes the checkpoint without a sync.
         tree.sync_folder(STAGING)?;
     }
     runs.iter().try_for_each(|name| tree.remove(INDEX, name))
 }
 
-/// Their numbers, in order.
+/// Returns the numbers of the drive's checkpoints in ascending order.
 fn checkpoints(tree: &Tree) -> Result<Vec<u64>, Failure> {
     let names = tree.list(STAGING)?.into_iter();
     let mut numbers: Vec<u64> = names

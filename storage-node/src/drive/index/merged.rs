@@ -1,4 +1,4 @@
-//! Several sorted sources of entries as one. For each key the newest source wins.
+//! Merges several sorted sources of index entries. For each key, the newest source wins.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl Source {
     }
 }
 
-/// See the module.
+/// A merging iterator over runs and recent entries.
 pub(super) struct Merged {
     /// The sources that have not ended, newest first, each with its next entry.
     sources: Vec<(Entry, Source)>,
@@ -44,10 +44,10 @@ impl Merged {
         Ok(Self { sources })
     }
 
-    /// The next entry, which may be a removal.
+    /// Returns the next entry, which may be a removal.
     pub(super) fn next(&mut self) -> Result<Option<Entry>, Failure> {
         let heads = self.sources.iter().map(|(head, _)| head);
-        // Of equal keys the first is taken.
+        // Among equal keys, `min_by_key` takes the first, which is the newest.
         let Some(least) = heads.min_by_key(|(key, _)| key).copied() else {
             return Ok(None);
         };

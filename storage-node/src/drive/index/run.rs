@@ -1,4 +1,5 @@
-//! Reading and writing runs. A lookup costs one page, and none for 99 of 100 keys that the run does not have.
+//! Reads and writes runs, the sorted files of the index. A lookup reads one page. The filter avoids
+//! that read for 99% of absent keys.
 
 use std::io;
 use std::sync::Arc;
@@ -9,9 +10,10 @@ use crate::failure::{Context, Failure, Op};
 use crate::format::run::{Entry, Key, RunId, Shape, Slot, TRAILER_LEN};
 use crate::staged::{Staged, Tree};
 
-/// The most pages that a cursor reads at once. It begins with one, so that a short listing stays cheap.
+/// Maximum number of pages that a cursor reads at once. It starts with one, so that a short listing
+/// stays cheap.
 const READ_AHEAD_PAGES: u64 = 64;
-/// Bytes that are collected for one write.
+/// Bytes buffered for one write.
 const WRITE_BYTES: usize = 1 << 20;
 /// A long run is synced after this many bytes, so that no single sync holds up the log for long.
 const SYNC_BYTES: u64 = 16 << 20;
@@ -69,7 +71,7 @@ impl Run {
         &self.tail[..self.shape.fences_len()]
     }
 
-    /// `false` if the run certainly has no entry for `key`. Reads nothing.
+    /// Returns `false` if the run certainly has no entry for `key`. Does no I/O.
     pub(super) fn may_have(&self, key: &Key) -> bool {
         let (fences, width) = (self.fences(), self.shape.width);
         let range = &fences[..width]..=&fences[fences.len() - width..];
@@ -78,14 +80,14 @@ impl Run {
             && key.may_be_in(&self.tail[fences.len()..][..self.shape.filter_len])
     }
 
-    /// The page that has `key` if any has.
+    /// Returns the number of the only page that can contain `key`.
     fn page_of(&self, key: &Key) -> u64 {
         let width = self.shape.width;
         let firsts = &self.fences()[..self.shape.fences_len() - width];
         count_up_to(firsts, width, &key.0[..width]).saturating_sub(1) as u64
     }
 
-    /// The run's entry for a key that it [`Run::may_have`].
+    /// Looks up a key for which [`Run::may_have`] returned `true`.
     pub(super) fn get(&self, key: &Key) -> Result<Option<Option<Slot>>, Failure> {
         let number = self.page_of(key);
         let mut buffer;
@@ -117,7 +119,7 @@ impl Run {
     }
 }
 
-/// How many of the sorted `items`, each of `len` bytes, begin with `key` or less.
+/// Counts the sorted `items`, each of `len` bytes, whose prefix is less than or equal to `key`.
 fn count_up_to(items: &[u8], len: usize, key: &[u8]) -> usize {
     let (mut low, mut high) = (0, items.len() / len);
     while low < high {
@@ -131,7 +133,7 @@ fn count_up_to(items: &[u8], len: usize, key: &[u8]) -> usize {
     low
 }
 
-/// Fills `bytes`. A failed read is tried once more, because a failure costs a rebuild.
+/// Fills `bytes`. Retries a failed read once, because a failure forces an index rebuild.
 pub(super) fn read_exact(
     file: &dyn DiskFile,
     path: &str,
@@ -153,7 +155,7 @@ pub(super) fn damaged(path: &str) -> Failure {
     }
 }
 
-/// The entries of a run, in order.
+/// An iterator over the entries of a run, in key order.
 pub(super) struct Cursor {
     run: Arc<Run>,
     after: Option<Key>,

@@ -1,8 +1,8 @@
-//! Writes the index to the disk: flushes, checkpoints and merges. Only the opening of a drive and then its log's
-//! thread use it.
+//! Writes the index to disk: flushes, checkpoints and merges. It is used while a drive is opened,
+//! and afterwards only by the drive's log thread.
 //!
-//! A checkpoint is kept in `staging/` on purpose. Older releases sweep that folder before they change a drive, so a
-//! checkpoint that is found proves that none of them has written since.
+//! A checkpoint is kept in `staging/` on purpose. Older releases empty that folder before they
+//! change a drive, so an existing checkpoint proves that no older release has written since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ use crate::store::StoreConfig;
 
 /// Entries that a flush copies under the index's lock at once.
 const FLUSH_ENTRIES: usize = 4096;
-/// Entries that one step of a merge handles before writers get their turn: about 1 MiB.
+/// Entries that one merge step handles before it yields to writers: about 1 MiB.
 const STEP_ENTRIES: usize = 20_000;
-/// A removal counts as this many entries towards a merge. It bounds the dead entries that take memory and that a
-/// listing must skip to a quarter of a run.
+/// A removal counts as this many entries towards a merge. This limits dead entries, which take
+/// memory and which listings must skip, to a quarter of a run.
 const REMOVAL_WEIGHT: u64 = 4;
-/// The most bytes of a run for each entry.
+/// Upper bound on a run's size per entry.
 const ENTRY_BYTES: u64 = 88;
 
 /// The drive that an index belongs to.
@@ -37,7 +37,7 @@ const ENTRY_BYTES: u64 = 88;
 pub(in crate::drive) struct Owner {
     pub(in crate::drive) tree: Arc<Tree>,
     pub(in crate::drive) drive: DriveId,
-    /// Of the identity file.
+    /// The inode number of the drive's identity file.
     pub(in crate::drive) inode: u64,
     pub(in crate::drive) config: StoreConfig,
 }
@@ -47,7 +47,7 @@ impl Owner {
         Run::open(&self.tree, id, 2 * self.config.index_changes).map(Arc::new)
     }
 
-    /// Whether a run fits. It may use half of the reserve.
+    /// Returns whether a run of `entries` fits on the drive. It may use half of the reserve.
     fn has_space_for(&self, entries: u64) -> bool {
         let needed = entries * ENTRY_BYTES + PAGE as u64 + self.config.reserve_bytes / 2;
         (self.tree.volume.space()).is_ok_and(|space| space.writable_bytes() >= needed)
@@ -56,7 +56,7 @@ impl Owner {
     fn publish(&self, writer: RunWriter) -> Result<Arc<Run>, Failure> {
         let id = writer.shape.id;
         writer.publish()?;
-        // The next attempt uses the same name.
+        // Remove an unreadable run, because the next attempt uses the same name.
         self.open_run(id).inspect_err(|_| self.unlink(id))
     }
 
@@ -70,18 +70,18 @@ impl Owner {
 pub(in crate::drive) enum WriteError {
     /// A run can't be read: the index must be rebuilt.
     Damaged(Failure),
-    /// The new run can't be written: the index is as it was.
+    /// The new run can't be written. The index is unchanged.
     Failed(Failure),
 }
 
 struct Merge {
     inputs: Merged,
-    /// The runs before the inputs.
+    /// The runs that are older than the inputs.
     older: Vec<Arc<Run>>,
     output: RunWriter,
 }
 
-/// See the module.
+/// Flushes, checkpoints and merges one drive's index.
 pub(in crate::drive) struct IndexWriter {
     owner: Owner,
     index: Arc<Index>,
@@ -93,7 +93,7 @@ pub(in crate::drive) struct IndexWriter {
 }
 
 impl IndexWriter {
-    /// For an empty index.
+    /// Creates a writer with an empty index.
     pub(in crate::drive) fn new(owner: Owner) -> Self {
         Self {
             owner,
@@ -105,7 +105,7 @@ impl IndexWriter {
         }
     }
 
-    /// For the index that `checkpoint` describes.
+    /// Creates a writer for the index that `checkpoint` describes.
     pub(super) fn resume(owner: Owner, checkpoint: &Checkpoint, runs: Vec<Arc<Run>>) -> Self {
         let writer = Self {
             id: checkpoint.index,
@@ -123,7 +123,7 @@ impl IndexWriter {
         &self.index
     }
 
-    /// The first segment that the next opening would read.
+    /// Returns the first segment that would be replayed when the drive is next opened.
     pub(in crate::drive) fn first_replayed(&self) -> u64 {
         self.saved.map_or(0, |(_, horizon)| horizon.segment)
     }
@@ -180,7 +180,8 @@ impl IndexWriter {
         RunId { index, first, last }
     }
 
-    /// Files that change meanwhile may or may not get into the run. They stay among the recent changes either way.
+    /// Writes the recent changes to a run. Concurrent file changes may or may not be included, and
+    /// stay among the recent changes either way.
     fn write_recent(&self, shape: Shape, older: &[Arc<Run>]) -> Result<Arc<Run>, Failure> {
         let mut output = RunWriter::create(&self.owner.tree, shape)?;
         let mut after: Option<FragmentId> = None;
@@ -227,7 +228,7 @@ impl IndexWriter {
         let staged = Staged::create(tree, "next")?;
         staged.write(&checkpoint::encode(&checkpoint, segments), 0)?;
         (staged.publish(STAGING, &name)).map_err(|error| error.into_failure(&name))?;
-        // Durably: once segments are compacted, an older checkpoint would miss their records.
+        // Remove older checkpoints durably. After compaction they could no longer be replayed.
         for other in tree.volume.list(STAGING).during(Op::List, STAGING)? {
             if other != name && checkpoint::parse_file_name(&other).is_some() {
                 tree.remove(STAGING, &other)?;
@@ -245,7 +246,8 @@ impl IndexWriter {
         (self.merge, self.look_for_merge) = (None, false);
     }
 
-    /// One step of the merge in progress, or of the next. After an error the merge is given up until the next flush.
+    /// Runs one merge step, starting a merge if necessary. After an error, merging stops until the
+    /// next flush.
     pub(in crate::drive) fn merge_step(&mut self) -> Result<(), WriteError> {
         let merge = self.merge.take().map(Ok).or_else(|| self.begin_merge());
         let Some(mut merge) = merge.transpose()? else {
@@ -264,14 +266,15 @@ impl IndexWriter {
         Ok(())
     }
 
-    /// Merges a run with all newer ones when those are as large together, so that sizes at least double with age.
+    /// Starts merging a run with all newer runs once their total size reaches its own, so that
+    /// sizes at least double with age.
     fn begin_merge(&mut self) -> Option<Result<Merge, WriteError>> {
         self.look_for_merge = false;
         let (mut older, is_logging) = {
             let inner = self.index.inner.read();
             (inner.runs.clone(), inner.is_logging)
         };
-        // An opening needs runs that end exactly at its checkpoint's flush.
+        // Loading the index needs runs that end exactly at the checkpoint's flush.
         let saved = self.saved.map_or(0, |(last_flush, _)| last_flush);
         older.retain(|run| !is_logging || run.shape.id.last <= saved);
         let sum = |runs: &[Arc<Run>], of: fn(&Shape) -> u64| -> u64 {
@@ -315,7 +318,8 @@ impl IndexWriter {
     }
 }
 
-/// A removal is needed only while an older run may have its key.
+/// Returns whether an entry must be written. A removal is needed only while an older run may have
+/// its key.
 fn is_needed((key, slot): &Entry, older: &[Arc<Run>]) -> bool {
     slot.is_some() || older.iter().any(|run| run.may_have(key))
 }

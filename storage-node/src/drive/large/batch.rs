@@ -1,7 +1,8 @@
-//! Blocks that are collected for one write, within a limit that all drives of the process share.
+//! Collects blocks into batches for writing, within a memory limit that all drives of the process
+//! share.
 //!
-//! A direct write and its hand-over to another thread cost about the same for 128 KiB as for 1 MiB. Nobody waits for
-//! this memory: when it is scarce, batches get shorter, down to one block.
+//! A direct write and its handoff to another thread cost about the same for 128 KiB as for 1 MiB.
+//! Writers never wait for this memory. When it is scarce, batches get shorter, down to one block.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -14,10 +15,10 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// A shorter batch goes through the page cache, which merges it with the next ones.
 const MIN_DIRECT_BYTES: usize = 256 << 10;
 
-/// What the batches of this process may hold.
+/// The memory budget for all batches of this process.
 pub(super) static WRITE_BEHIND: WriteBehind = WriteBehind::new(64 << 20);
 
-/// The memory of batches that are being collected or written.
+/// Accounts for the memory of batches that are being collected or written.
 pub(super) struct WriteBehind {
     limit_bytes: usize,
     held_bytes: AtomicUsize,
@@ -61,7 +62,7 @@ impl Batch {
         &self.blocks
     }
 
-    /// Whether it has its share of the memory, or none is left.
+    /// Returns whether the batch has reached its share of the budget, or the budget is exhausted.
     pub(super) fn is_full(&self) -> bool {
         let limit_bytes = scaled(self.of.limit_bytes);
         let share = limit_bytes / self.of.batches.load(Ordering::Relaxed).max(1);
@@ -69,7 +70,7 @@ impl Batch {
             || self.of.held_bytes.load(Ordering::Relaxed) >= limit_bytes
     }
 
-    /// How it is best written when more will follow.
+    /// Returns the preferred cache mode for a batch that is not the fragment's last.
     pub(super) const fn cache(&self) -> Cache {
         if self.len < MIN_DIRECT_BYTES {
             Cache::Use

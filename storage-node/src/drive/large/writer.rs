@@ -26,25 +26,26 @@ use crate::drive::small::begin_file_change;
 use crate::format::fragment_file::{self, Geometry};
 use crate::staged::{PublishError, Staged};
 
-/// A fragment of so few blocks gets its file at the commit, which saves a hand-over. A put can still move it to another
-/// drive then; for a longer one it must learn early that the drive fails.
+/// The file of a fragment with at most this many blocks is created only at the commit, which saves
+/// a thread handoff. If that fails, a put can still retry on another drive. For a longer fragment,
+/// the put must learn of a drive failure early.
 const SHORT_BLOCKS: u64 = 2;
 
 /// Direct writes get no delayed allocation, so concurrent files would interleave on the disk batch by batch.
 const PREALLOCATED_BYTES: u64 = 8 << 20;
 
-/// On a hard disk, the write-back of so many cached bytes is started at once. Otherwise the disk would idle until the
-/// commit.
+/// On a hard disk, write-back starts whenever this many bytes are cached. Otherwise the disk would
+/// idle until the commit.
 const WRITE_BACK_BYTES: u64 = 4 << 20;
 
-/// See the module.
+/// The `FragmentWriter` for a fragment that gets its own file.
 pub(in crate::drive) struct LargeWriter {
     core: Arc<Core>,
     lanes: Lanes,
     log: mpsc::Sender<Job>,
     header: FragmentHeader,
     checksum: BlockChecksum,
-    /// Of all blocks that were taken.
+    /// The checksums of all blocks received so far.
     table: Vec<u64>,
     batch: Batch,
     stage: Stage,
@@ -57,19 +58,20 @@ enum Stage {
     Failed,
 }
 
-/// The staged file and what belongs to it. It goes to the thread that writes, and comes back.
+/// The staged file and its write state. It moves to the writing thread and back for each batch.
 struct Draft {
     staged: Option<Staged>,
     header: FragmentHeader,
     written_blocks: u64,
     allocated_to: u64,
-    /// Where the bytes begin that wait in the page cache of a hard disk. Once there are any, all writes are cached.
+    /// On a hard disk, the offset of the cached bytes that await write-back. Once it is set, all
+    /// writes are cached.
     cached_from: Option<u64>,
     _reservation: Reservation,
 }
 
 impl Draft {
-    /// Makes the file. The caller has entered `core`.
+    /// Creates the staged file. The caller must hold the guard from `Core::enter`.
     fn create_file(&self, core: &Core) -> Result<Staged, StoreError> {
         core.check_room(self.header.len())?;
         Staged::create(&core.tree, &self.header.id.to_string())
@@ -84,7 +86,7 @@ impl Draft {
         Ok(self.staged.insert(staged))
     }
 
-    /// How a write at `start` is done that would be `wanted` on flash.
+    /// Chooses the cache mode for a write at `start`. `wanted` is the mode to use on flash.
     fn choose_cache(&mut self, core: &Core, start: u64, wanted: Cache) -> Cache {
         let is_shared = core.large_writers.load(Ordering::Relaxed) > 1;
         if self.cached_from.is_none() && is_shared && core.is_hard_disk() {
@@ -118,7 +120,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Writes the last blocks and the head, in one call if they are the whole file. The caller has entered `core`.
+    /// Writes the last blocks and the header, in one call if they are the whole file. The caller
+    /// must hold the guard from `Core::enter`.
     fn finish(&mut self, core: &Core, head: Bytes, last: &Batch) -> Result<Staged, StoreError> {
         let staged = self
             .staged
@@ -136,7 +139,8 @@ impl Draft {
         }
         write(&front, 0)?;
         if self.cached_from.is_some() {
-            // An exact allocation follows the previous file. Delayed allocation would leave a gap, which costs a seek.
+            // Allocating the exact length places the file right after the previous one. Delayed
+            // allocation would leave a gap, which costs a seek.
             let len = Geometry::of(&self.header).file_len();
             if self.allocated_to < len {
                 staged.preallocate(self.allocated_to..len);
@@ -190,8 +194,8 @@ impl LargeWriter {
         std::mem::replace(&mut self.batch, WRITE_BEHIND.batch())
     }
 
-    /// Waits for the batch that is being written. If the caller goes away meanwhile, nothing is
-    /// lost: the stage stays as it is.
+    /// Waits for the batch that is being written. Cancel-safe: the stage is unchanged if the future
+    /// is dropped.
     async fn settle(&mut self) -> Result<Box<Draft>, StoreError> {
         if let Stage::Writing(job) = &mut self.stage {
             let done = self.core.health.unless_silent(job).await?;
@@ -216,7 +220,7 @@ impl FragmentWriter for LargeWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         let number = self.table.len() as u64;
         check_block(&self.header, number, &block)?;
-        // Here, while the block is still in the processor's cache.
+        // Compute the checksum now, while the block is still in the CPU cache.
         self.table.push(self.checksum.of(number, &block));
         self.batch.push(block);
         if !self.batch.is_full() || number + 1 == self.header.blocks() {
@@ -246,14 +250,14 @@ impl FragmentWriter for LargeWriter {
         let head = fragment_file::encode(&self.header, &self.table);
         let batch = self.take_batch();
         let (acknowledge, acknowledged) = oneshot::channel();
-        // From here on it is done or cleaned up, whether or not the caller waits for it.
+        // From here on, the commit completes or cleans up even if the caller is cancelled.
         tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let mut acknowledge = Some(acknowledge);
             let (head, to) = (head.into(), &mut acknowledge);
             let done = noted.and_then(move |()| publish(&core, *draft, change, head, &batch, to));
             if let Some(acknowledge) = acknowledge {
-                // The caller may be gone: then nobody needs the answer.
+                // The caller may have been cancelled.
                 let _ = acknowledge.send(done);
             }
         });
@@ -268,7 +272,7 @@ impl Drop for LargeWriter {
         // Removing a long file is slow and may hang, so it runs on a blocking thread.
         match std::mem::replace(&mut self.stage, Stage::Failed) {
             Stage::Ready(draft) => lanes::drop_on_thread(&self.lanes.writes, draft),
-            // If it has ended, what it gave is dropped with it.
+            // If the job has finished, dropping its handle also drops its draft.
             Stage::Writing(job) => lanes::drop_on_thread(&self.lanes.writes, job),
             Stage::Failed => {}
         }

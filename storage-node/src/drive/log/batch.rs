@@ -1,7 +1,7 @@
 //! The records that are appended to a segment in one write.
 //!
-//! Short payloads are copied behind their heads and go through the page cache. The whole pages of long ones are written
-//! directly from the blocks that they came in.
+//! Short payloads are copied after their record headers and go through the page cache. The whole
+//! pages of long payloads are written with direct I/O from the caller's blocks.
 
 use std::io;
 
@@ -11,15 +11,15 @@ use holdfast_types::FragmentHeader;
 use crate::disk::{Cache, DiskFile, PAGE};
 use crate::format::segment::{self, ALIGN, FileNote, Place, Tombstone};
 
-/// See the module. It begins on a page boundary.
+/// A buffer of records that starts on a page boundary.
 #[derive(Default)]
 pub(in crate::drive) struct Batch {
-    /// Each of whole pages.
+    /// The completed pieces, each a whole number of pages.
     pieces: Vec<Bytes>,
     pieces_len: usize,
-    /// What follows the pieces.
+    /// The bytes after the pieces.
     tail: Vec<u8>,
-    /// A copy of each record's head, for the segment's summary.
+    /// A copy of each record's header, for the segment's summary.
     heads: Vec<u8>,
 }
 
@@ -39,7 +39,8 @@ impl Batch {
         self.heads.clear();
     }
 
-    /// Adds a put record, and returns its length. All of `payload` but the last piece are whole pages.
+    /// Adds a put record and returns its length. Each piece of `payload` except the last must be a
+    /// whole number of pages.
     pub(in crate::drive) fn add_put(
         &mut self,
         place: Place,
@@ -77,12 +78,13 @@ impl Batch {
         self.add_head(|out| segment::encode_note(out, place, note));
     }
 
-    /// Adds what is no record.
+    /// Adds raw bytes that are not a record.
     pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
         self.tail.extend_from_slice(bytes);
     }
 
-    /// Pads the last page, and writes all at `offset`; with `cache` if there are long records.
+    /// Pads the last page and writes the batch at `offset`. `cache` applies only if there are long
+    /// records.
     pub(super) fn write(
         &mut self,
         file: &dyn DiskFile,
@@ -94,7 +96,7 @@ impl Batch {
             return file.write_at(&self.tail, offset);
         }
         self.close_page();
-        // Taken, so that the blocks go back to their pool.
+        // Take the pieces, so that the blocks return to their pool.
         file.write_pieces(&std::mem::take(&mut self.pieces), offset, cache)
     }
 
@@ -109,7 +111,7 @@ impl Batch {
             .resize(self.tail.len().next_multiple_of(boundary), 0);
     }
 
-    /// Pads the tail to a page boundary, and makes a piece of it.
+    /// Pads the tail to a page boundary and moves it to the pieces.
     fn close_page(&mut self) {
         if !self.tail.is_empty() {
             self.pad_to(PAGE);

@@ -1,4 +1,5 @@
-//! When the log's thread saves the index: often enough to bound its memory and the work of the next opening.
+//! Decides when the log thread checkpoints the index, to bound the index's memory and the replay at
+//! the next opening.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,18 +8,19 @@ use super::Appender;
 use crate::drive::index::WriteError;
 use crate::format::segment::Position;
 
-/// Bytes of the log for each of `index_changes` after which a checkpoint is due: 2 GiB by default.
+/// A checkpoint is due when the log has grown by `index_changes` times this: 2 GiB by default.
 const LOG_BYTES_PER_CHANGE: u64 = 16 << 10;
-/// A record that compaction moved counts as this many changes: only those cost the next opening a lookup on the disk.
+/// A record moved by compaction counts as this many changes, because only moves need a disk lookup
+/// during replay.
 const MOVE_WEIGHT: u64 = 8;
 /// The wait after a checkpoint that failed or did not fit.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// What has happened since the last checkpoint.
+/// Activity since the last checkpoint.
 #[derive(Default)]
 pub(in crate::drive) struct SinceCheckpoint {
     pub(in crate::drive) moves: u64,
-    /// Compaction waits for a checkpoint.
+    /// Whether compaction is waiting for a checkpoint.
     pub(in crate::drive) is_wanted: bool,
     retry_at: Option<Instant>,
 }
@@ -27,9 +29,10 @@ impl Appender {
     fn is_checkpoint_due(&self) -> bool {
         let (since, limit) = (&self.since_checkpoint, self.core.config.index_changes);
         let replayed = self.segments.range(self.index_writer.first_replayed()..);
-        // The first of them may be mostly before the horizon.
+        // Skip the first segment, most of which may precede the checkpoint's horizon.
         let log_bytes = || replayed.skip(1).map(|(_, it)| it.len).sum::<u64>();
-        // The last step of a compaction changes entries without a record in the log.
+        // Do not checkpoint during a compaction, whose last step changes entries without a log
+        // record.
         self.compaction.is_none()
             && (since.is_wanted
                 || self.index_writer.is_full()
@@ -38,7 +41,7 @@ impl Appender {
             && since.retry_at.is_none_or(|at| Instant::now() >= at)
     }
 
-    /// While the drive is opened: saves an index that was rebuilt or is far behind.
+    /// Checkpoints an index that was rebuilt or is far behind. Called while the drive is opened.
     pub(in crate::drive) fn checkpoint_at_opening(&mut self) {
         let is_unsaved = self.core.index.has_runs() && self.index_writer.first_replayed() == 0;
         if is_unsaved || self.is_checkpoint_due() {
