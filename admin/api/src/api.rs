@@ -64,7 +64,7 @@ topics![
 #[cfg(test)]
 pub(crate) type JsonObject = serde_json::Map<String, serde_json::Value>;
 
-/// All routes.
+/// Returns the routes of all topics.
 pub fn routes() -> impl Iterator<Item = &'static Route> {
     TOPICS.iter().copied().flatten()
 }

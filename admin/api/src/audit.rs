@@ -16,7 +16,7 @@ endpoints! {
         () => FoundEventView;
 }
 
-/// A cursor keeps the positions of so many processes.
+/// Maximum number of processes whose positions a cursor holds.
 const MAX_POSITIONS: usize = 256;
 
 /// One page of live requests.
@@ -50,7 +50,8 @@ pub struct FoundEventView {
 }
 
 impl TraceView {
-    /// Adds the page of another process. One that is included already was reached under another's address.
+    /// Merges the page of another process. The process counts as missing if it did not respond, or
+    /// if its address led to a process that is already included.
     pub fn add(&mut self, other: Option<Self>) {
         let Some(other) = other.filter(|it| it.sources.is_disjoint(&self.sources)) else {
             self.missing_processes += 1;
@@ -78,7 +79,8 @@ impl FoundEventView {
     }
 }
 
-/// The cursor with one process's new position in front. The others stay, so a process that misses a page resumes.
+/// Returns `cursor` with one process's new position in front. The other positions are kept, so a
+/// process that misses a page can resume.
 pub fn advanced(cursor: &str, position: &str) -> String {
     let others = cursor
         .split('.')
@@ -91,7 +93,7 @@ pub fn advanced(cursor: &str, position: &str) -> String {
     all.join(".")
 }
 
-/// The process that a position in a trace belongs to.
+/// Returns the process that a trace position belongs to.
 pub fn process_of(position: &str) -> &str {
     position.split('-').next().unwrap_or_default()
 }

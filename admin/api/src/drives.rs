@@ -105,7 +105,7 @@ pub struct DrainView {
 }
 
 impl DrainView {
-    /// Before anything is known of it.
+    /// Returns the state of a drain whose fragments have not been counted yet.
     pub fn uncounted() -> Self {
         Self {
             fragments_left: None,

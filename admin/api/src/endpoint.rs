@@ -1,7 +1,8 @@
 //! One type per route of the admin API.
 //!
-//! A topic declares its routes with `endpoints!`. The router, authorization, a gateway's choice of worker, the
-//! command line's requests, `docs/admin-routes.md` and `docs/openapi.json` are all derived from that declaration.
+//! Each topic module declares its routes with `endpoints!`. The router, authorization, a gateway's
+//! choice of worker, the command line's requests, `docs/admin-routes.md` and `docs/openapi.json`
+//! are all derived from that declaration.
 
 pub(crate) mod declare;
 
@@ -14,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use self::declare::endpoints;
 
-/// A route. A value holds the parameters of one request's path and query.
+/// A route of the admin API. A value holds the path and query parameters of one request.
 pub trait Endpoint: Sized {
     /// The HTTP method.
     const METHOD: Method;
@@ -26,7 +27,7 @@ pub trait Endpoint: Sized {
     const QUERY: &'static [&'static str];
     /// The doc comment of the type.
     const DESCRIPTION: &'static str;
-    /// How the route differs from most.
+    /// The route's options, such as its success status and the rights that it requires.
     const OPTIONS: Options;
 
     /// The body of a request; `()` if there is none.
@@ -34,13 +35,13 @@ pub trait Endpoint: Sized {
     /// The body of a successful response.
     type Response: Serialize + DeserializeOwned;
 
-    /// Reads the parameters with functions that look up a decoded value by name.
+    /// Builds the value from two functions that look up a decoded path or query parameter by name.
     fn parse(path: &dyn Fn(&str) -> String, query: &dyn Fn(&str) -> Option<String>) -> Self;
 
-    /// The path and the query, percent-encoded.
+    /// Returns the path and the query, percent-encoded.
     fn target(&self) -> String;
 
-    /// The request for a route that takes no body.
+    /// Builds the request for a route that takes no body.
     fn request(&self) -> ApiRequest<Self::Response>
     where
         Self: Endpoint<Request = ()>,
@@ -48,19 +49,19 @@ pub trait Endpoint: Sized {
         ApiRequest::new(self, Vec::new())
     }
 
-    /// The request with `body`.
+    /// Builds the request with `body`.
     fn with(&self, body: &Self::Request) -> ApiRequest<Self::Response> {
         let body = serde_json::to_vec(body).expect("requests are maps with text keys");
         ApiRequest::new(self, body)
     }
 }
 
-/// How a route differs from most. Each method is an option of `endpoints!`.
+/// The options of a route. Each method can be given as an option in `endpoints!`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
     /// The status of a successful response.
     pub status: StatusCode,
-    /// Whether only a caller with all rights may use it.
+    /// Whether only a caller with all rights may use the route.
     pub needs_all_rights: bool,
     /// The worker to which a gateway forwards the request.
     pub worker: WorkerChoice,
@@ -75,41 +76,42 @@ impl Options {
         is_slow: false,
     };
 
-    /// Success is 201.
+    /// Sets the success status to 201.
     pub(crate) const fn created(mut self) -> Self {
         self.status = StatusCode::CREATED;
         self
     }
 
-    /// Success is 202.
+    /// Sets the success status to 202.
     pub(crate) const fn accepted(mut self) -> Self {
         self.status = StatusCode::ACCEPTED;
         self
     }
 
-    /// The route could be used to gain any right or to lock others out, so the caller must have all rights already.
+    /// Requires all rights of the caller, because the route could be used to gain any right or to
+    /// lock others out.
     pub(crate) const fn all_rights(mut self) -> Self {
         self.needs_all_rights = true;
         self
     }
 
-    /// The worker to which a gateway forwards the request.
+    /// Sets the worker to which a gateway forwards the request.
     pub(crate) const fn worker(mut self, worker: WorkerChoice) -> Self {
         self.worker = worker;
         self
     }
 
-    /// The response may take up to an hour.
+    /// Allows the response to take up to an hour.
     pub(crate) const fn slow(mut self) -> Self {
         self.is_slow = true;
         self
     }
 }
 
-/// The workers of a cluster that can answer a request.
+/// Selects the workers of a cluster that can handle a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WorkerChoice {
-    /// The first that is reachable.
+    /// The first reachable worker.
     Any,
     /// Every live worker gets the request, because any of them may hold the lease.
     All,
@@ -117,7 +119,7 @@ pub enum WorkerChoice {
     Notifier,
     /// The holder of this region's lease for repair.
     Repairer,
-    /// The one that started the verification, found by trying each.
+    /// The worker that started the verification. The gateway finds it by trying each worker.
     Verifier,
 }
 
@@ -146,7 +148,7 @@ impl<V> ApiRequest<V> {
         }
     }
 
-    /// The same request, for a client that reads only the status of the response.
+    /// Drops the response type, for a client that reads only the status of the response.
     #[must_use]
     pub fn untyped(self) -> ApiRequest {
         ApiRequest {
@@ -186,7 +188,7 @@ pub(crate) fn target(
     target
 }
 
-/// Signature Version 4 leaves only these characters unencoded.
+/// The characters to percent-encode: all except those that Signature Version 4 leaves unencoded.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')

@@ -190,7 +190,8 @@ pub struct Subject {
 }
 
 impl Code {
-    /// Whether the finding comes from requests that have kept failing, rather than from the state of a part.
+    /// Returns whether the finding comes from persistently failing requests rather than from the
+    /// state of a component.
     #[must_use]
     pub const fn is_outcome(self) -> bool {
         matches!(
@@ -201,7 +202,7 @@ impl Code {
 }
 
 impl Verdict {
-    /// The verdict for a list of findings.
+    /// Returns the verdict that corresponds to the most severe of `findings`.
     #[must_use]
     pub fn of(findings: &[Finding]) -> Self {
         match findings.iter().map(|finding| finding.severity).max() {
@@ -213,7 +214,7 @@ impl Verdict {
 }
 
 impl Finding {
-    /// A finding about the whole store.
+    /// Creates a finding about the whole store.
     #[must_use]
     pub fn new(
         severity: Severity,
@@ -235,7 +236,7 @@ impl Finding {
         }
     }
 
-    /// The same finding, about `subject`.
+    /// Sets the subject of the finding.
     #[must_use]
     pub fn about(self, subject: Subject) -> Self {
         Self { subject, ..self }
@@ -243,7 +244,7 @@ impl Finding {
 }
 
 impl Subject {
-    /// A whole region.
+    /// Returns the subject for a whole region.
     pub fn region(region: impl fmt::Display) -> Self {
         Self {
             region: Some(region.to_string()),
@@ -280,7 +281,7 @@ pub enum RegionState {
 }
 
 impl RegionState {
-    /// The state of `region`, given the drives of all regions.
+    /// Derives the state of `region` from the drives of all regions.
     #[must_use]
     pub fn of(region: &Region, drives: &[Drive]) -> Self {
         let states = || {

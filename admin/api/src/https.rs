@@ -44,7 +44,7 @@ pub struct HttpsServerView {
 #[serde(deny_unknown_fields)]
 pub struct NewCertificate {
     /// The certificate, its intermediates and its private key, as PEM.
-    // The audit log redacts fields by this word.
+    // The audit log redacts this field because its name contains `secret`.
     pub secret_pem: String,
     /// Accept a certificate that lacks a name of the current one.
     #[serde(default)]

@@ -48,8 +48,8 @@ pub mod workers;
 /// The service that admin requests are signed for.
 pub const ADMIN_SERVICE: &str = "holdfast-admin";
 
-/// The policy of buckets that are made without naming one. It is made at first start.
+/// The storage policy of buckets that are created without one. It is created at the first start.
 pub const DEFAULT_POLICY: &str = "default";
 
-/// The region of a store that names none.
+/// The region of a store whose configuration names none.
 pub const DEFAULT_REGION: &str = "us-east-1";

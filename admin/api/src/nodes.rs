@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::endpoints;
 use crate::route::DoneView;
 
-/// The phrase by which `apply` recognises that a node was refused for its used drives. All releases send it.
+/// The phrase by which `apply` recognises that a node was refused because its drives belong to
+/// another cluster. All releases send it.
 pub const FOREIGN_DRIVES: &str = "has drives of another cluster";
 /// Precedes [`FOREIGN_DRIVES`] if the database has no drives of its own.
 pub const EMPTY_DATABASE: &str = "the database is empty, and ";

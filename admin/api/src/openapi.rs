@@ -71,7 +71,7 @@ fn document() -> Value {
     document
 }
 
-/// The OpenAPI operation object of an endpoint.
+/// Builds the OpenAPI operation object of an endpoint.
 pub(crate) fn operation<E: Endpoint<Request: JsonSchema, Response: JsonSchema>>(
     schemas: &mut SchemaGenerator,
 ) -> Value {

@@ -177,7 +177,7 @@ pub struct PolicyChange {
 }
 
 impl PolicyChange {
-    /// The policy that this change creates.
+    /// Builds a new policy from this change.
     pub fn new_policy(&self) -> Result<Policy, InvalidPolicy> {
         let (Some(name), Some(layout)) = (&self.name, &self.layout) else {
             return Err(InvalidPolicy::Incomplete);
@@ -223,11 +223,11 @@ impl From<&PolicyRule> for RuleView {
     }
 }
 
-/// Changes what is given, and checks the whole.
+/// Applies the fields that `change` sets, then validates the resulting policy.
 pub fn apply(policy: &mut Policy, change: &PolicyChange) -> Result<(), InvalidPolicy> {
     if let Some(layout) = &change.layout {
         policy.rule.layout = layout.parse()?;
-        // A quorum is meant for the layout that it was given with.
+        // A quorum applies only to the layout that it was set with.
         policy.quorum = None;
     }
     if let Some(below) = change.small_below_bytes {
@@ -292,7 +292,7 @@ fn rule(view: &RuleView) -> Result<PolicyRule, InvalidPolicy> {
     })
 }
 
-/// Why a change gives no valid policy.
+/// The reason why a change does not result in a valid policy.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the sources describe them")]
 pub enum InvalidPolicy {

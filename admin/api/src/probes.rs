@@ -62,5 +62,6 @@ pub struct Readiness {
     pub reasons: Vec<String>,
 }
 
-/// Begins the refusals of a process during the first seconds of its start. Such a request can be repeated.
+/// The prefix of the error with which a process refuses requests during its first seconds. Such a
+/// request can be retried.
 pub const STARTING: &str = "this process is starting";

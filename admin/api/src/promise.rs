@@ -1,4 +1,4 @@
-//! The loss of drives that a store survives.
+//! How many drive failures a store survives.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ pub struct ProtectionView {
 }
 
 impl ProtectionView {
-    /// One line for each sentence.
+    /// Returns one line per sentence. The first line starts with the layout.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.sentences.clone();

@@ -288,7 +288,7 @@ pub fn parse_region(name: &str) -> Result<Region, InvalidRegionName> {
     Region::parse(name).map_err(|_| InvalidRegionName(name.to_owned()))
 }
 
-/// A name that no region can have.
+/// The error for an invalid region name.
 #[derive(Debug, thiserror::Error)]
 #[error("`{0}` is not a valid region name: use 1 to {max} of a-z, 0-9 and `-`", max = Region::MAX_LEN)]
 pub struct InvalidRegionName(String);

@@ -59,10 +59,10 @@ pub struct ObjectLockView {
 }
 
 impl ObjectLockView {
-    /// What [`Self::is_valid`] demands.
+    /// The rule that [`Self::is_valid`] checks, for error messages.
     pub const RULE: &'static str = "a default retention needs `mode`, and either `days` or `years`";
 
-    /// Whether it has a mode and one length, or no field.
+    /// Returns whether the view is empty, or has a mode and exactly one of `days` and `years`.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         *self == Self::default() || (self.mode.is_some() && self.days.xor(self.years).is_some())
@@ -110,7 +110,8 @@ pub struct LifecycleRuleView {
 }
 
 impl LifecycleRuleView {
-    /// Why its fields don't go together. [`to_s3`] has S3's own checks.
+    /// Returns the reason if the rule's fields contradict each other. [`to_s3`] applies S3's own
+    /// checks.
     #[must_use]
     pub const fn contradiction(&self) -> Option<&'static str> {
         if self.keep_noncurrent.is_some() && self.noncurrent_days.is_none() {

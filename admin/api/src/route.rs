@@ -1,4 +1,4 @@
-//! Endpoints without their types, and the responses that many of them share.
+//! Type-erased endpoints, and the responses that many endpoints share.
 
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ impl<T> Described for T {}
 #[cfg(test)]
 use schemars::JsonSchema as Described;
 
-/// An [`Endpoint`] without its types.
+/// A type-erased [`Endpoint`].
 #[allow(missing_docs, reason = "the fields are the constants of the endpoint")]
 pub struct Route {
     pub method: Method,
@@ -28,7 +28,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// The route of `E`.
+    /// Returns the route of `E`.
     pub const fn of<E: Endpoint<Request: Described, Response: Described>>() -> Self {
         Self {
             method: E::METHOD,
@@ -42,7 +42,8 @@ impl Route {
         }
     }
 
-    /// The route that the router would choose: a literal segment takes precedence over a placeholder.
+    /// Returns the route that the router would choose. A literal segment takes precedence over a
+    /// placeholder.
     pub fn find(method: &Method, path: &str) -> Option<&'static Self> {
         let method = match *method {
             Method::HEAD => Method::GET,
@@ -52,7 +53,7 @@ impl Route {
         found.min_by_key(|route| route.path.matches('{').count())
     }
 
-    /// The bucket that a request for this route names in its path.
+    /// Returns the bucket named in `path`, if this route's path names a bucket.
     pub fn bucket_in<'p>(&self, path: &'p str) -> Option<&'p str> {
         let rest = path.strip_prefix("/admin/v1/buckets/");
         rest.filter(|_| self.path.starts_with("/admin/v1/buckets/{"))?

@@ -1,4 +1,4 @@
-//! The API for the report on what uses the space.
+//! The API for the space usage report.
 
 use std::collections::BTreeMap;
 

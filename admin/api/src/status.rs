@@ -244,7 +244,8 @@ pub struct UnreadableView {
 }
 
 impl UnreadableView {
-    /// `1 object, 20.0 MiB, is unreadable`; `None` if none was found.
+    /// Returns a summary such as `1 object, 20.0 MiB, is unreadable`, or `None` if no unreadable
+    /// object was found.
     #[must_use]
     pub fn headline(&self) -> Option<String> {
         let at_least = if self.is_partial { "at least " } else { "" };

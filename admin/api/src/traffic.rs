@@ -68,7 +68,8 @@ impl TrafficPeriod {
 }
 
 impl TrafficView {
-    /// Adds another gateway's traffic. One that is counted already was reached under another gateway's address.
+    /// Adds another gateway's traffic. The gateway counts as missing if it did not respond, or if
+    /// its address led to a gateway that is already counted.
     pub fn add(&mut self, other: Option<Self>) {
         match other.filter(|it| it.sources.is_disjoint(&self.sources)) {
             Some(other) => {
@@ -81,7 +82,7 @@ impl TrafficView {
     }
 }
 
-/// Adds the periods up into periods of `period_ms`.
+/// Aggregates `periods` into periods of `period_ms`.
 pub fn summed(periods: impl Iterator<Item = TrafficPeriod>, period_ms: u64) -> Vec<TrafficPeriod> {
     let mut sums = BTreeMap::new();
     for period in periods {

@@ -2,7 +2,7 @@
 
 const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
-/// Bytes in binary units, with about three digits.
+/// Formats a size in binary units, with about three digits.
 #[must_use]
 pub fn bytes(bytes: u64) -> String {
     let mut unit = 0;
@@ -20,7 +20,7 @@ pub fn bytes(bytes: u64) -> String {
     }
 }
 
-/// A duration in at most two units.
+/// Formats a duration in at most two units.
 #[must_use]
 pub fn duration(seconds: u64) -> String {
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
@@ -32,7 +32,7 @@ pub fn duration(seconds: u64) -> String {
     }
 }
 
-/// `1 blob`, `2 blobs`.
+/// Formats a count with its noun: `1 blob`, `2 blobs`.
 #[must_use]
 pub fn count(number: u64, noun: &str) -> String {
     match number {

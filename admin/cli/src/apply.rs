@@ -1,7 +1,9 @@
-//! `holdfast admin apply`: brings a cluster to what a file says, over the admin API.
+//! `holdfast admin apply`: makes a cluster match a cluster file, through the admin API.
 //!
-//! It plans from what is there ([`plan`]), does one kind of change, looks again and plans anew, so a run
-//! that was cut is finished by the next. What failed keeps nothing else from being done, unless the database may be lost.
+//! The command computes a [`plan`] from the cluster's current state, makes one kind of change, then
+//! reads the state and plans again. An interrupted run is therefore finished by the next run. A
+//! failed change does not block the other changes, unless the failure suggests that the database
+//! was lost.
 
 mod access;
 mod file;
@@ -58,22 +60,22 @@ pub struct ApplyArgs {
     partial: bool,
 }
 
-/// For all that is waited for together: processes and machines that are just starting.
+/// Total time that a run waits for processes and machines that are still starting.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
-/// Between two lines that say what is waited for.
+/// Interval between two `waiting: …` lines.
 const BETWEEN_LINES: Duration = Duration::from_secs(5);
-/// What was applied is noted in several requests if there is much: their bodies are 64 KiB at most.
+/// Maximum number of applied records per request, because a request body is limited to 64 KiB.
 const NOTES_AT_ONCE: usize = 200;
 
-/// One run.
+/// The state of one `apply` run.
 struct Run<'a> {
     admin: &'a Admin,
     file: ClusterFile,
     waiting: Waiting,
 }
 
-/// The storage nodes that a file describes: names, and addresses where it gives them.
+/// Returns the name and the address, if given, of each storage node in a cluster file.
 pub fn nodes_in(file: &std::path::Path) -> anyhow::Result<Vec<(String, Option<String>)>> {
     let nodes = ClusterFile::read_alone(file)?.node.into_iter();
     Ok(nodes
@@ -86,14 +88,15 @@ pub(super) fn validate(text: &str) -> Result<(), crate::invalid::Invalid> {
     ClusterFile::parse(text).map(drop)
 }
 
-/// How long is still waited, and what was said of it.
+/// The deadline for waiting, and the time at which the next `waiting: …` line is due.
 struct Waiting {
     until: Instant,
     next_line: Instant,
 }
 
 impl Waiting {
-    /// Whether there is time left; then it rests a moment, and says what for.
+    /// Returns false if the deadline has passed. Otherwise prints `what_for` if a line is due,
+    /// sleeps briefly and returns true.
     async fn goes_on(&mut self, what_for: &str) -> bool {
         let now = Instant::now();
         if now >= self.until {
@@ -143,7 +146,7 @@ impl Admin {
 }
 
 impl Run<'_> {
-    /// Does what there is to do; what is still not as the file says.
+    /// Makes all possible changes. Returns the plan for the remaining differences from the file.
     async fn bring_about(&mut self, allowed: Allowed, report: &mut Report) -> anyhow::Result<Plan> {
         let mut zones_are_fresh = false;
         loop {
@@ -182,7 +185,8 @@ impl Run<'_> {
         }
     }
 
-    /// A node that is waited for. One that has drives already holds up nothing else.
+    /// Returns an offline node to wait for. A node that already has drives is waited for only after
+    /// all other changes are done.
     fn missed<'c>(&self, cluster: &'c Cluster, is_all_else_done: bool) -> Option<&'c NodeView> {
         let is_named = |name: &str| {
             let mut entries = self.file.node.iter();
@@ -192,8 +196,8 @@ impl Run<'_> {
         away.find(|it| is_named(&it.name) && (is_all_else_done || it.drives == 0))
     }
 
-    /// Makes changes that don't need each other. Those that may work later are planned again, as long as
-    /// there is time.
+    /// Makes changes that are independent of each other. Changes that failed temporarily are
+    /// planned again until the deadline.
     async fn make(
         &mut self,
         changes: Vec<Change>,
@@ -204,7 +208,8 @@ impl Run<'_> {
         for change in changes {
             match self.make_one(&change).await {
                 Outcome::Unavailable(reason) => later.push((change, reason)),
-                // The file's buckets would be created again, and look empty to their clients.
+                // Continuing would create the file's buckets again, and they would look empty to
+                // their clients.
                 Outcome::Failed(reason)
                     if reason.contains(FOREIGN_DRIVES)
                         && (cluster.buckets.is_empty() || reason.contains(EMPTY_DATABASE)) =>
@@ -228,7 +233,8 @@ impl Run<'_> {
 
     async fn make_one(&self, change: &Change) -> Outcome {
         let mut request = change.request.clone();
-        // Pruning reads how much is left on the drives, and a link is tested. Other changes time out early and are tried again.
+        // Pruning counts the data left on the drives, and adding a link tests it, so both are slow.
+        // Other changes time out early and are retried.
         request.is_slow = matches!(change.stage, Stage::Link | Stage::Prune);
         let answer = match self.admin.client.send(request).await {
             Ok(answer) => answer,
@@ -247,7 +253,7 @@ impl Run<'_> {
         }
     }
 
-    /// Prints the warnings of a response, except those that reading the file has shown.
+    /// Prints the warnings of a response, except those already printed when the file was read.
     fn print_warnings(&self, change: &Change, response: &str) {
         let response: Value = serde_json::from_str(response).unwrap_or_default();
         let warnings = response["warnings"].as_array().into_iter().flatten();
@@ -277,9 +283,11 @@ impl Run<'_> {
         Ok(cluster)
     }
 
-    /// Reads only what the file mentions, so that a simpler file needs no further rights.
+    /// Reads only the settings that the file mentions, so that a simpler file needs no further
+    /// rights.
     async fn read_optional(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
-        // Only this region's drives are listed. Nodes of other regions must not be taken for empty.
+        // Only this region's drives are listed. Nodes of other regions must not be mistaken for
+        // nodes without drives.
         let has_remote_nodes = cluster.nodes.iter().any(|node| {
             node.drives > 0 && cluster.drives.iter().all(|drive| drive.node != node.name)
         });
@@ -367,7 +375,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Asks until the admin API answers.
+    /// Sends `request`, and retries until the deadline while the admin API is unavailable.
     async fn get<V: DeserializeOwned + Clone>(
         &mut self,
         request: ApiRequest<V>,

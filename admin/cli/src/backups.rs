@@ -122,7 +122,7 @@ impl Admin {
             key,
             keep_seconds: Some(keep.as_secs()),
         });
-        // One request does all of it, so only the elapsed time is known.
+        // The backup is a single request, so the only progress to show is the elapsed time.
         let progress = Progress::start(self.json, "backing up the metadata");
         let answer = self.client.call(request).await?;
         progress.stop();

@@ -1,4 +1,4 @@
-//! `holdfast admin replication limit`: how fast one region copies from another.
+//! `holdfast admin replication limit`: limits how fast one region copies from another.
 
 use clap::{ArgGroup, Args};
 use comfy_table::Cell;
@@ -53,7 +53,7 @@ impl Admin {
     }
 }
 
-/// `50MiB`, or `50 MiB/s`.
+/// Parses a rate such as `50MiB` or `50 MiB/s`.
 pub(super) fn rate(text: &str) -> Result<u64, String> {
     units::size(text.trim().trim_end_matches("/s"))
 }

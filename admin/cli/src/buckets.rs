@@ -1,4 +1,4 @@
-//! `holdfast admin bucket`.
+//! `holdfast admin bucket`: lists, creates, configures and deletes buckets.
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
@@ -147,7 +147,7 @@ impl Admin {
     }
 
     pub(crate) async fn find_bucket(&self, name: &str) -> anyhow::Result<BucketView> {
-        // A name sorts before all others that begin with it.
+        // A name sorts before all longer names that begin with it, so one result is enough.
         let first = api::ListBuckets::new().prefix(Some(name)).limit(Some(1));
         let buckets = self.fetch(first).await?.buckets;
         let bucket = buckets.into_iter().find(|it| it.name == name);

@@ -1,4 +1,4 @@
-//! One signed request to the admin API over one connection, with a deadline.
+//! The client of the admin API. Each signed request has its own connection and a timeout.
 
 use std::marker::PhantomData;
 use std::path::Path;
@@ -22,29 +22,30 @@ use crate::endpoint::Endpoint;
 
 /// The global options of a command. The binary implements it, because it can read a local server's configuration.
 pub trait Connection {
-    /// The admin listener. If a file lists the trusted certificates, the one in `also_trusted` is added.
+    /// Returns the admin listener. If a file lists the trusted certificates, the certificate in
+    /// `also_trusted` is trusted too.
     fn endpoint(&self, also_trusted: Option<&Path>) -> anyhow::Result<Endpoint>;
-    /// The key to sign with.
+    /// Returns the key to sign with.
     fn credentials(&self) -> anyhow::Result<Credentials>;
-    /// The region to sign for, if the user named one.
+    /// Returns the region to sign for, if the user named one.
     fn region(&self) -> Option<String>;
-    /// Whether to print responses as JSON.
+    /// Returns whether to print responses as JSON.
     fn wants_json(&self) -> bool;
 }
 
-/// Sends requests to one server, signed if there is a key.
+/// Sends requests to one server, and signs them if it has a key.
 pub(super) struct Client {
     pub(super) endpoint: Endpoint,
-    /// The region that was given, or that the server has asked for.
+    /// The signing region: given by the user, or taken from the server's refusal of a signature.
     region: OnceLock<String>,
     credentials: Option<Credentials>,
 }
 
-/// A response, which holds a `V` if it reports success.
+/// A response of the admin API. If it reports success, its body is a `V`.
 pub(super) struct Answer<V> {
     status: StatusCode,
     body: Bytes,
-    /// For a 403: which key was refused, and where it was found.
+    /// For a 403, the refused key and where it was found.
     signer: Option<String>,
     view: PhantomData<fn() -> V>,
 }
@@ -85,7 +86,8 @@ impl Client {
         self.send_once(&request).await
     }
 
-    /// Whether the server refuses a signature with this secret. The key needs no rights.
+    /// Returns whether the server refuses a signature made with this secret. The key needs no
+    /// rights.
     pub(super) async fn is_secret_wrong(&self, access_key: &str, secret_key: &str) -> bool {
         let key = Key {
             access_key: access_key.to_owned(),
@@ -164,7 +166,7 @@ impl Client {
                     .insert("x-amz-security-token", token.trim().parse()?);
             }
             let signing = Signing {
-                // A name's encoded slash is signed as a plain one.
+                // An encoded slash in a name is signed as a plain slash.
                 url: &format!("{}?{query}", path.replace("%2F", "/")),
                 payload_hash: &payload_hash,
                 service: ADMIN_SERVICE,
@@ -178,7 +180,8 @@ impl Client {
 }
 
 impl<V> Answer<V> {
-    /// The answer if it is no refusal; else what the server said of it.
+    /// Returns the response if it reports success, and otherwise an error with the server's
+    /// message.
     pub(super) fn good(self) -> anyhow::Result<Self> {
         if self.status.is_success() {
             return Ok(self);
@@ -202,7 +205,8 @@ impl<V> Answer<V> {
         }
     }
 
-    /// The region that the server names when it refuses a signature for another. The wording is that of AWS.
+    /// Returns the region that the server expects, if it refused a signature for another region.
+    /// The message has AWS's wording.
     fn expected_region(&self) -> Option<String> {
         self.signer.as_ref()?;
         let error = serde_json::from_slice::<ErrorView>(&self.body).ok()?.error;
@@ -223,7 +227,7 @@ impl<V> Answer<V> {
         self.status == StatusCode::NOT_FOUND
     }
 
-    /// Whether it failed, and may be tried again.
+    /// Returns whether the request failed temporarily and can be retried.
     pub(super) fn is_unavailable(&self) -> bool {
         matches!(
             self.status,
@@ -231,14 +235,14 @@ impl<V> Answer<V> {
         )
     }
 
-    /// Whether the server failed, or refused the time of the signature.
+    /// Returns whether the server failed, or refused the time of the signature.
     pub(super) fn may_be_fault_of_server(&self) -> bool {
         let view = serde_json::from_slice::<ErrorView>(&self.body);
         self.status.is_server_error()
             || view.is_ok_and(|it| it.error.code == "RequestTimeTooSkewed")
     }
 
-    /// Whether it can't be done as things are.
+    /// Returns whether the request conflicts with the store's current state.
     pub(super) fn is_conflict(&self) -> bool {
         self.status == StatusCode::CONFLICT
     }
@@ -261,11 +265,11 @@ impl<V> Answer<V> {
     }
 }
 
-/// For connecting, asking and the whole answer.
+/// Timeout for connecting, sending the request and reading the whole response.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// For an answer that takes a walk over all placements: some hundred million of them.
+/// Timeout for a request that scans all placements, of which there can be hundreds of millions.
 const LONG_DEADLINE: Duration = Duration::from_secs(3600);
-/// A status with a hundred drives is far below.
+/// Maximum size of a response. A status with a hundred drives is far smaller.
 const MAX_ANSWER_LEN: usize = 16 << 20;
 
 /// A key and where it was found.
@@ -273,6 +277,6 @@ pub struct Credentials {
     pub key: Key,
     /// The session token, if the key is temporary.
     pub token: Option<String>,
-    /// Completes "the key from ...".
+    /// Where the key was found, worded to complete "the key from ...".
     pub source: String,
 }

@@ -1,4 +1,5 @@
-//! `holdfast admin clock`: whether the server's clock is trusted, and a person's word that it is right.
+//! `holdfast admin clock`: shows whether the server's clock is trusted, and lets the operator
+//! confirm that it is correct.
 
 use clap::Args;
 use holdfast_admin_api::api;
@@ -17,7 +18,7 @@ pub struct ClockArgs {
 }
 
 impl Admin {
-    /// Shows the clock, and confirms it if asked to.
+    /// Shows the clock. With `--confirm`, confirms it first.
     pub(super) async fn clock(&self, args: &ClockArgs) -> anyhow::Result<()> {
         if !args.confirm {
             return self.show(api::GetClock, words).await;
@@ -33,7 +34,7 @@ fn words(clock: &ClockView) -> String {
     }
 }
 
-/// Why the clock is not trusted, and what to do; `None`: it is.
+/// Returns why the clock is not trusted and what to do, or `None` if it is trusted.
 pub(super) fn doubt(clock: &ClockView) -> Option<String> {
     let what_helps = match clock.doubt? {
         ClockDoubt::Unsynchronised => {

@@ -232,8 +232,8 @@ impl TopicCommand {
     }
 }
 
-/// Asks without a key first: that is enough, but for the reasons where the server is on another
-/// machine.
+/// Checks readiness, first without a key. A server on another machine gives its reasons only to a
+/// signed request, so the request is repeated with a key if needed.
 async fn ready(connection: &dyn Connection, args: &ReadyArgs) -> anyhow::Result<()> {
     let readiness = api::GetReadiness::new().writes(args.writes.then_some(""));
     let open = Client::new(connection, None)?;
@@ -247,7 +247,7 @@ async fn ready(connection: &dyn Connection, args: &ReadyArgs) -> anyhow::Result<
             Ok(key) => {
                 let signed = Client::new(connection, Some(key))?;
                 let with_reasons = signed.send(readiness.request()).await?;
-                // A key that may not ask takes nothing from what everybody is told.
+                // If the key lacks the right, keep the unsigned response.
                 if answer.is_forbidden() || !with_reasons.is_forbidden() {
                     answer = with_reasons;
                 }

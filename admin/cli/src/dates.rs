@@ -1,22 +1,22 @@
-//! Times as programs and people write them, in UTC.
+//! Formats dates and times in UTC.
 
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
-/// The time of this machine's clock.
+/// Returns this machine's time in milliseconds since 1970.
 pub fn now_ms() -> u64 {
     u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
 }
 
-/// `2013-05-24 00:00 UTC`.
+/// Formats a time as `2013-05-24 00:00 UTC`.
 pub fn minute(ms: u64) -> String {
     const FORMAT: &[BorrowedFormatItem<'_>] =
         format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
     text(ms / 1000, FORMAT)
 }
 
-/// `2013-05-24`.
+/// Formats a time as `2013-05-24`.
 pub fn day(ms: u64) -> String {
     const FORMAT: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day]");
     text(ms / 1000, FORMAT)
@@ -25,7 +25,7 @@ pub fn day(ms: u64) -> String {
 fn text(secs: u64, format: &[BorrowedFormatItem<'_>]) -> String {
     match i64::try_from(secs).map(OffsetDateTime::from_unix_timestamp) {
         Ok(Ok(at)) => at.format(format).expect("a date has all of its fields"),
-        // What no clock shows: after the year 9999.
+        // A time after the year 9999 can't be formatted as a date.
         _ => format!("{secs} s after 1970"),
     }
 }

@@ -1,7 +1,7 @@
-//! Connecting to an endpoint, `http://` or `https://`.
+//! Connects to an `http://` or `https://` endpoint.
 //!
-//! Which authorities are trusted is the system's to say, or SSL_CERT_FILE's, as with other tools; or
-//! that of a file that was named for this endpoint.
+//! As with other tools, the trusted certificate authorities come from the system or from
+//! SSL_CERT_FILE, unless a file was named for this endpoint.
 
 use std::path::Path;
 
@@ -14,15 +14,15 @@ use http::Uri;
 #[derive(Clone)]
 pub struct Endpoint {
     scheme: &'static str,
-    /// `host:port`, as it is connected to and as it stands in `Host`.
+    /// `host:port`, used for the connection and for the `Host` header.
     authority: String,
     wire: Wire,
     is_peer: bool,
 }
 
 impl Endpoint {
-    /// Reads `http://host[:port][/]` or `https://host[:port][/]`. With a file, only the certificates
-    /// in it are trusted, and the server certificates in the files `also`.
+    /// Parses `http://host[:port][/]` or `https://host[:port][/]`. With a `ca_file`, trusts only
+    /// the certificates in that file and the server certificates in the files `also`.
     pub fn parse(text: &str, ca_file: Option<&Path>, also: &[&Path]) -> anyhow::Result<Self> {
         Self::with_wire(text, |scheme, host| match (scheme, ca_file) {
             ("https", Some(file)) => {
@@ -34,8 +34,8 @@ impl Endpoint {
         })
     }
 
-    /// A gateway or worker of the cluster that issued the peer certificate in `folder`. The connection has TLS whatever
-    /// the scheme of `text`.
+    /// Returns the endpoint of a gateway or worker of the cluster that issued the peer certificate
+    /// in `folder`. The connection uses TLS regardless of the scheme in `text`.
     pub fn of_cluster(text: &str, folder: &Path) -> anyhow::Result<Self> {
         let wire = PeerIdentity::of_folder(folder)?.admin_wire();
         let wire = wire.context("can't set up TLS with the peer certificate")?;
@@ -46,7 +46,7 @@ impl Endpoint {
         })
     }
 
-    /// `wire` gets the scheme and the host.
+    /// Parses `text`, and calls `wire` with the scheme and the host to set up the transport.
     fn with_wire(
         text: &str,
         wire: impl FnOnce(&str, &str) -> Result<Wire, TlsError>,
@@ -77,12 +77,12 @@ impl Endpoint {
         })
     }
 
-    /// `host:port`.
+    /// Returns `host:port`.
     pub fn authority(&self) -> &str {
         &self.authority
     }
 
-    /// Connects.
+    /// Opens a connection, and adds advice to TLS errors.
     pub async fn connect(&self) -> anyhow::Result<Box<dyn Stream>> {
         let connected = self.wire.connect(&self.authority).await;
         connected.map_err(|error| {

@@ -1,7 +1,7 @@
 //! `holdfast admin export`: prints the cluster file of a running store.
 //!
-//! Applying the file to the same store changes nothing. Settings that have their default are left out, and so is
-//! everything secret. Entries are sorted, so that two exports can be compared with `diff`.
+//! Applying the file to the same store changes nothing. Default settings and all secrets are left
+//! out. Entries are sorted, so that two exports can be compared with `diff`.
 
 mod access;
 mod document;
@@ -61,7 +61,7 @@ impl Admin {
         Ok(())
     }
 
-    /// A key may lack this action, and its export must still work.
+    /// Exports the gateway settings. If the access key may not read them, only warns.
     async fn export_gateway(&self, file: &mut Document) -> anyhow::Result<()> {
         let response = self.client.send(api::GetGatewaySettings.request()).await?;
         if response.is_forbidden() {
@@ -104,7 +104,8 @@ impl Admin {
         Ok(())
     }
 
-    /// By bucket. A key may lack this action, and its export must still work.
+    /// Returns the history settings by bucket. If the access key may not list them, warns and
+    /// returns none.
     async fn history_settings(&self) -> anyhow::Result<BTreeMap<String, HistorySettingsView>> {
         let probe = api::ListHistories::new().limit(Some(1)).request();
         let response = self.client.send(probe).await?;
@@ -141,19 +142,20 @@ impl Admin {
         let mode = self.fetch(api::GetBucketReadMode::new(name)).await?.mode;
         let access = self.fetch(api::GetBucketAccess::new(name)).await?;
         let retention = self.client.send(api::GetBucketRetention::new(name)).await?;
-        // A key may lack this action, and its export must still work.
+        // The export must still work if the access key lacks this action.
         let (retention, gap) = match retention.is_forbidden() {
             true => (RetentionView::default(), Some(NO_RETENTION)),
             false => (retention.good()?.json()?, None),
         };
-        // Applying some of the rules would remove the others.
+        // If some rules can't be exported, export none: applying a partial list would remove the
+        // other rules.
         let rules = retention
             .lifecycle
             .iter()
             .filter(|_| !retention.has_other_rules);
         let rules = rules.map(Value::try_from).collect::<Result<Vec<_>, _>>()?;
         let public = match &access.published[..] {
-            // Applying these prefixes would lift the block.
+            // Applying these prefixes would lift the public access block.
             _ if access.blocked => None,
             [only] if only.is_empty() => Some(Value::from(true)),
             prefixes => list(prefixes.iter().cloned()),
@@ -189,7 +191,7 @@ const NO_RETENTION: &str = "Versioning, lock and lifecycle are left out: the ser
 const OTHER_RULES: &str =
     "Its lifecycle rules are left out, because some can be set only through S3.";
 
-/// As a cluster file spells it; `None` without an object lock.
+/// Returns the object lock in the syntax of a cluster file, or `None` without an object lock.
 pub(crate) fn object_lock(lock: Option<ObjectLockView>) -> Option<Value> {
     match lock? {
         lock if lock == ObjectLockView::default() => Some(true.into()),

@@ -104,7 +104,8 @@ impl Admin {
     }
 }
 
-/// Not an error, because a private root may have signed the certificate itself.
+/// Warns if the file has no intermediate certificates. This is not an error, because a private root
+/// may have signed the certificate directly.
 pub fn warn_of_missing_chain(pair: &TlsPair, file: &Path) {
     if pair.lacks_issuer {
         eprintln!(
@@ -138,5 +139,6 @@ fn table(view: &HttpsView) -> String {
     table.trim_fmt() + "\n"
 }
 
-/// It takes two heartbeats. A machine that has just died counts as running for 20 s.
+/// How long to wait for all servers to load a new certificate. That takes two heartbeats, and a
+/// machine that has just failed counts as running for 20 s.
 const TIMEOUT: Duration = Duration::from_secs(60);

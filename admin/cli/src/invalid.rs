@@ -1,13 +1,13 @@
-//! A mistake in a TOML file, and its position.
+//! An error in a TOML file, with its position.
 
 use std::fmt;
 
-/// Why a file can't be used.
+/// The reason why a file is invalid, and where.
 #[derive(Debug)]
 pub struct Invalid {
-    /// Line and column, from 1; `None` where the whole file is meant.
+    /// Line and column, starting at 1. `None` if the error concerns the whole file.
     pub at: Option<(usize, usize)>,
-    /// What is wrong.
+    /// The error message.
     pub reason: String,
 }
 
@@ -22,7 +22,7 @@ impl fmt::Display for Invalid {
 
 impl std::error::Error for Invalid {}
 
-/// Line and column, from 1, of a byte offset.
+/// Converts a byte offset to a line and a column, both starting at 1.
 pub fn position(text: &str, offset: usize) -> (usize, usize) {
     let before = text.get(..offset).unwrap_or(text);
     let line = before.matches('\n').count() + 1;

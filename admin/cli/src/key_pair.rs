@@ -7,7 +7,8 @@ use clap::Args;
 
 use crate::first_line;
 
-/// One signed request or link is enough to test guesses offline.
+/// Shorter secrets cause a warning, because one signed request or presigned URL lets an attacker
+/// test guesses offline.
 const ADVISED_SECRET_CHARS: usize = 16;
 
 #[derive(Debug, Args)]
@@ -30,7 +31,7 @@ pub(crate) struct KeyPairArgs {
 }
 
 impl KeyPairArgs {
-    /// The id and the secret, or `None` if the server should generate them.
+    /// Returns the id and the secret, or `None` if the server should generate them.
     pub(crate) fn read(self) -> anyhow::Result<Option<(String, String)>> {
         let Some(access_key) = self.access_key else {
             return Ok(None);

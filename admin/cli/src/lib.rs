@@ -56,7 +56,7 @@ use serde::de::DeserializeOwned;
 use self::client::{Answer, Client, Connection};
 use self::command::KeyCreateArgs;
 
-/// A signed client of one server, and the choice of output format.
+/// A client that signs its requests to one server, and the chosen output format.
 pub struct Admin {
     client: Client,
     json: bool,
@@ -99,7 +99,8 @@ impl Admin {
         Ok(())
     }
 
-    /// The items of all pages. `request` gets a cursor, and `split` returns a page's items and the next cursor.
+    /// Fetches the items of all pages. `request` builds the request for a cursor, and `split`
+    /// returns a page's items and the next cursor.
     async fn all_pages<V: DeserializeOwned, T, C>(
         &self,
         request: impl Fn(Option<C>) -> ApiRequest<V>,
@@ -116,7 +117,7 @@ impl Admin {
         }
     }
 
-    /// All pages, as one list.
+    /// Fetches all pages of buckets as one list.
     async fn all_buckets(&self) -> anyhow::Result<BucketsView> {
         let list = |after| api::ListBuckets::new().after(after).request();
         let buckets = self.all_pages(list, |it| (it.buckets, it.next)).await?;
@@ -155,7 +156,7 @@ impl Admin {
             buckets: args.bucket,
         };
         let answer = self.client.call(api::CreateKey.with(&body)).await?;
-        // Not on standard output, which scripts parse.
+        // The note goes to standard error, because scripts parse standard output.
         eprintln!(
             "note: this is a root key, {rights}.\n\
              For a person or an application, use `holdfast admin iam key create --user NAME`."
@@ -193,7 +194,7 @@ fn done(view: &DoneView) -> String {
     format!("{}\n", view.done)
 }
 
-/// Writes to standard output. Whoever reads it may have read enough: that is no failure.
+/// Writes to standard output. A pipe that the reader has closed is not an error.
 pub fn out(text: &str) -> anyhow::Result<()> {
     out_while_read(text).map(drop)
 }

@@ -118,7 +118,7 @@ pub(super) fn limit(text: &str) -> Result<u64, String> {
 }
 
 impl RemoteArgs {
-    /// For a link that does not exist yet.
+    /// Returns the fields for a new link, which needs both an access key and a secret.
     pub(super) fn complete_fields(self, url: String) -> anyhow::Result<LinkFields> {
         let fields = self.fields(Some(url))?;
         anyhow::ensure!(
@@ -128,7 +128,8 @@ impl RemoteArgs {
         Ok(fields)
     }
 
-    /// For the folders of a stopped MinIO. Its KMS key may be in `variable`.
+    /// Returns the fields for a link to the folders of a stopped MinIO. The KMS key may come from
+    /// the environment variable `variable`.
     pub(super) fn volume_fields(
         self,
         folders: String,
@@ -275,7 +276,7 @@ fn routes(view: &RoutesView) -> String {
     format!("{}\n{details}", table.trim_fmt())
 }
 
-/// A line for each of the first problems of `total`.
+/// Formats one line for each problem in `first`, and a line that counts the rest of `total`.
 pub(super) fn problem_lines(subject: &str, first: &[KeyProblem], total: u64) -> String {
     let lines = first.iter().map(|it| {
         format!(

@@ -49,11 +49,11 @@ enum Keep {
     Both,
 }
 
-/// Which of a bucket's conflicts a command concerns.
+/// Selects the conflicts of a bucket that a command applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     All,
-    /// Those with the source of its import, including the mirror.
+    /// Only the conflicts with the source of the bucket's import, including the mirror.
     Import,
 }
 
@@ -109,7 +109,8 @@ impl Admin {
         self.print_value(&all, |it| difference_table(&it.differences))
     }
 
-    /// Whether the source may have a state that this store lacks. Left-out objects are safe here.
+    /// Returns whether the source may have data that this store lacks. Objects that the mirror left
+    /// out don't count, because this store has them.
     pub(super) async fn has_mirror_conflict(&self, mirror: &RouteView) -> anyhow::Result<bool> {
         let is_meant = |it: &LinkDifferenceView| {
             it.destination.as_ref() == Some(&mirror.destination)
@@ -119,7 +120,8 @@ impl Admin {
             && self.has_open_difference(&mirror.bucket, is_meant).await? != Some(false))
     }
 
-    /// Whether an imported object is in conflict with the source, which may have lost it.
+    /// Returns whether an imported object conflicts with the source, which may have lost the
+    /// object.
     pub(super) async fn has_import_conflict(&self, bucket: &str) -> anyhow::Result<bool> {
         let is_meant = |it: &LinkDifferenceView| {
             it.destination.is_none() && it.key.is_some() && it.kind == DifferenceKind::Conflict
@@ -127,7 +129,8 @@ impl Admin {
         Ok(self.has_open_difference(bucket, is_meant).await? == Some(true))
     }
 
-    /// `None` if the server does not list differences for this key.
+    /// Returns whether an unresolved conflict satisfies `is_meant`, or `None` if the access key may
+    /// not list conflicts.
     async fn has_open_difference(
         &self,
         bucket: &str,

@@ -1,4 +1,5 @@
-//! `holdfast mc`: the commands of MinIO's client that set-up scripts use, with its arguments. The image calls it `mc`.
+//! `holdfast mc`: the commands of MinIO's client that set-up scripts use, with the same arguments.
+//! In the container image the command is `mc`.
 
 mod aliases;
 mod anonymous;
@@ -179,7 +180,8 @@ impl McArgs {
                             "true".to_owned(),
                         )
                     });
-                    // In us-east-1, creating one's own bucket again succeeds.
+                    // Check first, because in us-east-1 the owner can create an existing bucket
+                    // again without an error.
                     let exists = target.request(Method::HEAD, "").send().await.is_ok();
                     ensure!(
                         !exists || ignore_existing || !target.key.is_empty(),
@@ -311,7 +313,7 @@ async fn anonymous(aliases: &Aliases, words: &[String]) -> anyhow::Result<()> {
         }
         ["set", access] | [access] => {
             let new = anonymous::statements(name, prefix, access)?;
-            // Closing the whole bucket also closes its prefixes.
+            // Making the whole bucket private also removes public access to its prefixes.
             let is_public = |it: &Value| {
                 it["Effect"] == "Allow" && it["Principal"].to_string().contains("\"*\"")
             };

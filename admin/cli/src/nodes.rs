@@ -1,4 +1,4 @@
-//! `holdfast admin node`: the machines with drives.
+//! `holdfast admin node`: manages the storage nodes.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -161,7 +161,7 @@ fn nodes(view: &NodesView) -> String {
     text
 }
 
-/// Whether all drives of the node were drained and hold no fragments.
+/// Returns whether all drives of the node were drained and hold no fragments.
 const fn is_empty(node: &NodeView) -> bool {
     node.drives > 0 && node.drives_empty == node.drives
 }

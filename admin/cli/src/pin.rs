@@ -1,6 +1,8 @@
-//! `holdfast pin`: brings a prefix to a region, waits for it, and releases it.
+//! `holdfast pin`: copies the objects of a prefix to a region, waits for the copies, and releases
+//! them.
 //!
-//! It is an S3 client, and takes the address and the key from the environment as the AWS tools do.
+//! The command is an S3 client. Like the AWS tools, it reads the address and the key from the
+//! environment.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +22,7 @@ use crate::{dates, out, units};
 
 const POLL: Duration = Duration::from_millis(500);
 
-/// How long a wait outlasts a gateway that fails, such as during a failover of the database.
+/// How long a wait tolerates gateway errors, such as those during a database failover.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The arguments of `holdfast pin`.
@@ -103,7 +105,7 @@ impl PinArgs {
     /// Runs the command.
     ///
     /// # Errors
-    /// If a request fails, or a pin that is waited for can't become ready.
+    /// If a request fails, or an awaited pin can't become ready.
     pub async fn run(self) -> anyhow::Result<()> {
         let client = connect(self.endpoint)?;
         let print = |json: serde_json::Result<String>, text: String| {
@@ -273,7 +275,7 @@ async fn fetch(request: Request, bucket: &str, root: &str) -> Result<Vec<PinStat
     })
 }
 
-/// Polls until the pin is ready, or can't become so.
+/// Polls until the pin is ready or can no longer become ready.
 async fn await_end(
     client: &Client,
     mut pin: PinStatus,

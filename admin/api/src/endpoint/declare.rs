@@ -1,4 +1,4 @@
-//! The macro with which a topic declares its routes.
+//! The macro with which a topic module declares its routes.
 
 /// Declares the routes of a topic, which must also be listed in `api.rs`.
 ///
@@ -33,7 +33,7 @@ macro_rules! endpoints {
         }
 
         impl $name {
-            /// Takes the segments of the path. The query is empty.
+            /// Creates the endpoint from the segments of its path, with an empty query.
             #[must_use]
             pub fn new($($segment: impl std::fmt::Display),*) -> Self {
                 Self { $($segment: $segment.to_string(),)* $($query: None,)* }

@@ -153,7 +153,7 @@ impl fmt::Debug for ImportedKey {
 }
 
 impl IamRequest {
-    /// The policy that it stores.
+    /// Returns the policy document that the request stores, if any, and its kind.
     pub fn policy(&self) -> Option<(&str, PolicyKind)> {
         let document = match self {
             Self::CreateRole { settings, .. } | Self::UpdateRole { settings, .. } => {
@@ -171,7 +171,7 @@ impl IamRequest {
     }
 }
 
-/// The change as an instruction, such as `create user ann`.
+/// Formats the change as an instruction, such as `create user ann`.
 impl fmt::Display for IamRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -17,8 +17,9 @@ pub struct RoleSettings {
     pub max_session_seconds: Option<u32>,
 }
 
-/// The trust policy for the tokens of `issuer` that have one of these subjects, or one of these groups. In a subject,
-/// `*` and `?` are wildcards. The groups may be in the claim `groups` or in the provider's `groups_claim`.
+/// Builds a trust policy for the tokens of `issuer` that have one of `subjects` or one of `groups`.
+/// In a subject, `*` and `?` are wildcards. The groups may be in the claim `groups` or in the
+/// provider's `groups_claim`.
 #[must_use]
 pub fn web_identity_trust(
     issuer: &str,

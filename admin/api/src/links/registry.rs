@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::endpoints;
 use crate::route::DoneView;
 
-/// The `region` of a link that names none.
+/// The default for a link's `region`.
 pub const DEFAULT_REGION: &str = "us-east-1";
-/// Likewise its `parallel`.
+/// The default for a link's `parallel`.
 pub const DEFAULT_PARALLEL: usize = 16;
 
 endpoints! {

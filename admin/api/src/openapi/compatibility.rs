@@ -1,11 +1,13 @@
-//! Checks that today's admin API still has everything that a released OpenAPI document describes.
+//! Checks that the current admin API still has everything that a released OpenAPI document
+//! describes.
 //!
-//! Schemas are compared by structure, so a type may be renamed. A new field must be optional in responses too, because
-//! during an upgrade a new command line reads the responses of the previous release.
+//! Schemas are compared by structure, so a type may be renamed. A new field must be optional in
+//! responses too, because during an upgrade a new command line reads the responses of the previous
+//! release.
 
 use serde_json::{Value, json};
 
-/// What the changelog announces as removed.
+/// JSON pointers to the routes and fields that the changelog announces as removed.
 const REMOVED: [&str; 4] = [
     "/paths/~1admin~1v1~1finish-upgrade",
     "/components/schemas/ReplicationView/properties/is_upgrade_unfinished",
@@ -33,7 +35,7 @@ fn released() -> Value {
     serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
 }
 
-/// One line for each change that can break a client of `old`.
+/// Returns one line for each change that can break a client of `old`.
 fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
     let documents = Documents { old, new };
     let mut changes = Vec::new();
@@ -116,7 +118,8 @@ impl Documents<'_> {
         changes
     }
 
-    /// Each old variant must match a new one. Otherwise this reports its differences from the closest.
+    /// Requires each old variant to match a new variant. If none matches, reports the differences
+    /// from the closest.
     fn schema(&self, at: &str, old: &Value, new: &Value) -> Vec<String> {
         let candidates = variants(self.new, new);
         let compare = |old: &Value| {
@@ -200,7 +203,8 @@ fn is_response(at: &str) -> bool {
     at.contains(" 20")
 }
 
-/// The schema shows a field's default only if the server never omits the field.
+/// Returns whether the old server always sent a response field. The schema shows a field's default
+/// only in that case.
 fn is_always_sent(at: &str, object: &Value, field: &Value) -> bool {
     let field = field.as_str().unwrap();
     is_response(at)

@@ -1,4 +1,5 @@
-//! The replication backlog cut to its most urgent rows, with the totals of what is left out.
+//! Truncates the replication backlog to its most urgent rows, and adds the totals of the full
+//! backlog.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,8 @@ pub struct BacklogTotals {
 }
 
 impl ReplicationView {
-    /// Keeps `limit` entries of each list: of the backlog first missed objectives, then the largest lags.
+    /// Keeps `limit` entries of each list. The backlog is sorted first: missed objectives, then the
+    /// largest lags.
     pub fn shorten(&mut self, limit: usize) {
         let as_of_ms = self.as_of_ms;
         let lag_ms = |until_ms: Option<u64>| until_ms.map(|it| as_of_ms.saturating_sub(it));

@@ -1,6 +1,8 @@
-//! Converts the views to S3's configurations. They pass through S3's documents, whose parsers have the limits.
+//! Converts the retention views to S3 configurations. The conversion goes through S3's XML
+//! documents, because their parsers enforce the limits.
 //!
-//! The server and the reader of cluster files share this, so a file is refused before it changes anything.
+//! The server and the reader of cluster files share this module, so an invalid file is refused
+//! before it changes anything.
 
 use holdfast_s3::error::S3Error;
 use holdfast_s3::op::{
@@ -13,10 +15,10 @@ use holdfast_s3::xml::object_lock::{object_lock_configuration, object_lock_docum
 
 use super::{LifecycleRuleView, LockMode, ObjectLockView};
 
-/// The configuration of a view that [is valid](ObjectLockView::is_valid).
+/// Converts a view that [is valid](ObjectLockView::is_valid) to an object lock configuration.
 ///
 /// # Errors
-/// Those of PutObjectLockConfiguration.
+/// The same as for PutObjectLockConfiguration.
 pub fn lock_of(view: ObjectLockView) -> Result<ObjectLockConfiguration, S3Error> {
     let mode = view.mode.map(|it| match it {
         LockMode::Governance => RetentionMode::Governance,
@@ -31,10 +33,11 @@ pub fn lock_of(view: ObjectLockView) -> Result<ObjectLockConfiguration, S3Error>
     object_lock_configuration(document.as_bytes())
 }
 
-/// The configuration of rules that have no [contradiction](LifecycleRuleView::contradiction). `None` without rules.
+/// Converts rules that have no [contradiction](LifecycleRuleView::contradiction) to a lifecycle
+/// configuration. Returns `None` if there are no rules.
 ///
 /// # Errors
-/// Those of PutBucketLifecycleConfiguration that don't depend on the store.
+/// The errors of PutBucketLifecycleConfiguration that don't depend on the store.
 pub fn lifecycle_of(
     views: &[LifecycleRuleView],
 ) -> Result<Option<LifecycleConfiguration>, S3Error> {

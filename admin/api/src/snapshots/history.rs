@@ -106,10 +106,11 @@ impl From<HistorySettings> for HistorySettingsView {
 }
 
 impl HistorySettingsView {
-    /// The settings without the regions of their schedules, which only the server can check.
+    /// Validates and converts the settings. The regions of the schedules are left out, because only
+    /// the server can check them.
     ///
     /// # Errors
-    /// The rule that they break.
+    /// The rule that the settings violate.
     pub fn validate(&self) -> Result<HistorySettings, HistoryError> {
         let schedules = self.schedules.iter().map(|it| Schedule {
             every_seconds: it.every_seconds,

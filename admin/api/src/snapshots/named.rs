@@ -62,7 +62,7 @@ pub enum LockRequest {
 }
 
 impl LockRequest {
-    /// When the lock ends if it starts at `now_ms`.
+    /// Returns the time at which the lock ends if it starts at `now_ms`.
     #[must_use]
     pub const fn end_ms(self, now_ms: u64) -> u64 {
         match self {
@@ -91,7 +91,7 @@ pub struct SnapshotNames {
 }
 
 impl SnapshotNames {
-    /// The most names of one request.
+    /// Maximum number of names in one request.
     pub const MAX: usize = 1000;
 }
 

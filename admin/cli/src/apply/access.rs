@@ -1,6 +1,6 @@
-//! Reads the IAM entities and the access settings of buckets that a cluster file is about.
+//! Reads the IAM entities and bucket access settings that a cluster file refers to.
 //!
-//! A file without such entries needs no rights for them.
+//! A file without such entries needs no rights to read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +83,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The entities of all accounts that the file or an earlier run names.
+    /// Reads the entities of all accounts that the file or an earlier run names.
     async fn read_entities(
         &self,
         applied: &BTreeMap<String, String>,
@@ -102,7 +102,8 @@ impl Run<'_> {
             .await?
             .entities;
         let mut kinds = vec![EntityKind::User, EntityKind::Group, EntityKind::Policy];
-        // A key may lack the rights for these.
+        // Roles and providers are listed only if used, because the access key may lack the rights
+        // for them.
         let is_used = |kind: &EntityKind| {
             let kind = kind.to_string();
             let mut notes = applied.keys().filter(|it| it.starts_with("iam/"));

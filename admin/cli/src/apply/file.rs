@@ -1,4 +1,4 @@
-//! The file that describes a cluster: what may stand in it, and what is wrong with it, with the line.
+//! Parses and validates a cluster file. Errors are reported with their line number.
 
 mod history;
 mod iam;
@@ -39,7 +39,7 @@ use crate::iam::publish::star_warning;
 use crate::invalid::{Invalid, position};
 use crate::snapshots::OrOff;
 
-/// The whole file. What a section does not say stays as it is.
+/// A parsed cluster file. Settings that the file omits are left unchanged.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct ClusterFile {
@@ -57,10 +57,11 @@ pub(super) struct ClusterFile {
     pub(super) iam_policy: Vec<IamPolicyEntry>,
     pub(super) role: Vec<RoleEntry>,
     pub(super) oidc_provider: Vec<ProviderEntry>,
-    /// Its prefixes and the parts of its access policies that are unlikely to match, as far as their text shows.
+    /// Warnings about prefixes and parts of access policies that are unlikely to match, judging by
+    /// their text alone.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
-    /// Its absolute path.
+    /// The absolute path of the file.
     #[serde(skip)]
     pub(super) path: String,
 }
@@ -70,18 +71,18 @@ pub(super) struct ClusterFile {
 #[serde(deny_unknown_fields)]
 pub(super) struct NodeEntry {
     name: Spanned<String>,
-    /// As the store keeps it: with a port.
+    /// The address in the form that the store keeps, with a port.
     #[serde(default, deserialize_with = "values::canonical::<_, NodeAddress>")]
     pub(super) address: Option<String>,
-    /// `None`: the region that `apply` talks to.
+    /// `None` means the region that `apply` talks to.
     pub(super) region: Option<Region>,
     pub(super) zone: Option<String>,
-    /// `None`: all folders that the node's configuration names.
+    /// `None` means all folders in the node's configuration.
     #[serde(default, deserialize_with = "values::folders")]
     pub(super) drives: Option<Vec<String>>,
     /// The class of the drives that `drive_classes` does not name.
     drive_class: Option<DriveClass>,
-    /// Classes by folder.
+    /// Drive classes by folder.
     #[serde(default, deserialize_with = "values::drive_classes")]
     pub(super) drive_classes: BTreeMap<String, DriveClass>,
 }
@@ -107,7 +108,7 @@ pub(super) struct PolicyEntry {
     pub(super) commit: Option<String>,
     #[serde(default, deserialize_with = "values::copy_filters")]
     pub(super) copy_filters: Option<Vec<ObjectFilter>>,
-    /// In seconds; 0 removes it.
+    /// The replication objective in seconds. 0 removes the objective.
     #[serde(default, deserialize_with = "values::objective")]
     pub(super) objective: Option<u64>,
     #[serde(default, deserialize_with = "values::copies_on_demand")]
@@ -119,7 +120,7 @@ pub(super) struct PolicyEntry {
 #[serde(deny_unknown_fields)]
 pub(super) struct WorkerEntry {
     name: Spanned<String>,
-    /// In percent.
+    /// The pace in percent.
     pub(super) pace: u8,
 }
 
@@ -134,7 +135,7 @@ impl WorkerEntry {
 #[serde(deny_unknown_fields)]
 pub(super) struct BucketEntry {
     name: Spanned<String>,
-    /// Its owner, by name or id. It can't be changed later.
+    /// The owning account, by name or id. It can't be changed later.
     pub(super) account: Option<String>,
     pub(super) policy: Option<String>,
     #[serde(default, deserialize_with = "values::quota")]
@@ -146,16 +147,16 @@ pub(super) struct BucketEntry {
     pub(super) safe_points: Option<bool>,
     pub(super) streamed_uploads: Option<bool>,
     versioning: Option<bool>,
-    /// `Some(None)`: it must have no object lock.
+    /// `Some(None)` means that the bucket must have no object lock.
     #[serde(default, deserialize_with = "retention::object_lock")]
     pub(super) object_lock: Option<Option<ObjectLockView>>,
     pub(super) lifecycle: Option<Vec<LifecycleRuleView>>,
-    /// The regions that its bytes never leave; empty: they may be anywhere.
+    /// The regions to which the bucket's data is confined. An empty set allows all regions.
     pub(super) regions: Option<BTreeSet<Region>>,
-    /// The published prefixes. The empty one stands for the whole bucket.
+    /// The published prefixes. The empty prefix stands for the whole bucket.
     #[serde(default, deserialize_with = "iam::public")]
     pub(super) public: Option<BTreeSet<String>>,
-    /// Its bucket policy, apart from the published prefixes; empty: none.
+    /// The bucket policy, apart from the published prefixes. An empty string means no policy.
     pub(super) access_policy: Option<String>,
     #[serde(default, deserialize_with = "history::period")]
     pub(super) history_window: Option<OrOff>,
@@ -168,7 +169,7 @@ pub(super) struct BucketEntry {
 }
 
 impl NodeEntry {
-    /// The class of the drive in a folder; `None` if the file does not say.
+    /// Returns the class of the drive in `folder`, or `None` if the file sets no class.
     pub(super) fn class_of(&self, folder: &str) -> Option<&DriveClass> {
         self.drive_classes.get(folder).or(self.drive_class.as_ref())
     }
@@ -183,7 +184,7 @@ impl PolicyEntry {
         self.name.get_ref()
     }
 
-    /// All that the file says of it.
+    /// Returns a change with all settings that the file gives for this policy.
     pub(super) fn whole(&self) -> PolicyChange {
         PolicyChange {
             name: Some(self.name().to_owned()),
@@ -209,7 +210,7 @@ impl BucketEntry {
         self.name.get_ref()
     }
 
-    /// A warning for each prefix that looks like a pattern.
+    /// Returns a warning for each prefix that looks like a wildcard pattern.
     fn literal_stars(&self) -> impl Iterator<Item = String> {
         let published = self.public.iter().flatten().map(|it| ("public", it));
         let expiring = self
@@ -228,7 +229,7 @@ impl BucketEntry {
 }
 
 impl ClusterFile {
-    /// Without the documents and secrets that it refers to.
+    /// Reads a cluster file without loading the documents and secrets that it refers to.
     pub(super) fn read_alone(file: &Path) -> anyhow::Result<Self> {
         let name = file.display();
         let bytes =
@@ -346,7 +347,7 @@ impl ClusterFile {
     }
 }
 
-/// Each name is there, and once.
+/// Checks that each name is valid and occurs only once.
 fn once<'a>(
     kind: &str,
     text: &str,
@@ -377,7 +378,7 @@ fn at(text: &str, place: &Spanned<String>, reason: String) -> Invalid {
     }
 }
 
-/// The parser's words for some frequent mistakes help nobody.
+/// Replaces the TOML parser's unhelpful messages for some frequent mistakes.
 fn in_words(message: &str) -> String {
     for (said, better) in [
         (
@@ -393,7 +394,7 @@ fn in_words(message: &str) -> String {
             "write the section with two brackets, like [[node]], [[policy]] or [[bucket]]",
         ),
         ("expected a sequence", "expected a list: [ ... ]"),
-        // Of `name = n1`.
+        // The parser's message for `name = n1`.
         ("expected `nan`", "put text in quotes, like \"n1\""),
     ] {
         if message.contains(said) {

@@ -1,11 +1,12 @@
-//! What has to change so that a cluster is as its file says: from the file, the cluster and what was
-//! applied last, nothing else.
+//! Computes the changes that make a cluster match its file. The only inputs are the file, the
+//! cluster's current state and the notes. A note is an entry in the server's record of the last
+//! applied values, such as `bucket/films/policy`.
 //!
-//! A plan has no memory. After some of it was done the cluster is looked at again and planned anew,
-//! until nothing is left: so it makes no difference where a run was cut.
+//! A plan keeps no state. After some changes, `apply` reads the cluster and plans again until no
+//! change is left, so a run may be interrupted at any point.
 //!
-//! What is as it was applied last may be changed when the file changes. What is not was changed by hand,
-//! and stays as it is unless that is overruled.
+//! A setting that still has its last applied value follows the file. Any other value was set by
+//! hand, and is left unchanged unless `--yes` is given.
 
 mod account_limits;
 mod bandwidth;
@@ -44,7 +45,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::file::ClusterFile;
 
-/// The cluster as it is.
+/// The current state of the cluster.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cluster {
     pub(super) nodes: Vec<NodeView>,
@@ -53,7 +54,7 @@ pub(super) struct Cluster {
     pub(super) buckets: Vec<BucketView>,
     /// `None` if the file does not mention regions, and no node of another region matters to it.
     pub(super) regions: Option<RegionsView>,
-    /// `None` if the file is not about them.
+    /// `None` if the file does not manage bandwidth limits.
     pub(super) bandwidth_limits: Option<Vec<BandwidthLimitView>>,
     /// `None` if the file has no `[gateway]`.
     pub(super) gateway: Option<GatewaySettingsView>,
@@ -61,55 +62,58 @@ pub(super) struct Cluster {
     pub(super) workers: Option<WorkersView>,
     /// `None` if the file has no `[[link]]`.
     pub(super) links: Option<Vec<LinkView>>,
-    /// The links that have the file's access key, but another secret.
+    /// The links that have the file's access key but a different secret.
     pub(super) outdated_secrets: Vec<String>,
-    /// The read modes of the buckets for which the file has one, by name.
+    /// Read modes by bucket name, for the buckets whose read mode the file sets.
     pub(super) read_modes: BTreeMap<String, String>,
-    /// The histories of the buckets for which the file has history settings, by name.
+    /// Histories by bucket name, for the buckets whose history the file configures.
     pub(super) histories: BTreeMap<String, history::BucketHistory>,
     /// All accounts, if the file names the owner of a bucket.
     pub(super) accounts: Vec<EntityView>,
-    /// The access settings of the buckets for which the file has some, by name.
+    /// Access settings by bucket name, for the buckets whose access the file configures.
     pub(super) access: BTreeMap<String, BucketAccessView>,
-    /// The versioning, lock and lifecycle of the buckets for which the file has some, by name.
+    /// Versioning, object lock and lifecycle by bucket name, for the buckets where the file sets
+    /// any of them.
     pub(super) retention: BTreeMap<String, RetentionView>,
-    /// The ids of the keys of the users for which the file has keys, by the names of their notes.
+    /// Access key ids by the user's note name, for the users whose keys the file lists.
     pub(super) keys: BTreeMap<String, Vec<String>>,
-    /// The file's keys that exist with another secret.
+    /// The file's keys that already exist with a different secret.
     pub(super) keys_with_other_secrets: Vec<String>,
-    /// Accounts, users, groups and IAM policies by the names of their notes; `None` if they were not read.
+    /// IAM entities by note name, or `None` if they were not read.
     pub(super) iam: Option<BTreeMap<String, EntityView>>,
-    /// The limits of the accounts for which the file has some, by their names in the file.
+    /// Limits by the account's name in the file, for the accounts whose limits the file sets.
     pub(super) account_limits: BTreeMap<String, AccountLimitsView>,
-    /// What was applied last, such as `bucket/films/policy` and its name.
+    /// The last applied values by note name. For example, `bucket/films/policy` maps to the name of
+    /// a policy.
     pub(super) applied: BTreeMap<String, String>,
-    /// Whether the nodes were asked for their zones in this run: what is noted may be old.
+    /// Whether the nodes were queried for their zones in this run. Otherwise the stored zones may
+    /// be stale.
     pub(super) zones_are_fresh: bool,
 }
 
-/// What may be done beyond what the file says in itself.
+/// The kinds of change that need a command-line flag.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Allowed {
-    /// Override changes by hand, and make changes that destroy history.
+    /// `--yes`: override manual changes, and make changes that destroy history.
     pub(super) by_hand: bool,
-    /// Part with what the file does not name.
+    /// `--prune`: remove the items that the file does not name.
     pub(super) prune: bool,
-    /// Accept policies that the drives can't hold.
+    /// `--force`: accept policies that the drives can't hold.
     pub(super) force: bool,
 }
 
-/// See the module.
+/// The changes to make, and the differences from the file that this run does not resolve.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
-    /// What is not as the file says, and stays so.
+    /// Differences from the file that are deliberately left unchanged.
     pub(super) left: Vec<Remark>,
-    /// What is not as the file says, and only a person can change.
+    /// Differences from the file that only an operator can resolve.
     pub(super) problems: Vec<Remark>,
 }
 
-/// What changes are about, in the order in which they are done: a policy needs drives, a bucket its
-/// policy, and what leaves does so last.
+/// The kinds of change, in execution order. A policy needs drives and a bucket needs its policy.
+/// Pruning comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Stage {
@@ -133,14 +137,14 @@ pub(super) enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) stage: Stage,
-    /// What it does; no two changes have the same words.
+    /// Description of the change. It is unique, so it also identifies the change.
     pub(super) words: String,
-    /// What follows from it, in changes that are planned once it is made.
+    /// Description of the follow-up changes that are planned once this change is made.
     pub(super) then: String,
     pub(super) request: ApiRequest,
 }
 
-/// A thing, and what is to be said of it.
+/// An item that differs from the file, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Remark {
     pub(super) what: String,
@@ -167,7 +171,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed) -> P
     plan
 }
 
-/// What is to be noted as applied, and what is to be forgotten, now that the cluster is like this.
+/// Returns the updates to the applied record for the cluster's current state. `None` removes a
+/// note.
 pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, Option<String>> {
     let mut is_so = Notes::new();
     regions::note(file, cluster, &mut is_so);
@@ -192,7 +197,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     notes
 }
 
-/// Whether the file names what a note is about.
+/// Returns whether the file names the item that `note` refers to.
 fn named(file: &ClusterFile, note: &str) -> bool {
     let (kind, rest) = note.split_once('/').unwrap_or((note, ""));
     let name = rest.split('/').next().unwrap_or_default();
@@ -214,7 +219,8 @@ fn named(file: &ClusterFile, note: &str) -> bool {
 }
 
 impl Cluster {
-    /// Whether what a note is about is there.
+    /// Returns whether the item that `note` refers to exists. An item of a kind that was not read
+    /// is assumed to exist.
     fn has(&self, note: &str) -> bool {
         let (kind, rest) = note.split_once('/').unwrap_or((note, ""));
         let name = rest.split('/').next().unwrap_or_default();
@@ -243,20 +249,20 @@ impl Cluster {
         self.iam.as_ref()?.get(note)
     }
 
-    /// Whether the last runs of `apply` knew it.
+    /// Returns whether an earlier run of `apply` recorded `note`.
     fn was_applied(&self, note: &str) -> bool {
         self.applied.contains_key(note)
     }
 }
 
-/// A setting of something that is there.
+/// One setting of an item, with its current and its desired value.
 struct Setting {
-    /// `bucket/films/policy`.
+    /// The name in the applied record, such as `bucket/films/policy`.
     note: String,
     now: String,
-    /// `None`: the file does not say.
+    /// The value in the file, or `None` if the file omits the setting.
     wanted: Option<String>,
-    /// What it is as long as nobody chose anything.
+    /// The default value, which the setting has until it is first changed.
     untouched: Option<String>,
 }
 
@@ -265,13 +271,14 @@ impl Setting {
         self.wanted.as_ref().is_none_or(|it| *it == self.now)
     }
 
-    /// Whether the file may change it: it is as it was applied last, or as nobody chose it.
+    /// Returns whether the file may change the setting. Without `--yes`, the setting must still
+    /// have its last applied value, or its default if no value was recorded.
     fn may_change(&self, cluster: &Cluster, allowed: Allowed) -> bool {
         let known = cluster.applied.get(&self.note).or(self.untouched.as_ref());
         allowed.by_hand || known == Some(&self.now)
     }
 
-    /// `policy`, of `bucket/films/policy`.
+    /// Returns the last part of the note name, such as `policy` for `bucket/films/policy`.
     fn name(&self) -> &str {
         self.note.rsplit('/').next().unwrap_or_default()
     }
@@ -280,8 +287,9 @@ impl Setting {
         self.wanted.as_ref().unwrap_or(&self.now)
     }
 
-    /// Notes what the file says, once it is so. Of other settings it notes how they were at first: if
-    /// the file names them one day, what was done by hand in between is known.
+    /// Records the file's value once the cluster has it. For a setting that the file omits, records
+    /// the first value seen. If the file later adds the setting, a manual change in between is then
+    /// detected.
     fn note(self, cluster: &Cluster, notes: &mut Notes) {
         let is_first = !cluster.was_applied(&self.note);
         if self.is_as_wanted() && (self.wanted.is_some() || is_first) {
@@ -290,11 +298,11 @@ impl Setting {
     }
 }
 
-/// What is applied.
+/// Applied values by note name.
 type Notes = BTreeMap<String, String>;
 
 impl Plan {
-    /// Leaves what somebody did by hand.
+    /// Reports a manual change that is left in place.
     fn leave_by_hand(&mut self, what: String, reason: &str) {
         self.leave(what, format!("{reason} (override with --yes)"));
     }
@@ -313,7 +321,8 @@ impl Plan {
         self.problems.iter().any(|it| it.what == what)
     }
 
-    /// Settings that the file may change; the others are left as they are.
+    /// Returns the differing settings that the file may change. The other differing settings are
+    /// reported as manual changes.
     fn changing<'a>(
         &mut self,
         what: &str,
@@ -333,7 +342,7 @@ impl Plan {
     }
 }
 
-/// Identifies a policy document, whatever its white space and the order of its fields.
+/// Returns a hash of a policy document that ignores white space and the order of fields.
 fn digest(document: &str) -> String {
     let mut json = serde_json::from_str(document.trim_start_matches('\u{feff}'))
         .unwrap_or_else(|_| Value::from(document));

@@ -1,4 +1,5 @@
-//! What a run says: each change as it is made, then what is left; or all at once, for programs.
+//! The output of an `apply` run: each change as it is made, then the remaining differences. JSON
+//! output is printed once, at the end.
 
 use anyhow::bail;
 use serde::Serialize;
@@ -6,13 +7,13 @@ use serde::Serialize;
 use super::plan::{Change, Plan, Remark};
 use crate::out;
 
-/// What became of a change.
+/// The result of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     Done,
-    /// It may work a little later.
+    /// The change failed temporarily and can be retried.
     Unavailable(String),
-    /// It has to wait for work that goes on in the background.
+    /// The change must wait for background work to finish.
     TooEarly(String),
     Failed(String),
 }
@@ -23,14 +24,14 @@ pub(super) struct Report {
     changes: Vec<(Change, Outcome)>,
 }
 
-/// All of it, for programs.
+/// The JSON form of the report.
 #[derive(Debug, Serialize)]
 struct View {
     dry_run: bool,
     changes: Vec<ChangeView>,
-    /// What is not as the file says, and was left so.
+    /// Differences from the file that were deliberately left unchanged.
     left: Vec<Remark>,
-    /// What only a person can change.
+    /// Differences from the file that only an operator can resolve.
     problems: Vec<Remark>,
 }
 
@@ -51,7 +52,7 @@ impl Report {
         }
     }
 
-    /// Whether a change was tried.
+    /// Returns whether `change` was already attempted.
     pub(super) fn has(&self, change: &Change) -> bool {
         self.changes.iter().any(|(it, _)| it.words == change.words)
     }
@@ -81,7 +82,8 @@ impl Report {
         out(&format!("{line}\n"))
     }
 
-    /// `last` is what is not as the file says in the end.
+    /// Prints the summary. `last` is the final plan, which lists the remaining differences from the
+    /// file.
     pub(super) fn finish(mut self, last: Plan) -> anyhow::Result<()> {
         if self.is_dry {
             for change in &last.changes {
@@ -94,8 +96,8 @@ impl Report {
         for Remark { what, reason } in &last.problems {
             self.say(&format!("! {what}: {reason}"))?;
         }
-        // What was asked for twice, because the first answer was lost or somebody else did the same, is done
-        // all the same.
+        // A failed change counts as done if the final plan no longer needs it. That happens when a
+        // request was repeated after a lost response, or when another client made the same change.
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_));
         let is_open = |change: &Change| last.changes.iter().any(|it| it.words == change.words);
         let mut changes = std::mem::take(&mut self.changes);

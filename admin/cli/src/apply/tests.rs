@@ -1,4 +1,4 @@
-//! Runs of `apply` against a cluster that is a few lists: it does what the requests say.
+//! Tests `apply` against a fake cluster that executes the requests on in-memory lists.
 
 use holdfast_admin_api::buckets::{BucketChange, BucketView};
 use holdfast_admin_api::drives::{AddDrive, DriveView, SetDriveClass};
@@ -53,17 +53,18 @@ const PRUNE: Allowed = Allowed {
     ..PLAIN
 };
 
-/// Machines `n1`, `n2` and `n3` in zones `a`, `b` and `c`, with the folders `/d/1` and `/d/2`.
+/// A fake cluster with machines `n1`, `n2` and `n3` in zones `a`, `b` and `c`, each with the
+/// folders `/d/1` and `/d/2`.
 struct Lab(Cluster);
 
-/// What a run did, and what it left.
+/// The changes that a run made, and its final plan.
 struct Ran {
     done: Vec<String>,
     last: Plan,
 }
 
 impl Lab {
-    /// After the first start of a store.
+    /// Returns the state after the first start of a store.
     fn new() -> Self {
         let policies = vec![policy("default", "4+2")];
         Self(Cluster {
@@ -76,7 +77,8 @@ impl Lab {
         self.run_until(file, allowed, usize::MAX)
     }
 
-    /// A run that is cut after so many changes, before it can note anything.
+    /// Simulates a run that is interrupted after `cut` changes, before it updates the applied
+    /// record.
     fn run_until(&mut self, file: &str, allowed: Allowed, cut: usize) -> Ran {
         let file = ClusterFile::parse(file).unwrap();
         let mut done: Vec<String> = Vec::new();
@@ -224,7 +226,7 @@ impl Lab {
             .unwrap()
     }
 
-    /// All but what was applied last and how often a policy changed.
+    /// Returns the cluster's state without the applied record and the policy generations.
     fn state(&self) -> Value {
         let mut policies = self.0.policies.clone();
         policies.iter_mut().for_each(|it| it.generation = 0);
@@ -273,7 +275,7 @@ fn bucket(name: &str, policy: &str) -> BucketView {
     serde_json::from_value(bucket).unwrap()
 }
 
-/// What was left, each as `THING: REASON`.
+/// Returns the differences that were left unchanged, each as `ITEM: REASON`.
 fn left(ran: &Ran) -> Vec<String> {
     let left = ran.last.left.iter();
     left.map(|it| format!("{}: {}", it.what, it.reason))
@@ -467,7 +469,7 @@ fn a_node_in_another_zone_than_the_file_says_gets_no_drives() {
             .reason
             .starts_with("the node reports zone a, but the file says c")
     );
-    // It was given another zone, which the store learns when it asks again.
+    // The node's zone was changed. The store learns the new zone when it queries the node again.
     lab.node("n1").zone = "b".to_owned();
     let ran = lab.run("[[node]]\nname = \"n1\"\nzone = \"a\"", PLAIN);
     assert_eq!(ran.done.len(), 3, "{:?}", ran.done);
@@ -498,7 +500,7 @@ fn what_the_file_does_not_name_stays_unless_it_is_pruned() {
             "policy unused: it was created by hand (override with --yes)",
         ]
     );
-    // Back in the file, it is new again.
+    // A pruned item that returns to the file is treated as new.
     assert_eq!(lab.run(&three, PLAIN).done.len(), 3);
 
     let all = Allowed {
@@ -525,7 +527,7 @@ fn a_bucket_is_confined_as_the_file_says() {
     assert!(lab.run(&confined, PLAIN).done.is_empty());
     assert!(lab.run(&file(""), YES).done.is_empty());
 
-    // What was confined by hand is not released unasked.
+    // A confinement that was set by hand is not lifted without `--yes`.
     lab.bucket("patients").regions.pop();
     let anywhere = file("regions = []");
     assert_eq!(lab.run(&anywhere, PLAIN).last.left.len(), 1);

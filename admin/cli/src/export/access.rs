@@ -67,7 +67,8 @@ impl Admin {
         Ok(())
     }
 
-    /// A key may lack the rights for roles and providers, and its export must still work.
+    /// Returns whether the access key may list entities of this kind, and warns if not. The export
+    /// must work without the rights for roles and providers.
     async fn can_list(&self, kind: EntityKind, account: &str) -> anyhow::Result<bool> {
         let list = api::ListIamEntities::new(kind).account(Some(account));
         let response = self.client.send(list.request()).await?;
@@ -114,7 +115,8 @@ fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
         .with("ca", it.ca)
 }
 
-/// An ARN holds the account's id, which differs in another store.
+/// Returns the policy's name. The ARN is not exported because it contains the account's id, which
+/// differs in another store.
 fn policy_name(arn: &str) -> &str {
     match builtin::find(arn) {
         Some(found) => found.short_name.unwrap_or(found.name),

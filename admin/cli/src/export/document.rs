@@ -1,4 +1,5 @@
-//! A cluster file under construction. The `toml` crate quotes every value, so no name can become syntax.
+//! Builds the text of a cluster file. The `toml` crate quotes every value, so a name can't inject
+//! TOML syntax.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +33,7 @@ impl Document {
         self.0.push(entry);
     }
 
-    /// The same structure as JSON: a list of entries for each section.
+    /// Returns the document as JSON, with a list of entries for each section.
     pub(super) fn json(&self) -> serde_json::Result<String> {
         let mut sections = BTreeMap::<_, Vec<BTreeMap<_, _>>>::new();
         for entry in &self.0 {
@@ -90,13 +91,13 @@ impl Entry {
     }
 }
 
-/// `None` if there are no items.
+/// Returns the items as an array, or `None` if there are none.
 pub(super) fn list(items: impl IntoIterator<Item = impl Into<Value>>) -> Option<Value> {
     let items: Vec<Value> = items.into_iter().map(Into::into).collect();
     (!items.is_empty()).then_some(Value::Array(items))
 }
 
-/// An inline table of the fields that are not `None`.
+/// Returns an inline table of the fields that are not `None`.
 pub(super) fn table<const N: usize>(fields: [(&str, Option<Value>); N]) -> Value {
     let given = fields
         .into_iter()
@@ -120,7 +121,7 @@ pub(super) fn rate_limit(limit: RateLimitView) -> Option<Value> {
     (limit != RateLimitView::default()).then(|| table(fields))
 }
 
-/// Exact, because a rounded size would be a change.
+/// Formats a size exactly, because applying a rounded size would change the setting.
 pub(super) fn size(bytes: u64) -> Value {
     const UNITS: [(&str, u64); 8] = [
         ("TiB", 1 << 40),
@@ -139,7 +140,7 @@ pub(super) fn duration(seconds: u64) -> Value {
     with_unit(seconds, &[("h", 3600), ("m", 60), ("s", 1)])
 }
 
-/// Uses the first unit that divides the number.
+/// Formats `number` with the first unit that divides it evenly.
 fn with_unit(number: u64, units: &[(&str, u64)]) -> Value {
     let exact = units
         .iter()
@@ -150,7 +151,7 @@ fn with_unit(number: u64, units: &[(&str, u64)]) -> Value {
     )
 }
 
-/// TOML's integers are signed.
+/// Converts a count. TOML's integers are signed, so a larger number becomes a string.
 fn count(number: u64) -> Value {
     i64::try_from(number).map_or_else(|_| number.to_string().into(), Value::from)
 }

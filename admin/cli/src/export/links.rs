@@ -7,7 +7,7 @@ use super::document::{Document, Entry, size};
 use crate::Admin;
 
 impl Admin {
-    /// An export must still work with a key or a server that has no such action.
+    /// Exports the links. If the access key may not list them, only warns.
     pub(super) async fn export_links(&self, file: &mut Document) -> anyhow::Result<()> {
         let response = self.client.send(api::ListLinks).await?;
         if response.is_forbidden() {

@@ -1,4 +1,4 @@
-//! Reads policy documents as editors and shells save them.
+//! Reads policy documents in the encodings that editors and shells produce.
 
 use std::io::Read;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, bail};
 use holdfast_identity::{AccessPolicy, PolicyKind};
 
-/// Far above the size of any policy, also in UTF-16.
+/// Maximum size of a policy file. Any policy is far smaller, even in UTF-16.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Reads and validates the policy of a user, a group or a key. `-` is standard input.
@@ -20,7 +20,7 @@ pub(super) fn read_document(file: &Path, kind: PolicyKind) -> anyhow::Result<Str
     Ok(text)
 }
 
-/// The text of a file in UTF-8 or UTF-16, without a byte order mark.
+/// Reads a UTF-8 or UTF-16 file, and strips the byte order mark.
 pub(crate) fn read_text(file: &Path) -> anyhow::Result<String> {
     let (name, mut bytes) = (file.display(), Vec::new());
     let mut read = |source: &mut dyn Read| source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes);
@@ -39,7 +39,8 @@ pub(crate) fn read_text(file: &Path) -> anyhow::Result<String> {
     }
 }
 
-/// JSON begins with an ASCII character, so UTF-16 can be recognized without a byte order mark too.
+/// Decodes UTF-8 or UTF-16. JSON begins with an ASCII character, so UTF-16 is recognized even
+/// without a byte order mark.
 pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit));

@@ -1,4 +1,5 @@
-//! `holdfast admin iam explain`: why an S3 request would be allowed or denied, or why a past one was.
+//! `holdfast admin iam explain`: shows why an S3 request would be allowed or denied, or why a past
+//! request was.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -92,7 +93,7 @@ impl Admin {
     }
 }
 
-/// The decisions as they were made then, whatever the policies say now.
+/// Formats the decisions recorded for a past request, regardless of the current policies.
 fn past(event: &AuditEvent) -> String {
     let mut lines = Vec::from_iter(
         event
@@ -129,7 +130,7 @@ const fn word(is_allowed: bool) -> &'static str {
     if is_allowed { "allowed" } else { "denied" }
 }
 
-/// Also accepts an ARN, and `BUCKET/KEY` alone.
+/// Splits `s3://BUCKET/KEY`, an ARN or a bare `BUCKET/KEY` into bucket and key.
 fn bucket_and_key(resource: &str) -> (Option<&str>, Option<&str>) {
     let path = resource
         .strip_prefix("s3://")

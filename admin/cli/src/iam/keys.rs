@@ -113,7 +113,7 @@ pub(crate) fn expiry(text: &str) -> Result<u64, String> {
 }
 
 fn expiry_seconds(text: &str, now_seconds: u64) -> Option<u64> {
-    // A bare number could be days as well as seconds.
+    // A bare number is refused, because it could mean days or seconds.
     if text.parse::<u64>().is_err()
         && let Ok(seconds) = crate::units::seconds(text)
     {

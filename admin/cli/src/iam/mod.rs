@@ -160,7 +160,7 @@ enum IamPolicyCommand {
     Delete { policy: String },
 }
 
-/// What a command about entities comes down to.
+/// The API operation that an entity command translates to.
 enum Task {
     List(EntityKind),
     Show(EntityKind, String),
@@ -305,7 +305,7 @@ impl Admin {
         Ok(())
     }
 
-    /// All pages, as one list.
+    /// Fetches all pages of entities as one list.
     pub(super) async fn all_entities(
         &self,
         kind: EntityKind,

@@ -54,7 +54,8 @@ impl Admin {
     }
 }
 
-/// Keys may contain a star, so such a prefix is neither refused nor widened.
+/// Returns a warning if `prefix` contains `*`. Object keys may contain a star, so the prefix is
+/// accepted and matched literally.
 pub(crate) fn star_warning(prefix: &str) -> Option<String> {
     prefix.contains('*').then(|| {
         format!(
@@ -63,7 +64,7 @@ pub(crate) fn star_warning(prefix: &str) -> Option<String> {
     })
 }
 
-/// An unset shell variable must not publish the whole bucket.
+/// Refuses an empty prefix, so that an unset shell variable can't publish the whole bucket.
 fn prefix(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("the prefix is empty; for the whole bucket, leave --prefix out"),

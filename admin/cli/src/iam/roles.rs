@@ -218,7 +218,7 @@ impl ProviderArgs {
     }
 }
 
-/// The server checks the range.
+/// Parses a session duration. The server checks the range.
 fn session_seconds(text: &str) -> Result<u32, String> {
     Ok(u32::try_from(units::seconds(text)?).unwrap_or(u32::MAX))
 }

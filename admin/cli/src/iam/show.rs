@@ -1,4 +1,4 @@
-//! Formats accounts, users, groups, roles, providers, policies and keys for people.
+//! Formats accounts, users, groups, roles, providers, policies and keys as text.
 
 use std::fmt::Write as _;
 
@@ -64,7 +64,8 @@ pub(super) fn entities(kind: EntityKind, view: &EntitiesView) -> String {
     format!("{table}\n")
 }
 
-/// Of a policy only the document is printed, so that it can be saved, edited and put back.
+/// Formats one entity. For a policy, prints only the document, so that it can be saved, edited and
+/// uploaded again.
 pub(super) fn entity(kind: EntityKind, it: &EntityView) -> String {
     if let Some(document) = &it.document {
         return format!("{}\n", document.trim_end());

@@ -1,10 +1,14 @@
-//! Creates the entries of a MinIO export through the admin API: policies, then groups, then each user with its keys.
+//! Creates the entries of a MinIO export through the admin API: policies, then groups, then each
+//! user with its keys.
 //!
-//! A key is created only after all policies and groups of its user, so neither a refusal nor an interruption leaves
-//! a key without a Deny. Nothing is replaced or deleted. An existing entry is completed only if it has nothing that the
-//! export lacks: otherwise it may be another person's, and the two would get each other's rights. The rights of
-//! a user with keys and of a group with members never change, because they could not change in one step. Only a
-//! revocation is taken over: an imported key that no longer works in MinIO is disabled, before anything else.
+//! A key is created only after all policies and groups of its user, so neither a refusal nor an
+//! interruption leaves a key without a Deny. Nothing is replaced or deleted. An existing entry is
+//! completed only if it has nothing that the export lacks. Otherwise it may belong to another
+//! person, and the two would get each other's rights.
+//!
+//! The rights of a user with keys or of a group with members are never changed, because the change
+//! would not be atomic. Revocations are the exception: the first step disables each imported key
+//! that no longer works in MinIO.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,14 +32,15 @@ use super::report::{Remark, Report};
 use crate::Admin;
 use crate::progress::{Position, Progress};
 
-/// A user can have only two keys without a policy, and MinIO's users often have more service accounts.
+/// An allow-all policy for keys that have no policy. A user can have only two keys without a
+/// policy, and MinIO's users often have more service accounts.
 const UNLIMITED: &str =
     r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
 /// The start of each imported key's description.
 pub(super) const ORIGIN: &str = "from MinIO";
 const DIFFERS: &str = "it differs from the export, and stays in effect here as it is. Change it with `holdfast admin iam`, or delete it and import again";
 
-/// Marks an error that is not about one entry.
+/// Marks an error that stops the whole import rather than skipping one entry.
 #[derive(Debug, thiserror::Error)]
 #[error("the import was interrupted; run the command again to continue")]
 struct Interrupted;
@@ -45,7 +50,7 @@ struct Importer<'a> {
     account: Option<&'a str>,
     /// The store's entities before the import, by [`entry`].
     existing: BTreeMap<String, EntityView>,
-    /// The name here of each imported policy, by its name in MinIO.
+    /// The name of each imported policy in this store, by its name in MinIO.
     policies: BTreeMap<&'a str, String>,
     skipped: BTreeSet<String>,
     /// The keys that this run has disabled, or would disable.
@@ -89,7 +94,7 @@ pub(super) async fn import(
 
 enum Outcome {
     Imported,
-    /// It grants nothing, for this reason.
+    /// The entry grants no rights, for the given reason.
     Unneeded(&'static str),
 }
 
@@ -124,7 +129,8 @@ impl<'a> Importer<'a> {
         else {
             return Ok(Outcome::Unneeded("it has no S3 rights"));
         };
-        // The prefix keeps it apart from the built-in policies: `read-only` may list, and `readonly` may not.
+        // The prefix avoids confusion with the built-in policies: `read-only` may list, but MinIO's
+        // `readonly` may not.
         let name = format!("minio-{}", valid_name(source));
         match self.existing.get(&entry("policy", &name)) {
             Some(found) => ensure!(found.document == Some(document), "as {name}, {DIFFERS}"),
@@ -151,7 +157,7 @@ impl<'a> Importer<'a> {
             self.imported_policies(&group.policies)?
         };
         let name = valid_name(source);
-        // Removed, so that a second group whose name becomes the same is refused.
+        // Remove the entry, so that a second group that maps to the same name is refused.
         let found = self.existing.remove(&entry("group", &name));
         let is_member = |user| group.members.as_ref().is_some_and(|it| it.contains(user));
         match &found {
@@ -177,7 +183,7 @@ impl<'a> Importer<'a> {
     }
 
     async fn user(&mut self, name: &str, user: &User) -> anyhow::Result<Outcome> {
-        // Not renamed, because policies use it as `${aws:username}`.
+        // A user is never renamed, because policies refer to the name as `${aws:username}`.
         ensure!(
             valid_name(name) == name && name.len() <= 64,
             "a user's name is up to 64 of A-Z, a-z, 0-9 and +=,.@_-. Create it under another name"
@@ -232,7 +238,7 @@ impl<'a> Importer<'a> {
             .iter_mut()
             .filter(|it| self.disabled.contains(&it.access_key))
         {
-            // A dry run has not changed it.
+            // A dry run has not actually disabled the key.
             "disabled".clone_into(&mut key.state);
         }
         Ok((found, keys))
@@ -250,7 +256,8 @@ impl<'a> Importer<'a> {
             .keys)
     }
 
-    /// Disables the keys that an earlier run imported, and that MinIO has disabled, deleted or let expire since.
+    /// Disables the keys that an earlier run imported and that have since been disabled, deleted or
+    /// expired in MinIO.
     async fn disable_revoked_keys(&mut self, export: &Export) -> anyhow::Result<()> {
         let names = self
             .existing
@@ -333,7 +340,8 @@ impl<'a> Importer<'a> {
         Ok(Outcome::Imported)
     }
 
-    /// The names here of these policies. As in MinIO, a policy that does not exist has no effect.
+    /// Maps MinIO's policy names to the names in this store. As in MinIO, a policy that does not
+    /// exist has no effect.
     fn imported_policies(&self, sources: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
         self.require("policy", sources)?;
         let names: BTreeSet<String> = sources
@@ -417,7 +425,7 @@ impl<'a> Importer<'a> {
         self.report.notes.push(Remark { entry, text });
     }
 
-    /// Fails only if the import was interrupted.
+    /// Adds the outcome of one entry to the report. Fails only if the import was interrupted.
     fn record(&mut self, entry: String, outcome: anyhow::Result<Outcome>) -> anyhow::Result<()> {
         match outcome {
             Ok(Outcome::Imported) => self.report.imported.push(entry),
@@ -448,7 +456,7 @@ fn valid_name(name: &str) -> String {
     )
 }
 
-/// MinIO writes "never" as the start of 1970 or of the year 1.
+/// Parses a key's expiration. MinIO writes "never" as the start of 1970 or of the year 1.
 fn expiry(key: &Key) -> anyhow::Result<Option<OffsetDateTime>> {
     let parsed = key
         .expiration

@@ -12,12 +12,13 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use zip::ZipArchive;
 
-/// Of one unpacked file: more than 100,000 service accounts with a policy each.
+/// Maximum size of one unpacked file. It fits more than 100,000 service accounts with a policy
+/// each.
 const MAX_FILE_BYTES: u64 = 256 << 20;
 /// The policy that stands for the rights of MinIO's root user.
 const ROOT_POLICY: &str = "root-user";
 
-/// Opens MinIO's users and encrypted objects.
+/// The environment variable with the key that decrypts MinIO's users and encrypted objects.
 pub(super) const KMS_VARIABLE: &str = "MINIO_KMS_SECRET_KEY";
 
 /// Returns the text of an export's file, such as `users.json`.
@@ -28,7 +29,8 @@ pub(super) struct Export {
     pub(super) policies: BTreeMap<String, Value>,
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) users: BTreeMap<String, User>,
-    /// The parents of service accounts and the holders of policies that are no built-in user or group.
+    /// Parents of service accounts and holders of policies that are not built-in users or groups of
+    /// MinIO.
     pub(super) external: BTreeSet<String>,
 }
 
@@ -45,7 +47,7 @@ pub(super) struct User {
     pub(super) is_disabled: bool,
     pub(super) policies: BTreeSet<String>,
     pub(super) groups: BTreeSet<String>,
-    /// Its own key, which has its name, and its service accounts.
+    /// The user's own key, whose id is the user's name, and the user's service accounts.
     pub(super) keys: BTreeMap<String, Key>,
 }
 
@@ -59,14 +61,14 @@ pub(super) struct Key {
     pub(super) parent: Option<String>,
     pub(super) name: Option<String>,
     pub(super) description: Option<String>,
-    /// In RFC 3339.
+    /// The expiration time in RFC 3339 format.
     pub(super) expiration: Option<String>,
     session_policy: Option<Value>,
 }
 
 #[derive(Deserialize)]
 struct Mapping {
-    /// Names, separated by commas.
+    /// Comma-separated policy names.
     policy: String,
 }
 
@@ -103,7 +105,8 @@ impl Export {
             .context("can't read MinIO's users")
     }
 
-    /// Keeps the root user only if it has service accounts.
+    /// Gives the root user all rights if it has service accounts, and otherwise removes it from the
+    /// export.
     pub(super) fn grant_root_rights_if_used(&mut self, name: Option<&str>) -> anyhow::Result<()> {
         match name.and_then(|it| Some((it, self.users.get(it)?))) {
             Some((name, user)) if user.keys.is_empty() => drop(self.users.remove(name)),
@@ -145,7 +148,8 @@ impl Export {
             for member in group.members.iter().flatten() {
                 if let Some(user) = users.get_mut(member) {
                     user.groups.insert(name.clone());
-                    // MinIO then refuses the user's own policies too.
+                    // MinIO denies all requests of a member of a disabled group, even those that
+                    // the user's own policies allow.
                     user.is_disabled |= group.is_disabled();
                 }
             }
@@ -192,7 +196,8 @@ impl Key {
         !matches!(self.status.as_str(), "enabled" | "on")
     }
 
-    /// `None` if it has all rights of its user. MinIO also writes that as a policy without a version and statements.
+    /// Returns the key's own policy, or `None` if the key has all rights of its user. MinIO also
+    /// writes that case as a policy without a version and statements.
     pub(super) fn policy(&self) -> Option<&Value> {
         let is_blank = |it: &Value| it["Version"] == "" && it["Statement"].is_null();
         self.session_policy.as_ref().filter(|it| !is_blank(it))
@@ -219,12 +224,13 @@ fn unpack(zip: &mut ZipArchive<File>, name: &str) -> anyhow::Result<String> {
     crate::iam::document::decode(&bytes).with_context(|| format!("{path} is not text"))
 }
 
-/// Every file is required: without the groups or a mapping, a user could lose a Deny.
+/// Parses one file of the export. Every file is required, because a user could lose a Deny if the
+/// groups or a mapping were missing.
 fn entries<T: DeserializeOwned>(
     files: Files<'_>,
     name: &str,
 ) -> anyhow::Result<BTreeMap<String, T>> {
-    // The parser's own message can quote a secret.
+    // The parser's own message is dropped, because it can quote a secret.
     let parsed: Option<_> = serde_json::from_str(&files(name)?).map_err(|it| {
         anyhow!(
             "iam-assets/{name} has unexpected JSON at line {}, column {}",

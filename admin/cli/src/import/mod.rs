@@ -1,4 +1,5 @@
-//! `holdfast admin import`: takes over the buckets of another store, and the users, groups, policies and keys of a MinIO.
+//! `holdfast admin import`: imports the buckets of another store, and the users, groups, policies
+//! and keys of a MinIO server.
 
 mod iam;
 mod minio_export;

@@ -1,4 +1,5 @@
-//! `holdfast admin import release`: deletes the files of a stopped MinIO after their verification.
+//! `holdfast admin import release`: deletes the files of a stopped MinIO after they have been
+//! verified.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +93,7 @@ fn is_from(import: &ImportView, link: &LinkView) -> bool {
     import.link.as_ref() == Some(&link.name) || import.source_url.as_ref() == Some(&link.url)
 }
 
-/// Nothing without `lines`.
+/// Formats `lines` under `heading`. Returns an empty string if there are no lines.
 fn list(heading: &str, lines: &[String]) -> String {
     let items: String = lines
         .iter()

@@ -1,10 +1,10 @@
-//! The result of an import. It holds no secret.
+//! The report of an IAM import. It contains no secret.
 
 use std::fmt::Write as _;
 
 use serde::Serialize;
 
-/// Entries are named like `user ann`.
+/// The result of an IAM import. Entries are named like `user ann`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     pub(super) dry_run: bool,
@@ -14,7 +14,7 @@ pub(super) struct Report {
     pub(super) changes: u64,
     /// Parts of entries that were left out.
     pub(super) notes: Vec<Remark>,
-    /// Entries that need the operator.
+    /// Entries that were skipped and need the operator's attention.
     pub(super) skipped: Vec<Remark>,
 }
 

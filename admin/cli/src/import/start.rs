@@ -191,7 +191,7 @@ impl Admin {
     }
 }
 
-/// `minio.example.com-9000`.
+/// Derives a link name such as `minio.example.com-9000` from a URL.
 fn link_name(url: &str) -> String {
     let host = url
         .rsplit(['/', '@'])

@@ -1,4 +1,5 @@
-//! The steps of an import after its start. The server does the work: these commands order it and wait.
+//! The steps of an import after its start. The server does the work, and these commands request
+//! each step and wait for it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,12 +22,13 @@ use crate::snapshots::text::printable;
 use crate::{Admin, done};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
-/// The keys of one request. Escaped as JSON, they stay below the limit of a body.
+/// Maximum total length of the object keys in one request. Even with JSON escapes they stay below
+/// the body limit.
 const KEY_BYTES_AT_ONCE: usize = 8 << 10;
 const LATE_WRITES_SHOWN: usize = 50;
 
 impl Admin {
-    /// Those of these buckets, or all.
+    /// Returns the imports of `buckets`, or all imports if `buckets` is empty.
     pub(super) async fn imports_of(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
         let mut view = self
             .poll(|| api::ListImports.request())
@@ -49,7 +51,7 @@ impl Admin {
         }
     }
 
-    /// The named buckets, or with `--all` those whose import `is_meant` selects.
+    /// Returns the named buckets, or with `--all` the buckets whose import satisfies `is_meant`.
     async fn chosen(
         &self,
         buckets: Buckets,
@@ -105,7 +107,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Fails unless all buckets reach the phase `goal`.
+    /// Sends `order` to the imports and waits for them. Fails unless all buckets reach the phase
+    /// `goal`.
     pub(super) async fn advance_imports(
         &self,
         buckets: Buckets,
@@ -151,7 +154,8 @@ impl Admin {
         Ok(())
     }
 
-    /// A source may have buckets that were created after the start.
+    /// Warns about source buckets that have no import, such as those created after the import
+    /// started.
     async fn warn_of_other_buckets(&self) -> anyhow::Result<()> {
         let imports = self.imports_of(&[]).await?.imports;
         for link in BTreeSet::from_iter(imports.iter().filter_map(|it| it.link.as_ref())) {
@@ -202,7 +206,8 @@ impl Admin {
         )
     }
 
-    /// A job that was never switched still writes to the source, and the next step turns the source off.
+    /// Reports late writes at the source. A client that was never switched over still writes there,
+    /// and the next step turns the source off.
     async fn report_late_writes(&self, import: &ImportView, yes: bool) -> anyhow::Result<()> {
         let (bucket, step) = (&import.bucket, "checking the source");
         let progress = Progress::start(self.json, step);
@@ -246,7 +251,7 @@ impl Admin {
         Ok(())
     }
 
-    /// A mirror's list of failed keys ends with the mirror.
+    /// Reports the keys that a mirror failed to send, because that list is deleted with the mirror.
     async fn report_failed_keys(&self, buckets: &[String], yes: bool) -> anyhow::Result<()> {
         for route in self.fetch(api::GetLinkStatus::new()).await?.routes {
             if route.is_mirror
@@ -295,7 +300,8 @@ impl Admin {
                 if std::mem::replace(&mut has_compared, true) {
                     break;
                 }
-                // The source may have lost objects that it once had, and the copies here are about to be given up.
+                // Compare with the source first. It may have lost objects, and the copies in this
+                // store are about to be abandoned.
                 for name in &buckets {
                     self.fetch(api::CompareLinks::new(name)).await?;
                 }
@@ -332,7 +338,7 @@ impl Admin {
                 .await
             {
                 Ok(_) => ordered.push(bucket.clone()),
-                // A bucket that the source has lost must not hold up the others.
+                // A bucket that no longer exists at the source must not block the others.
                 Err(error) if buckets.len() > 1 && matches!(order, ImportOrder::Sync { .. }) => {
                     let context = format!(
                         "can't sync bucket {bucket}; `holdfast admin status` shows the next step"

@@ -1,4 +1,4 @@
-//! The users of MinIO's volume, for the start of `holdfast server`.
+//! Imports the users from MinIO's data folders when `holdfast server` starts.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,9 +20,12 @@ use crate::Admin;
 use crate::snapshots::text::printable;
 
 impl Admin {
-    /// Imports the identities. If MinIO `has_run` since, it instead disables the keys that MinIO has changed or deleted.
-    /// `key_rights` remembers each key's rights for that. Returns a line for each entry that needs the operator, and the
-    /// number of changes that an import makes.
+    /// Imports the identities. If MinIO has run since the import (`has_run`), instead disables the
+    /// keys that MinIO has changed or deleted. `key_rights` keeps a hash of each key's rights for
+    /// that comparison.
+    ///
+    /// Returns a line for each entry that needs the operator's attention, and the number of changes
+    /// that an import makes.
     pub async fn import_identities(
         &self,
         volume: &Volume,
@@ -101,7 +104,8 @@ fn keys(export: &Export) -> impl Iterator<Item = (&String, (&User, &Key))> {
     users.flat_map(|user| user.keys.iter().map(move |(id, key)| (id, (user, key))))
 }
 
-/// A digest of everything but the secret that decides a key's requests. The rewrite sorts the lists that MinIO shuffles.
+/// Returns a hash of everything, except the secret, that determines a key's rights. The policies
+/// are translated first, which sorts the lists that MinIO reorders.
 fn rights(export: &Export, user: &User, key: &Key) -> String {
     let sorted = |policy: &Value| {
         translate(policy, PolicyKind::Identity, usize::MAX)

@@ -1,4 +1,4 @@
-//! The names of servers, in the file and the variables of MinIO's client.
+//! Server aliases, from the configuration file and the environment variables of MinIO's client.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ impl Target {
         self.client.request(method, &self.bucket, key)
     }
 
-    /// Its key as a folder: empty, or with a final slash.
+    /// Returns the key as a folder prefix: empty, or with a trailing slash.
     pub(super) fn folder(&self) -> String {
         match self.key.is_empty() || self.key.ends_with('/') {
             true => self.key.clone(),
@@ -101,7 +101,8 @@ impl Aliases {
         })
     }
 
-    /// Scripts repeat this until the server is up.
+    /// Tests the connection, then saves the alias. Scripts rely on the test, and repeat the command
+    /// until the server is up.
     pub(super) async fn set(
         &mut self,
         alias: &str,
@@ -136,7 +137,7 @@ impl Aliases {
         lines.map(|it| it + "\n").collect()
     }
 
-    /// `None` if the text does not begin with an alias.
+    /// Resolves `ALIAS/BUCKET/KEY`. Returns `None` if the text does not begin with an alias.
     pub(super) fn find(&self, text: &str) -> anyhow::Result<Option<Target>> {
         let mut names = text.splitn(3, '/');
         let [alias, bucket, key] = [(); 3].map(|()| names.next().unwrap_or_default().to_owned());

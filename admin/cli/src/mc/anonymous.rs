@@ -1,10 +1,11 @@
-//! The bucket policies of `mc anonymous set`, which Bitnami's `MINIO_DEFAULT_BUCKETS` names too.
+//! The bucket policies of `mc anonymous set`. Bitnami's `MINIO_DEFAULT_BUCKETS` uses the same
+//! names.
 
 use anyhow::bail;
 use holdfast_identity::arn;
 use serde_json::{Value, json};
 
-/// The policy that gives everyone `access` to a bucket. `None` for a private one.
+/// Returns the policy that gives everyone `access` to a bucket, or `None` for a private bucket.
 pub fn bucket_policy(name: &str, access: &str) -> anyhow::Result<Option<String>> {
     let statements = statements(name, "", access)?;
     Ok((!statements.is_empty()).then(|| document(&statements)))
@@ -14,7 +15,7 @@ pub(super) fn document(statements: &[Value]) -> String {
     json!({"Version": "2012-10-17", "Statement": statements}).to_string()
 }
 
-/// The statements for the keys that begin with `prefix`.
+/// Returns the statements that give everyone `access` to the keys that begin with `prefix`.
 pub(super) fn statements(name: &str, prefix: &str, access: &str) -> anyhow::Result<Vec<Value>> {
     let rights: &[Rights] = match access {
         "" | "none" | "private" => return Ok(Vec::new()),
@@ -48,7 +49,8 @@ pub(super) fn statements(name: &str, prefix: &str, access: &str) -> anyhow::Resu
         .collect())
 }
 
-/// Equivalent statements with one resource and one prefix each: MinIO's `mc` merges those of several prefixes.
+/// Splits public statements so that each has one resource and one prefix. MinIO's `mc` merges the
+/// statements of several prefixes.
 pub(super) fn split(statements: Vec<Value>) -> Vec<Value> {
     let split_at = |statements: Vec<Value>, path: &str| {
         let mut all = Vec::new();
@@ -81,7 +83,7 @@ fn is_public(statement: &Value) -> bool {
         && (statement["Principal"] == "*" || is_only(&statement["Principal"]["AWS"], "*"))
 }
 
-/// Whether [`statements`] or MinIO's `mc` could have written this one for the prefix.
+/// Returns whether [`statements`] or MinIO's `mc` could have written `statement` for `prefix`.
 pub(super) fn is_for(statement: &Value, name: &str, prefix: &str) -> bool {
     let (resource, condition) = (&statement["Resource"], &statement["Condition"]);
     let is_listing = match prefix {

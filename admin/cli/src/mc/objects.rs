@@ -22,7 +22,7 @@ enum Place {
     Object(Target),
 }
 
-/// The pages of a listing.
+/// Streams the pages of a listing.
 fn pages<'a>(
     target: &'a Target,
     prefix: &'a str,
@@ -161,7 +161,8 @@ pub(super) async fn copy(
         is_recursive || sources.len() > 1 || last.ends_with('/') || to.is_folder().await?;
     for text in sources {
         let (from, name) = (place(text)?, text.rsplit('/').next().unwrap_or_default());
-        // Otherwise a mistyped alias would be a folder, and the script would succeed.
+        // Otherwise a mistyped alias would be taken for a local folder, and the script would
+        // succeed.
         ensure!(
             matches!(from, Place::Object(_)) || matches!(to, Place::Object(_)),
             "neither {text} nor {last} begins with an alias: define one with `mc alias set NAME URL KEY SECRET`"
@@ -192,7 +193,7 @@ impl Place {
         match self {
             Self::File(path) => Ok(path.is_dir()),
             Self::Object(it) if it.bucket.is_empty() => bail!("name a bucket, as in ALIAS/BUCKET"),
-            // A key that may only write can't find out.
+            // A write-only access key can't check this, so an error counts as "not a folder".
             Self::Object(it) => Ok(it.key == it.folder()
                 || !is_object(it).await.unwrap_or(true) && has_objects(it).await.unwrap_or(false)),
         }
@@ -219,7 +220,7 @@ impl Place {
         })
     }
 
-    /// The files or objects in a folder, at any depth.
+    /// Lists the files or objects in a folder, recursively.
     async fn names_below(&self) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         match self {
@@ -237,7 +238,8 @@ impl Place {
         Ok(names)
     }
 
-    /// Its length, its content headers and user metadata, and its bytes.
+    /// Opens the file or object. Returns its length, its content headers and user metadata, and its
+    /// body.
     async fn open(&self) -> anyhow::Result<(u64, Vec<(String, String)>, Body)> {
         match self {
             Self::File(path) => {

@@ -1,4 +1,5 @@
-//! The values of a bucket's history settings. In each, the outer `Option` says whether the file has the key.
+//! Parses a bucket's history settings. In each value, the outer `Option` says whether the file has
+//! the key.
 
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_types::Region;
@@ -17,7 +18,7 @@ impl BucketEntry {
             || self.snapshot_schedules.is_some()
     }
 
-    /// `current` with the settings that the file has.
+    /// Returns `current`, overridden by the settings that the file has.
     pub(in crate::apply) fn history(&self, current: &HistorySettingsView) -> HistorySettingsView {
         let schedules = self.snapshot_schedules.as_ref();
         HistorySettingsView {
@@ -52,7 +53,7 @@ pub(super) fn max_size<'de, D: Deserializer<'de>>(
     Ok(Some(OrOff(Some(size))))
 }
 
-/// Sorted as the admin API reports them.
+/// Parses the snapshot schedules, and sorts them in the order that the admin API reports.
 pub(super) fn schedules<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<ScheduleView>>, D::Error> {

@@ -1,4 +1,5 @@
-//! The parts of a cluster file about access: accounts, users, groups and policies. It never holds a secret.
+//! The access sections of a cluster file: accounts, users, groups and policies. The file never
+//! contains a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,7 +17,7 @@ use super::{ClusterFile, at};
 use crate::iam::document::read_text;
 use crate::invalid::Invalid;
 
-/// The kind of an OpenID Connect provider, whose name is its issuer.
+/// The entity kind of an OpenID Connect provider. A provider's name is its issuer.
 const PROVIDER: &str = "oidc-provider";
 
 /// `[[account]]`.
@@ -30,7 +31,8 @@ pub(in crate::apply) struct AccountEntry {
     pub(in crate::apply) rate_limit: Option<RateLimitView>,
 }
 
-/// `[[user]]` or `[[group]]`. A list that is given is complete; one that is left out stays as it is.
+/// `[[user]]` or `[[group]]`. A given list replaces the current list, and an omitted list is left
+/// unchanged.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::apply) struct HolderEntry {
@@ -41,7 +43,7 @@ pub(in crate::apply) struct HolderEntry {
     /// Only for users.
     pub(in crate::apply) keys: Option<Vec<super::KeyEntry>>,
     pub(in crate::apply) policies: Option<Vec<String>>,
-    /// Documents by name.
+    /// Inline policy documents by name.
     pub(in crate::apply) inline: Option<BTreeMap<String, String>>,
 }
 
@@ -55,12 +57,13 @@ pub(in crate::apply) struct IamPolicyEntry {
 }
 
 impl ClusterFile {
-    /// Whether it names an account, a user, a group, a role, a provider or an IAM policy.
+    /// Returns whether the file names an account, a user, a group, a role, a provider or an IAM
+    /// policy.
     pub(in crate::apply) fn has_iam(&self) -> bool {
         self.iam_names().next().is_some()
     }
 
-    /// The kind, the account and the name of each entry.
+    /// Returns the kind, the account and the name of each IAM entry.
     pub(in crate::apply) fn iam_names(
         &self,
     ) -> impl Iterator<Item = (&'static str, Option<&str>, &Spanned<String>)> {
@@ -184,7 +187,8 @@ impl ClusterFile {
     }
 }
 
-/// A text that begins with `{` is the document itself. Any other is a path, relative to `folder`.
+/// Loads and validates a policy. If `document` begins with `{`, it is the policy itself. Otherwise
+/// it is a path relative to `folder`, and is replaced by the file's contents.
 pub(super) fn load(
     title: &str,
     document: &mut String,
@@ -217,7 +221,8 @@ pub(super) fn load(
     Ok(policy)
 }
 
-/// The published prefixes of a bucket. The empty one stands for the whole bucket, and only `true` yields it.
+/// Parses the published prefixes of a bucket. The empty prefix stands for the whole bucket, and
+/// only `true` yields it.
 pub(super) fn public<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<BTreeSet<String>>, D::Error> {

@@ -1,4 +1,4 @@
-//! The access keys of a cluster file's users. Their secrets are in files of their own.
+//! The access keys of a cluster file's users. The secrets are read from separate files.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -47,7 +47,7 @@ impl KeyEntry {
 }
 
 impl ClusterFile {
-    /// Reads the files that keys name, relative to `folder`.
+    /// Reads the files that the key entries refer to, relative to `folder`.
     pub(super) fn load_keys(&mut self, folder: &Path) -> anyhow::Result<()> {
         let mut seen = BTreeSet::new();
         for user in &mut self.user {

@@ -1,4 +1,4 @@
-//! The links of a cluster file. Their secrets are in files of their own.
+//! The links of a cluster file. The secrets are read from separate files.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +22,7 @@ pub(in crate::apply) struct LinkEntry {
     secret_file: Option<PathBuf>,
     token_file: Option<PathBuf>,
     addressing: Option<Addressing>,
-    /// PEM text or a path; empty for the machine's certificates.
+    /// PEM text or a path. An empty string selects the system's certificates.
     ca: Option<String>,
     allow_private: Option<bool>,
     allow_loopback: Option<bool>,
@@ -47,7 +47,7 @@ impl LinkEntry {
         self.name.get_ref()
     }
 
-    /// In the form that the server stores.
+    /// Returns the link's settings in the form that the server stores.
     pub(in crate::apply) fn fields(&self) -> LinkFields {
         LinkFields {
             url: Some(self.url.trim().trim_end_matches('/').to_owned()),
@@ -80,7 +80,7 @@ impl LinkEntry {
 }
 
 impl ClusterFile {
-    /// Reads the files that links name, relative to `folder`.
+    /// Reads the files that the link entries refer to, relative to `folder`.
     pub(super) fn load_links(&mut self, folder: &Path) -> anyhow::Result<()> {
         for link in &mut self.link {
             link.load(folder)

@@ -1,4 +1,4 @@
-//! The sections of a cluster file about regions and the links between them.
+//! The sections of a cluster file for regions and the bandwidth limits between them.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ pub(in crate::apply) struct BandwidthEntry {
 }
 
 impl BandwidthEntry {
-    /// Source, destination and time window, which together identify a limit.
+    /// Returns the source, destination and time window, which together identify a limit.
     pub(in crate::apply) fn key(&self) -> [String; 3] {
         let all_day = || DailyWindow::ALL_DAY.to_string();
         let during = self.during.clone().unwrap_or_else(all_day);
@@ -49,7 +49,7 @@ impl BandwidthEntry {
 }
 
 impl ClusterFile {
-    /// Whether the plan needs the store's list of regions.
+    /// Returns whether the plan needs the store's list of regions.
     pub(in crate::apply) fn has_regions(&self) -> bool {
         !self.region.is_empty()
             || self.node.iter().any(|it| it.region.is_some())
@@ -57,7 +57,8 @@ impl ClusterFile {
             || self.policy.iter().any(|it| it.copies_on_demand.is_some())
     }
 
-    /// Whether the file is about bandwidth limits, so that `--prune` removes those that it omits.
+    /// Returns whether the file manages bandwidth limits. If so, `--prune` removes the limits that
+    /// the file omits.
     pub(in crate::apply) fn has_bandwidth(&self) -> bool {
         !self.region.is_empty() || !self.bandwidth_limit.is_empty()
     }

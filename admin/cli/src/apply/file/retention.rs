@@ -1,4 +1,4 @@
-//! The values of a bucket's versioning, object lock and lifecycle rules.
+//! Parses a bucket's versioning, object lock and lifecycle rules.
 
 use holdfast_admin_api::retention::{LifecycleRuleView, ObjectLockView, to_s3};
 use serde::de::Error as _;
@@ -11,12 +11,12 @@ impl BucketEntry {
         self.versioning.is_some() || self.object_lock.is_some() || self.lifecycle.is_some()
     }
 
-    /// An object lock implies it.
+    /// Returns the versioning setting. Object lock implies versioning.
     pub(in crate::apply) fn versioning(&self) -> Option<bool> {
         self.versioning.or(self.object_lock.flatten().map(|_| true))
     }
 
-    /// Why the server would refuse these settings, as far as the file shows.
+    /// Returns the reason why the server would refuse these settings, if the file alone shows one.
     pub(super) fn retention_problem(&self) -> Option<String> {
         if let Some(reason) = self.contradiction() {
             return Some(reason.to_owned());

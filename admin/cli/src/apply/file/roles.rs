@@ -1,4 +1,4 @@
-//! The parts of a cluster file about temporary credentials: roles and OpenID Connect providers.
+//! The sections of a cluster file for temporary credentials: roles and OpenID Connect providers.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::iam::document::read_text;
 use crate::invalid::Invalid;
 use crate::units;
 
-/// `[[role]]`. A setting that is left out stays as it is.
+/// `[[role]]`. An omitted setting is left unchanged.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::apply) struct RoleEntry {
@@ -28,13 +28,13 @@ pub(in crate::apply) struct RoleEntry {
     policies: Option<Vec<String>>,
     pub(super) inline: Option<BTreeMap<String, String>>,
     trust: Option<String>,
-    /// With `subjects` or `groups`, in place of `trust`.
+    /// An alternative to `trust`, used together with `subjects` or `groups`.
     issuer: Option<String>,
     #[serde(default)]
     subjects: Vec<String>,
     #[serde(default)]
     groups: Vec<String>,
-    /// That of the issuer's entry in the same file.
+    /// Copied from the issuer's `[[oidc_provider]]` entry in the same file.
     #[serde(skip)]
     groups_claim: Option<String>,
     description: Option<String>,
@@ -42,7 +42,7 @@ pub(in crate::apply) struct RoleEntry {
     max_session: Option<u32>,
 }
 
-/// `[[oidc_provider]]`. It has all settings of the provider.
+/// `[[oidc_provider]]`. The entry replaces all settings of the provider.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::apply) struct ProviderEntry {
@@ -68,7 +68,7 @@ pub(in crate::apply) struct ProviderEntry {
 }
 
 impl RoleEntry {
-    /// The part that it has in common with users and groups.
+    /// Returns the fields that a role has in common with users and groups.
     pub(in crate::apply) fn holder(&self) -> HolderEntry {
         HolderEntry {
             name: self.name.clone(),
@@ -154,8 +154,8 @@ impl ClusterFile {
         }
     }
 
-    /// Replaces the names of files with trust policies and certificates by their contents, and completes the roles
-    /// that name an issuer.
+    /// Replaces the file names of trust policies and certificates by the files' contents. A role
+    /// that names an issuer gets the `groups_claim` of that provider.
     pub(super) fn load_trust(&mut self, folder: &Path) -> anyhow::Result<()> {
         for role in &mut self.role {
             let name = role.issuer.as_deref().map(provider_name);

@@ -1,6 +1,7 @@
 //! Parsers for the values of a cluster file: sizes, durations, limits, rules and filters.
 //!
-//! Each returns the value in the form that the admin API reports, so that the two can be compared.
+//! Each parser returns the value in the form that the admin API reports, so that the two can be
+//! compared.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +26,7 @@ pub(super) fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(
     text.parse().map_err(D::Error::custom)
 }
 
-/// Parses the text as a `T`, and returns it as `T` prints itself.
+/// Parses the text as a `T`, and returns the canonical form that `T` displays.
 pub(super) fn canonical<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display> + fmt::Display>(
     deserializer: D,
 ) -> Result<Option<String>, D::Error> {
@@ -54,7 +55,7 @@ fn plain(folder: PathBuf) -> String {
     folder.display().to_string()
 }
 
-/// Reads a number, or a text with a unit.
+/// A visitor that accepts a number, or a string with a unit.
 pub(super) struct Quantity {
     pub(super) expected: &'static str,
     pub(super) parse: fn(&str) -> Result<u64, String>,
@@ -84,7 +85,7 @@ pub(super) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     deserializer.deserialize_any(size).map(Some)
 }
 
-/// Bytes a second.
+/// Parses a rate in bytes per second.
 pub(super) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     deserializer.deserialize_any(Quantity {
         expected: "a rate like \"100MiB\"",
@@ -92,7 +93,7 @@ pub(super) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D:
     })
 }
 
-/// Seconds; 0 means no objective.
+/// Parses a replication objective in seconds. 0 means no objective.
 pub(super) fn objective<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<u64>, D::Error> {
@@ -103,7 +104,7 @@ pub(super) fn objective<'de, D: Deserializer<'de>>(
     deserializer.deserialize_any(objective).map(Some)
 }
 
-/// A limit that is left out is removed.
+/// Parses a quota. An omitted limit is removed.
 pub(super) fn quota<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<QuotaView>, D::Error> {
@@ -121,7 +122,7 @@ pub(super) fn quota<'de, D: Deserializer<'de>>(
     Ok(Some(QuotaView { bytes, objects }))
 }
 
-/// A limit that is left out is removed.
+/// Parses a rate limit. An omitted limit is removed.
 pub(super) fn rate_limit<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<RateLimitView>, D::Error> {
@@ -174,7 +175,7 @@ pub(super) fn rules<'de, D: Deserializer<'de>>(
     Ok(Some(rules.collect()))
 }
 
-/// Each is written as for `--region-copy`.
+/// Parses a list of strings in the syntax of `--region-copy`.
 pub(super) fn region_copies<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<PolicyRegionView>>, D::Error> {
@@ -207,7 +208,7 @@ pub(super) fn copies_on_demand<'de, D: Deserializer<'de>>(
     Ok(Some(rules.collect()))
 }
 
-/// A number, or `"never"`.
+/// Parses a number, or `"never"`.
 fn reads<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
     let text = match toml::Value::deserialize(deserializer)? {
         toml::Value::String(text) => text,

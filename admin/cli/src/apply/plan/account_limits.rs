@@ -1,4 +1,4 @@
-//! The quotas and rate limits of accounts.
+//! Plans changes to the quotas and rate limits of accounts.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -43,7 +43,8 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
     }
 }
 
-/// `None` if the account does not exist yet, or the file gives it no limit.
+/// Returns the account's quota and rate limit settings, or `None` if the account does not exist yet
+/// or the file gives it no limit.
 fn settings(entry: &AccountEntry, cluster: &Cluster) -> Option<[Setting; 2]> {
     let now = cluster.account_limits.get(entry.name.get_ref())?;
     let note = note_of("account", None, entry.name.get_ref());
@@ -63,7 +64,7 @@ fn settings(entry: &AccountEntry, cluster: &Cluster) -> Option<[Setting; 2]> {
     ])
 }
 
-/// Exact numbers, because rounding could hide a change.
+/// Formats a rate limit with exact numbers, because rounding could hide a change.
 pub(super) fn rates(limit: &RateLimitView) -> String {
     match (limit.requests_per_second, limit.bytes_per_second) {
         (None, None) => "no limit".to_owned(),

@@ -1,4 +1,4 @@
-//! Bandwidth limits between regions.
+//! Plans changes to the bandwidth limits between regions.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::bandwidth::{BandwidthLimitView, SetBandwidthLimit};
@@ -57,7 +57,8 @@ pub(super) fn is_named(file: &ClusterFile, note: &str) -> bool {
     entries.any(|entry| note_of(&entry.key()) == note)
 }
 
-/// Also true if the limits were not read.
+/// Returns whether the limit that `note` refers to exists. Also returns true if the limits were not
+/// read.
 pub(super) fn may_exist(cluster: &Cluster, note: &str) -> bool {
     let limits = cluster.bandwidth_limits.as_ref();
     limits.is_none_or(|all| all.iter().any(|limit| note_of(&key_of(limit)) == note))

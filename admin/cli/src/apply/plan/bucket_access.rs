@@ -1,4 +1,4 @@
-//! The published prefixes and the bucket policy of buckets. Both change in one request.
+//! Plans changes to a bucket's published prefixes and bucket policy. One request changes both.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -14,7 +14,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
     for entry in &file.bucket {
         let (name, new) = (entry.name(), BucketAccessView::default());
         let what = format!("bucket {name}");
-        // It may belong to another account.
+        // The bucket may belong to another account.
         if plan.has_problem(&what) {
             continue;
         }
@@ -81,7 +81,7 @@ fn settings(entry: &BucketEntry, now: &BucketAccessView) -> Vec<Setting> {
     public.into_iter().chain(policy).collect()
 }
 
-/// As the file spells it.
+/// Formats the published prefixes in the file's syntax.
 fn prefixes(published: &[String]) -> String {
     match published {
         [] => "false".to_owned(),

@@ -1,4 +1,5 @@
-//! Buckets, their owners, regions and limits. None is ever deleted.
+//! Plans changes to buckets and their regions and limits, and checks their owners. A bucket is
+//! never deleted.
 
 use holdfast_admin_api::buckets::{BucketChange, BucketView, StreamedUploadsChoice};
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -53,7 +54,8 @@ fn missing_policy(
         .then(|| format!("it needs policy {policy}, which can't be created yet"))
 }
 
-/// The file's settings must not reach a bucket of the same name that another account has created.
+/// Returns a reason if the bucket's account is unknown or is not its actual owner. The file's
+/// settings must not be applied to another account's bucket of the same name.
 fn wrong_owner(
     file: &ClusterFile,
     entry: &BucketEntry,
@@ -144,7 +146,7 @@ fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<
     let quota = entry.quota.as_ref().map(limits);
     let regions = regions_of(entry).map(|it| places(&it));
     let mut settings = vec![
-        // First: it can be confined only while it is empty.
+        // Regions come first, because a bucket can be confined only while it is empty.
         setting("regions", places(&bucket.regions), regions, places(&[])),
         setting(
             "policy",
@@ -154,7 +156,8 @@ fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<
         ),
         setting("quota", limits(&bucket.quota), quota, no_limit),
     ];
-    // These are noted only if the file has them: all notes together are limited to 1 MiB.
+    // These settings are recorded only if the file has them, because the applied record is limited
+    // to 1 MiB.
     settings.extend(entry.rate_limit.as_ref().map(|wanted| {
         let no_limit = rates(&RateLimitView::default());
         setting(
@@ -184,7 +187,7 @@ fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<
     settings
 }
 
-/// By name, as the cluster lists them.
+/// Returns the bucket's regions sorted by name, as the cluster lists them.
 fn regions_of(entry: &BucketEntry) -> Option<Vec<String>> {
     let regions = entry.regions.as_ref()?;
     Some(regions.iter().map(ToString::to_string).collect())
@@ -197,7 +200,7 @@ fn places(regions: &[String]) -> String {
     }
 }
 
-/// To the byte: what is rounded could hide a change.
+/// Formats a quota with exact numbers, because rounding could hide a change.
 pub(super) fn limits(quota: &QuotaView) -> String {
     match (quota.bytes, quota.objects) {
         (None, None) => "no limit".to_owned(),

@@ -1,4 +1,4 @@
-//! The settings that all gateways share.
+//! Plans changes to the settings that all gateways share.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;

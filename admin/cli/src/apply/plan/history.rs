@@ -1,7 +1,9 @@
-//! The history settings of buckets. All of a bucket's change in one request.
+//! Plans changes to the history settings of buckets. One request changes all history settings of a
+//! bucket.
 //!
-//! A setting that the file does not have stays as it is. A change that destroys history needs `--yes`, also if the
-//! setting came from the file: an old or mistyped file must not erase a bucket's past.
+//! A setting that the file omits is left unchanged. A change that destroys history needs `--yes`
+//! even if the current value came from the file, so that an old or mistyped file can't erase a
+//! bucket's history.
 
 use holdfast_admin_api::snapshots::history::HistorySettingsView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
@@ -10,21 +12,21 @@ use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
 use crate::apply::file::{BucketEntry, ClusterFile};
 use crate::snapshots::settings::{exact, losses, replace, schedule};
 
-/// The history of a bucket for which the file has settings.
+/// The current history of a bucket for which the file has history settings.
 #[derive(Debug, Clone, Default)]
 pub(in crate::apply) struct BucketHistory {
     pub(in crate::apply) settings: HistorySettingsView,
-    /// Read only if the file adds a schedule.
+    /// The bucket's snapshots. They are read only if the file adds a schedule.
     pub(in crate::apply) snapshots: Vec<SnapshotView>,
 }
 
-/// A key of `[[bucket]]`.
+/// A history key of `[[bucket]]`.
 struct Key {
     name: &'static str,
     is_given: fn(&BucketEntry) -> bool,
-    /// Without rounding, which could hide a change.
+    /// Formats the value without rounding, which could hide a change.
     text: fn(&HistorySettingsView) -> String,
-    /// Copies its value from the second argument to the first.
+    /// Copies this key's value from the second argument to the first.
     copy: fn(&mut HistorySettingsView, &HistorySettingsView),
 }
 
@@ -75,7 +77,7 @@ fn off() -> String {
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
     for entry in file.bucket.iter().filter(|it| it.has_history()) {
         let what = format!("bucket {}", entry.name());
-        // It may belong to another account.
+        // The bucket may belong to another account.
         if plan.has_problem(&what) {
             continue;
         }
@@ -163,7 +165,7 @@ mod tests {
         feed_seconds: None,
     };
 
-    /// Plans `keys` for a bucket that got a window of a week from an earlier run.
+    /// Plans the TOML lines in `keys` for a bucket to which an earlier run gave a one-week window.
     fn planned(keys: &str, by_hand: bool) -> (Option<HistorySettingsView>, Plan) {
         let file = ClusterFile::parse(&format!("[[bucket]]\nname = \"films\"\n{keys}")).unwrap();
         let history = BucketHistory {

@@ -1,7 +1,9 @@
-//! Accounts, users, groups, roles, providers and IAM policies. `removed` handles those that left the file.
+//! Plans changes to accounts, users, groups, roles, providers and IAM policies. `removed` handles
+//! the entities that are no longer in the file.
 //!
-//! Each membership, attachment and inline policy is a setting of its own, because each is changed by its own
-//! request. A run that is interrupted between two of them is then not mistaken for a change by hand.
+//! Each membership, attachment and inline policy is a separate setting, because each is changed by
+//! a separate request. A run that is interrupted between two requests is then not mistaken for a
+//! manual change.
 
 mod removed;
 mod roles;
@@ -21,14 +23,15 @@ use crate::apply::file::{ClusterFile, HolderEntry};
 pub(super) const PRESENT: &str = "present";
 pub(super) const ABSENT: &str = "absent";
 
-/// The name of an entity in notes and in [`Cluster::iam`]. The first account's name is empty.
+/// Returns the name of an entity in the applied record and in [`Cluster::iam`]. The first account's
+/// name is empty.
 pub(in crate::apply) fn note_of(kind: &str, account: Option<&str>, name: &str) -> String {
-    // Only the name of a provider has slashes.
+    // Only the name of a provider can contain slashes.
     let name = provider_name(name).replace('/', "|");
     format!("iam/{}/{kind}/{name}", account.unwrap_or_default()).to_lowercase()
 }
 
-/// The note of the entity that a note is about, which may be that of one of its settings.
+/// Returns the entity's part of a note name, without the suffix that names a setting.
 pub(super) fn entity_of(note: &str) -> &str {
     note.match_indices('/')
         .nth(3)
@@ -40,12 +43,12 @@ pub(super) fn is_named(file: &ClusterFile, note: &str) -> bool {
     names.any(|(kind, account, name)| note_of(kind, account, name.get_ref()) == entity_of(note))
 }
 
-/// An entry of the file.
+/// An IAM entity as the file describes it.
 struct Wanted {
     note: String,
     account: Option<String>,
     create: IamRequest,
-    /// Each with the request that makes it as wanted, if it is not.
+    /// The entity's settings, each with the request that applies the file's value.
     settings: Vec<(Setting, Option<IamRequest>)>,
 }
 
@@ -175,8 +178,8 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<Wanted> {
     all
 }
 
-/// An item of a list: its value for comparing, and the request that adds it (in the file) or removes it (in the
-/// cluster).
+/// An item of a list: the value to compare, and a request. For an item in the file the request adds
+/// it, and for an item in the cluster the request removes it.
 pub(super) type Item = (String, IamRequest);
 
 fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster) -> Wanted {
@@ -278,7 +281,7 @@ fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster
     }
 }
 
-/// The same text for each way to name a policy.
+/// Normalizes the different ways to name a policy.
 fn policy_key(policy: &str) -> String {
     match builtin::find(policy) {
         Some(found) => format!("aws:{}", found.name),
@@ -286,7 +289,7 @@ fn policy_key(policy: &str) -> String {
     }
 }
 
-/// One setting for each item that the cluster has, the file has, or an earlier run has noted.
+/// Returns one setting for each item that is in the cluster, in the file or in the applied record.
 pub(super) fn compare(
     prefix: &str,
     mut found: BTreeMap<String, Item>,

@@ -1,4 +1,5 @@
-//! The access keys of users. They are added once the buckets have their settings, so that no write precedes those.
+//! Plans changes to the access keys of users. Keys are added after the buckets are configured, so
+//! that no client writes to a bucket before its settings apply.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -8,7 +9,7 @@ use super::iam::{ABSENT, Item, PRESENT, compare, note_of};
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
 use crate::apply::file::{ClusterFile, HolderEntry, KeyEntry};
 
-/// IAM's limit for each user.
+/// IAM's limit on access keys per user.
 const MAX_KEYS: usize = 2;
 
 /// Runs after the users and buckets are planned.
@@ -40,7 +41,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 Some(request) => added.push(request),
             }
         }
-        // The last old key stays until the user has one of the file's. Each round plans the next step.
+        // Keep the last old key until the user has one of the file's keys. Each round plans one
+        // step.
         let has_one = added.len() < user.keys.as_ref().map_or(0, Vec::len);
         let free = MAX_KEYS.saturating_sub(cluster.keys.get(&note).map_or(0, |it| it.len()));
         let (stage, requests) = if added.is_empty() || (has_one && !removed.is_empty()) {

@@ -1,4 +1,4 @@
-//! Links to other S3 services.
+//! Plans changes to the links to other S3 services.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -120,7 +120,8 @@ fn settings(entry: &LinkEntry, link: &LinkView) -> Vec<Setting> {
     values.into_iter().map(setting).collect()
 }
 
-/// Only the named settings. An access key comes with its secret.
+/// Keeps only the fields listed in `names`. The access key also brings its secret and session
+/// token.
 pub(in crate::apply) fn only(fields: LinkFields, names: &[&str]) -> LinkFields {
     let has = |name| names.contains(&name);
     LinkFields {

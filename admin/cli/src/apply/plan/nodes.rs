@@ -1,4 +1,4 @@
-//! Nodes and their drives.
+//! Plans changes to nodes and their drives.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::drives::{AddDrive, DriveView, SetDriveClass};
@@ -21,7 +21,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             (None, None) => plan.changes.push(join(entry)),
         }
     }
-    // A file without nodes is about other things.
+    // A file without nodes does not manage them, so no node is pruned.
     if allowed.prune && !file.node.is_empty() {
         for node in cluster
             .nodes
@@ -71,7 +71,7 @@ fn address(entry: &NodeEntry, node: &NodeView) -> Setting {
     }
 }
 
-/// The drives of a node to which the file gives a class, each with that class.
+/// Returns the node's drives to which the file gives a class, each with that class and its setting.
 fn classes<'a>(
     entry: &'a NodeEntry,
     cluster: &'a Cluster,
@@ -128,12 +128,13 @@ fn join(entry: &NodeEntry) -> Change {
     }
 }
 
-/// Joining again does no harm: the node is asked once more who it is, and that is noted.
+/// Builds the request that adds a node. Repeating it is harmless: the server queries the node's
+/// identity again and stores it.
 fn ask(node: &str, address: Option<&String>, words: String) -> Change {
     let body = AddNode {
         name: node.to_owned(),
         address: address.cloned(),
-        // They are made one by one once the zone is known to be right.
+        // The drives are added one by one after the zone has been verified.
         without_drives: true,
         moved: false,
         class: None,
@@ -177,7 +178,7 @@ fn keep(entry: &NodeEntry, node: &NodeView, cluster: &Cluster, allowed: Allowed,
     set_classes(entry, cluster, allowed, plan);
     let own = cluster.drives.iter().filter(|it| it.node == name);
     for drive in own.filter(|it| is_leaving(it) && is_named(entry, &it.path)) {
-        // One that another has replaced is not missed.
+        // Skip a drive that was replaced by another drive in the same folder.
         if at(cluster, name, &drive.path).is_some_and(|it| it.id != drive.id) {
             continue;
         }
@@ -217,7 +218,7 @@ fn add_drive(
         }
         return;
     }
-    // The server would refuse its folder until somebody empties it.
+    // The server would refuse the folder of a removed drive until the operator empties it.
     let was_removed = !is_new && cluster.was_applied(&note_of_drive(name, path));
     if was_removed && !allowed.by_hand {
         plan.leave_by_hand(what, "it was removed by hand");
@@ -246,7 +247,8 @@ fn add_drive(
     plan.changes.push(add);
 }
 
-/// The drive that has a folder; of several the one that stays.
+/// Returns the drive at `path` on `node`. If there are several, prefers a drive that is not being
+/// drained.
 fn at<'a>(cluster: &'a Cluster, node: &str, path: &str) -> Option<&'a DriveView> {
     let drives = cluster.drives.iter();
     drives
@@ -265,7 +267,7 @@ fn is_named(entry: &NodeEntry, path: &String) -> bool {
 }
 
 fn prune_node(node: &NodeView, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
-    // That of a `serve` is the store itself.
+    // A node without an address is the `holdfast serve` process itself.
     if node.address.is_none() {
         return;
     }
@@ -284,7 +286,8 @@ fn prune_node(node: &NodeView, cluster: &Cluster, allowed: Allowed, plan: &mut P
     });
 }
 
-/// Only where the file names drives, for else it means all there are.
+/// Drains and removes the drives that the entry omits. An entry without a list of drives stands for
+/// all drives.
 fn prune_drives(entry: &NodeEntry, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
     let name = entry.name();
     let own = cluster.drives.iter().filter(|it| it.node == name);

@@ -1,4 +1,4 @@
-//! Policies.
+//! Plans changes to storage policies.
 
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::policies::{PolicyChange, PolicyRegionView, PolicyView, RuleView};
@@ -76,7 +76,7 @@ fn in_words(entry: &PolicyEntry) -> String {
     words
 }
 
-/// Sorted, because the order has no effect.
+/// Formats the region copies in sorted order, because their order has no effect.
 fn region_list(copies: &[PolicyRegionView]) -> String {
     let mut texts: Vec<String> = copies.iter().map(region_copy_text).collect();
     texts.sort();
@@ -152,7 +152,7 @@ fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
 }
 
 fn layout_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 6] {
-    // The store makes the default policy itself, and counts the changes since.
+    // The store creates the default policy itself. Generation 1 means that it was never changed.
     let is_untouched = policy.name == DEFAULT_POLICY && policy.generation == 1;
     let setting = |name: &str, now: String, wanted: Option<String>| Setting {
         note: format!("{}/{name}", note_of(&policy.name)),
@@ -160,7 +160,7 @@ fn layout_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 6] {
         now,
         wanted,
     };
-    // The store keeps the largest size, not the one above it.
+    // The store keeps an inclusive size limit, but the file's limit is exclusive.
     let up_to = entry.small_objects_below.map(|it| it.saturating_sub(1));
     let small_layout = |copies: u8| -> Layout {
         let rule = SizeRule {
@@ -227,7 +227,7 @@ fn update(
         protect: all.protect.filter(|_| has("protect")),
         small_below_bytes: all.small_below_bytes.filter(|_| has("small_objects_below")),
         small_copies: all.small_copies.filter(|_| has("small_copies")),
-        // Another layout takes the quorum back.
+        // Changing the layout resets the quorum, so the quorum is sent again.
         quorum: all.quorum.filter(|_| has("quorum") || has("layout")),
         drive_class: all.drive_class.filter(|_| has("drive_class")),
         rules: all.rules.filter(|_| has("rules")),
@@ -255,7 +255,7 @@ fn prune(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Pla
     for policy in others.filter(|it| it.name != DEFAULT_POLICY) {
         let name = &policy.name;
         let what = format!("policy {name}");
-        // Buckets that the file gives another policy have it by the time that this is done.
+        // Buckets that the file moves to another policy will have moved before pruning runs.
         let stays = |bucket: &&String| {
             let entry = file.bucket.iter().find(|it| it.name() == bucket.as_str());
             entry.is_none_or(|it| it.policy.as_ref().is_none_or(|it| it == name))

@@ -1,7 +1,9 @@
-//! Regions, and the parts of a file that only a run in another region can apply.
+//! Plans changes to regions, and reports the parts of a file that only a run in another region can
+//! apply.
 //!
-//! A worker manages the nodes and drives of its own region only. A file for several regions is therefore applied
-//! once in each. Until then the rest is reported as a problem, so that a run never succeeds with copies missing.
+//! A worker manages only the nodes and drives of its own region, so a file for several regions must
+//! be applied once in each region. Until then the remaining parts are reported as problems, so that
+//! a run never succeeds with copies missing.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -47,7 +49,8 @@ pub(super) fn is_named(file: &ClusterFile, region: &str) -> bool {
     file.region.iter().any(|it| it.name() == region)
 }
 
-/// The region of a node, unless it is the one that this run talks to. If the file names none, its drives decide.
+/// Returns the node's region, or `None` if it is the region that this run talks to. If the file
+/// names no region, the node's drives determine it.
 pub(in crate::apply) fn remote_region<'a>(
     entry: &'a NodeEntry,
     cluster: &'a Cluster,
@@ -58,7 +61,7 @@ pub(in crate::apply) fn remote_region<'a>(
     region.filter(|region| region != here)
 }
 
-/// Whether a node has drives in another region.
+/// Returns whether a node has drives in another region.
 pub(super) fn is_remote(node: &str, cluster: &Cluster) -> bool {
     other_region_of(node, cluster).is_some()
 }
@@ -70,7 +73,7 @@ fn other_region_of<'c>(node: &str, cluster: &'c Cluster) -> Option<&'c str> {
     Some(found.name.as_str())
 }
 
-/// Reports a node of another region that is not as the file says.
+/// Reports a node of another region that does not match the file.
 pub(super) fn check_remote(
     file: &ClusterFile,
     entry: &NodeEntry,
@@ -86,7 +89,7 @@ pub(super) fn check_remote(
     plan.warn(format!("node {}", entry.name()), reason);
 }
 
-/// Why a policy can't be created or changed yet.
+/// Returns the reason why a policy can't be created or changed yet, if any.
 pub(super) fn obstacle(
     file: &ClusterFile,
     entry: &PolicyEntry,
@@ -130,7 +133,7 @@ fn apply_in(region: &str) -> String {
     format!("{APPLY_IN} {region}")
 }
 
-/// Reports the items that wait for another region as left alone, and not as problems.
+/// Reports the items that wait for a run in another region as unchanged instead of as problems.
 pub(in crate::apply) fn defer_remote(plan: &mut Plan) {
     let remote = plan
         .problems

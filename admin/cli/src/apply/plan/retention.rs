@@ -1,4 +1,5 @@
-//! The versioning, object lock and lifecycle rules of buckets. They change in one request.
+//! Plans changes to a bucket's versioning, object lock and lifecycle rules. One request changes all
+//! three.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -17,7 +18,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
         let what = format!("bucket {name}");
         let is_not_created = plan.left.iter().any(|it| it.what == what);
         let now = match cluster.retention.get(name) {
-            // It may belong to another account.
+            // The bucket may belong to another account.
             _ if plan.has_problem(&what) => continue,
             Some(now) => now,
             None if is_not_created => continue,
@@ -93,7 +94,7 @@ fn settings(entry: &BucketEntry, now: &RetentionView) -> Vec<Setting> {
     settings.into_iter().flatten().collect()
 }
 
-/// As the file spells it.
+/// Formats the object lock setting in the file's syntax.
 fn lock(lock: Option<ObjectLockView>) -> String {
     crate::export::object_lock(lock).map_or_else(|| false.to_string(), |it| it.to_string())
 }

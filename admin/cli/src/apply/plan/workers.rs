@@ -1,4 +1,4 @@
-//! The pace of background workers.
+//! Plans changes to the pace of background workers.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;

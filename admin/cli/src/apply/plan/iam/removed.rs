@@ -1,10 +1,12 @@
-//! Entities that an earlier run applied, and that are no longer in the file. Each run reports them.
+//! Handles IAM entities that an earlier run applied and that are no longer in the file. Each run
+//! reports them.
 //!
-//! `--prune` deletes those that have credentials. It deletes no group or policy, because one of their Denies may still
-//! bind other users, and no account, because it may own buckets.
+//! `--prune` deletes the entities that have credentials. It deletes no group or policy, because
+//! their Deny statements may still apply to other users. It deletes no account, because an account
+//! may own buckets.
 //!
-//! Several files can describe one store, so a file prunes only the entities that it has applied, and needs `--yes` for
-//! those that another has applied too.
+//! Several files can describe one store. A file therefore prunes only the entities that it has
+//! applied, and needs `--yes` for an entity that another file has applied too.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,7 +17,7 @@ use holdfast_admin_api::iam::changes::IamRequest;
 
 use super::{Allowed, Cluster, ClusterFile, Notes, Plan, Stage, change, describe, note_of};
 
-/// Whether `--prune` can delete the entity of this note.
+/// Returns whether `--prune` can delete the entity that `note` refers to.
 pub(super) fn is_pruned(note: &str) -> bool {
     matches!(
         note.split('/').nth(2),
@@ -23,12 +25,13 @@ pub(super) fn is_pruned(note: &str) -> bool {
     )
 }
 
-/// The note with the paths of the two files that have applied an entity last, one in each line.
+/// Returns the name of the note that lists the last two files to apply an entity, one path per
+/// line.
 fn file_note(note: &str) -> String {
     format!("{note}/file")
 }
 
-/// The latest first.
+/// Returns the paths of the files that applied an entity, the latest first.
 fn origins<'a>(cluster: &'a Cluster, note: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     let paths = cluster.applied.get(&file_note(note));
     paths.into_iter().flat_map(|it| it.lines())
@@ -41,7 +44,7 @@ pub(super) fn note_file(file: &ClusterFile, cluster: &Cluster, note: &str, notes
 }
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
-    // By id, because the file can name one account in several ways.
+    // Compare by id, because the file can name one account in several ways.
     let named = file.iam_names();
     let named = named.filter_map(|(kind, account, name)| {
         cluster.entity(&note_of(kind, account, name.get_ref()))
@@ -84,9 +87,11 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             plan.leave(what, reason);
             continue;
         }
-        // A file in another folder may be a moved one. Notes of releases up to 0.23.0 have neither id nor path.
+        // A file in another folder may be the same file after a move. Records written by releases
+        // up to 0.23.0 have neither an id nor a path.
         let is_another = *applied_id != entity.id || origins != [file.path.as_str()];
-        // Then the file may have been replaced by an unrelated one.
+        // If the file has no entity of this kind left, it may have been replaced by an unrelated
+        // file.
         let is_last = file.iam_names().all(|it| it.0 != kind);
         let needs_yes = is_another || is_last;
         if !allowed.prune || (needs_yes && !allowed.by_hand) {

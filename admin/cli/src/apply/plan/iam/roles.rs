@@ -1,4 +1,4 @@
-//! The settings of roles and OpenID Connect providers.
+//! Plans changes to the settings of roles and OpenID Connect providers.
 
 use holdfast_admin_api::iam::changes::{HolderName, IamRequest};
 use holdfast_admin_api::iam::roles::RoleSettings;
@@ -36,7 +36,8 @@ pub(super) fn role(entry: &RoleEntry, cluster: &Cluster) -> Wanted {
     role
 }
 
-/// Each setting with its name and its value for comparing.
+/// Splits a role's settings. Each part has its name, the value to compare and the update that sets
+/// only that part.
 fn parts(all: RoleSettings) -> [(&'static str, Option<String>, RoleSettings); 3] {
     let (
         none,
@@ -98,7 +99,8 @@ pub(super) fn provider(entry: &ProviderEntry, cluster: &Cluster) -> Wanted {
     }
 }
 
-/// The same for each way to name the groups' policies, and for both line endings.
+/// Returns a hash of a provider's settings that does not depend on how the groups' policies are
+/// named, or on line endings.
 fn provider_digest(mut settings: OidcSettings) -> String {
     for policies in settings.groups.values_mut() {
         *policies = policies.iter().map(|it| policy_key(it)).collect();
