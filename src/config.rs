@@ -1,8 +1,7 @@
-//! The configuration file: what may stand in it, its defaults, and what is checked beyond its
-//! types.
+//! The configuration file: its settings, their defaults, and the validation beyond their types.
 //!
-//! One TOML file with a section for each room. Unknown sections and fields are refused, with the
-//! line: a misspelt setting must not silently do nothing.
+//! It is one TOML file with a section for each component. Unknown sections and fields are rejected
+//! with their line number, so that a misspelt setting is never silently ignored.
 
 mod alerts;
 mod audit;
@@ -41,26 +40,26 @@ pub(crate) use self::peers::{MACHINE_GATEWAY_SECRET, PeersConfig, machine_gatewa
 pub(crate) use self::storage_node::StorageNodeConfig;
 pub(crate) use self::usage::{Role, settings_in};
 
-/// Where everything is kept when nothing else is said.
+/// The default data folder.
 pub(crate) const DEFAULT_DATA: &str = "./holdfast-data";
 
-/// The whole file.
+/// The entire configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Config {
-    /// What is fixed at first start.
+    /// The cluster's settings, some of which are fixed at the first start.
     pub(crate) cluster: ClusterConfig,
-    /// Where the metadata is.
+    /// The metadata database.
     pub(crate) metadata: MetadataConfig,
     /// The S3 listener.
     pub(crate) gateway: GatewayConfig,
-    /// How drives are kept.
+    /// The storage node and its drives.
     pub(crate) storage_node: StorageNodeConfig,
     /// The admin listener.
     pub(crate) admin: AdminConfig,
     /// HTTPS, on both listeners.
     pub(crate) tls: TlsConfig,
-    /// How the processes of a cluster know each other.
+    /// Authentication between the processes of a cluster.
     pub(crate) peers: PeersConfig,
     /// Background work.
     pub(crate) worker: WorkerConfig,
@@ -82,12 +81,12 @@ pub(crate) struct ClusterConfig {
     pub(crate) region: Option<Region>,
     /// Makes `cluster run` wait until its region has been added, instead of creating the cluster or exiting.
     pub(crate) wait_for_region: bool,
-    /// Where everything is kept.
+    /// The data folder.
     #[serde(deserialize_with = "data")]
     pub(crate) data: PathBuf,
-    /// How many drives first start makes.
+    /// Number of drives that the first start creates.
     pub(crate) drives: Option<u16>,
-    /// How objects are split.
+    /// The layout of objects.
     #[serde(deserialize_with = "layout")]
     pub(crate) layout: Option<Layout>,
     /// The zone that a gateway or worker is in.
@@ -114,20 +113,22 @@ impl Default for ClusterConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct GatewayConfig {
-    /// Where S3 is served.
+    /// The address of the S3 listener.
     #[serde(deserialize_with = "listener::read")]
     pub(crate) listen: SocketAddr,
-    /// Names below which buckets are host names.
+    /// Base domains for virtual-hosted bucket addressing.
     pub(crate) domains: Vec<String>,
-    /// Names below which host names are the websites of buckets.
+    /// Base domains under which buckets are served as websites.
     pub(crate) website_domains: Vec<String>,
     /// Where users reach S3, for the console's share links.
     pub(crate) public_url: String,
     /// The load balancer of this region, which the gateway probes.
     pub(crate) probe_url: String,
-    /// Accept the requests of applications that were written for MinIO. It is the default of the next three.
+    /// Accept the requests of applications that were written for MinIO. This sets the default of
+    /// the next three settings.
     pub(crate) minio_compat: bool,
-    /// Whether Signature Version 2 is accepted. `None`: for download links and forms.
+    /// Whether Signature Version 2 is accepted. With `None`, it is accepted only for download links
+    /// and forms.
     pub(crate) signature_v2: Option<bool>,
     /// Accept S3 requests that are signed for any region.
     pub(crate) any_region: Option<bool>,
@@ -137,14 +138,15 @@ pub(crate) struct GatewayConfig {
     pub(crate) new_bucket_acls: bool,
     /// The folder with the secret files that OpenID Connect providers name.
     pub(crate) oidc_secrets: PathBuf,
-    /// Who is taken for the client.
+    /// How the client's address is determined.
     pub(crate) client_address: ClientAddress,
-    /// Addresses and networks of proxies that are believed.
+    /// Addresses and networks of trusted proxies.
     #[serde(deserialize_with = "edge::networks")]
     pub(crate) trusted_proxies: Vec<Network>,
-    /// Bytes of object data that all requests may hold in memory at once; by default it follows the machine's memory.
+    /// Bytes of object data that all requests together may hold in memory. The default depends on
+    /// the machine's memory.
     pub(crate) memory_budget_bytes: Option<u64>,
-    /// How long a connection may be kept without a request.
+    /// How long an idle connection stays open.
     pub(crate) idle_timeout_seconds: u64,
     /// How long requests in flight may continue after SIGTERM.
     pub(crate) stop_timeout_seconds: u32,
@@ -177,31 +179,32 @@ impl Default for GatewayConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct AdminConfig {
-    /// Where the admin API, health and metrics are served; each command has a default of its own.
+    /// The address of the admin API, health checks and metrics. Each command has its own default.
     #[serde(deserialize_with = "listener::read_some")]
     pub(crate) listen: Option<SocketAddr>,
-    /// Whether `serve` or a gateway has the web console there; by default it has.
+    /// Whether `serve` or a gateway serves the web console on this listener. On by default.
     pub(crate) console: Option<bool>,
-    /// A file with the token that lets its bearer read the metrics.
+    /// A file with the bearer token for reading the metrics.
     pub(crate) metrics_token_file: Option<PathBuf>,
     /// Addresses and networks that may read the metrics without a token.
     #[serde(deserialize_with = "edge::networks")]
     pub(crate) metrics_networks: Vec<Network>,
 }
 
-/// Where `serve` and gateways have their admin listener by default.
+/// The default admin listener of `serve` and gateways.
 pub(crate) const ADMIN_LISTEN: SocketAddr = loopback(9001);
 
-/// A port of this machine that others can't reach.
+/// Returns the loopback address with this port.
 pub(crate) const fn loopback(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
-/// Says where the token for metrics is; wins over the file.
+/// The variable that names the metrics token file. It overrides the configuration file.
 pub(crate) const METRICS_TOKEN_FILE: &str = "HOLDFAST_METRICS_TOKEN_FILE";
 
 impl AdminConfig {
-    /// Who may read the metrics without a signature; `token_file` is what the environment says.
+    /// Returns who may read the metrics without a signature. `token_file` is the value from the
+    /// environment.
     pub(crate) fn metrics_readers(
         self,
         token_file: Option<OsString>,
@@ -219,18 +222,19 @@ impl AdminConfig {
     }
 }
 
-/// The most drives of one `serve`: their folders are numbered with two digits.
+/// Maximum drives of one `serve`, whose folders are numbered with two digits.
 pub(crate) const MAX_DRIVES: u16 = 99;
 
-/// 16 MiB: below that a single large request may have to run alone.
+/// 16 MiB. With less, a single large request may have to run alone.
 const MIN_MEMORY_BUDGET_BYTES: u64 = 16 << 20;
 
-/// Below the first a client's next request would often find its connection closed.
+/// The valid range. With a shorter timeout, a client's next request would often find its connection
+/// closed.
 const IDLE_TIMEOUT_SECONDS: RangeInclusive<u64> = 5..=86_400;
 
 impl Config {
-    /// The configuration of a server that starts. Logs the file's warnings, and what the role ignores of the file and
-    /// of the environment.
+    /// Loads the configuration for a starting server. Logs the file's warnings, and the settings
+    /// and variables that the role ignores.
     pub(crate) fn load(file: Option<&Path>, role: Role) -> anyhow::Result<Self> {
         role.warn_of_variables();
         let Some(file) = file else {
@@ -256,7 +260,7 @@ impl Config {
             .map_err(|error| anyhow::anyhow!("can't read {}: {error}", file.display()))
     }
 
-    /// Reads and checks a text; gives the configuration and warnings.
+    /// Parses and validates a text. Returns the configuration and its warnings.
     pub(crate) fn parse(text: &str) -> Result<(Self, Vec<Invalid>), Invalid> {
         let resolved = units::resolve(text)?;
         let config: Self = toml::from_str(&resolved).map_err(|error| Invalid {
@@ -357,7 +361,7 @@ impl Config {
     }
 }
 
-/// A message of the TOML reader, in the manual's terms.
+/// Rewrites a message of the TOML parser in the manual's terms.
 fn without_rust_types(message: &str) -> String {
     const TERMS: [(&str, &str); 5] = [
         (
@@ -382,13 +386,13 @@ fn without_rust_types(message: &str) -> String {
     plain
 }
 
-/// 4+2: half as much again on the drives, and any two of six may be lost.
+/// 4+2: 50% storage overhead, and any two of six fragments may be lost.
 pub(crate) fn default_layout() -> Layout {
     Layout::erasure(4, 2, Layout::DEFAULT_BLOCK_LEN).expect("4+2 is a layout")
 }
 
-/// The layout of a `serve` with this many drives, unless another is asked for. From three drives up it accepts
-/// uploads with one drive offline, which 2+1 on three would not.
+/// Returns the default layout of a `serve` with this many drives. With three or more drives it
+/// accepts uploads while one drive is offline, which 2+1 on three drives would not.
 pub(crate) fn layout_for(drives: u16) -> Layout {
     let layout = match drives {
         0 | 1 => Layout::copies(1),
@@ -400,10 +404,10 @@ pub(crate) fn layout_for(drives: u16) -> Layout {
     layout.expect("these are valid layouts")
 }
 
-/// As many as the default layout needs.
+/// The number of drives that the default layout needs.
 pub(crate) const DEFAULT_DRIVES: u16 = 6;
 
-/// Whether so many drives can hold this layout.
+/// Checks that this many drives can hold the layout.
 pub(crate) fn check_drives(drives: u16, layout: Layout) -> Result<(), String> {
     let width = u16::from(layout.width());
     if drives < width {
@@ -420,7 +424,7 @@ pub(crate) fn check_drives(drives: u16, layout: Layout) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a text can name a node or a zone: it stands in headers, metrics and tables.
+/// Validates the name of a node or zone, which appears in headers, metrics and tables.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     if (1..=63).contains(&name.len()) && name.bytes().all(is_plain) {
@@ -432,7 +436,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Whether a text can be the end of a host name.
+/// Validates a domain name.
 pub(crate) fn check_domain(domain: &str) -> Result<(), String> {
     let label_is_good = |label: &str| {
         !label.is_empty()
@@ -450,7 +454,7 @@ pub(crate) fn check_domain(domain: &str) -> Result<(), String> {
     }
 }
 
-/// A host is either a website or an S3 endpoint.
+/// Checks that no domain is both a website domain and an S3 domain.
 pub(crate) fn check_distinct(domains: &[String], website_domains: &[String]) -> Result<(), String> {
     let is_shared = |website: &&String| domains.iter().any(|s3| s3.eq_ignore_ascii_case(website));
     match website_domains.iter().find(is_shared) {
@@ -465,14 +469,14 @@ fn data<'de, D: Deserializer<'de>>(deserializer: D) -> Result<PathBuf, D::Error>
     PathBuf::deserialize(deserializer).map(with_home)
 }
 
-/// The path of a setting, unless it is empty.
+/// Returns the path of a setting with `~` expanded, or `None` if it is empty.
 pub(crate) fn given(path: &Path) -> Option<PathBuf> {
     (!path.as_os_str().is_empty()).then(|| with_home(path.to_owned()))
 }
 
-/// A path that may begin with `~`, which shells replace by the home folder, and neither a file nor a
-/// container's environment does. A folder that is really called `~` stays what it is: earlier
-/// releases made one.
+/// Expands a leading `~` to the home folder. Shells do this, but configuration files and a
+/// container's environment don't. An existing folder that is literally named `~` is used as is,
+/// because earlier releases created one.
 pub(crate) fn with_home(path: PathBuf) -> PathBuf {
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
     let (Ok(below), Some(home)) = (path.strip_prefix("~"), home) else {
@@ -495,7 +499,8 @@ fn layout<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Layout>, 
     text.parse().map(Some).map_err(serde::de::Error::custom)
 }
 
-/// An invalid value, where it stands in the file; the whole file if it is a default.
+/// Returns the error for an invalid value, with its position in the file. A default value has no
+/// position.
 fn found(text: &str, path: [&str; 2], reason: String) -> Invalid {
     Invalid {
         at: span_of(text, path).map(|span| position(text, span.start)),
@@ -531,7 +536,7 @@ mod tests {
         assert!(warnings.is_empty());
     }
 
-    /// The names that the code would have taken instead of one that it does not know.
+    /// Returns the valid names that the error for an unknown name lists.
     pub(super) fn taken(text: &str) -> BTreeSet<String> {
         let message = refused(text);
         let (_, expected) = message.split_once(", expected ").unwrap();
@@ -546,7 +551,8 @@ mod tests {
         let (file, _) = file.split_once("```").unwrap();
         assert_eq!(Config::parse(file).unwrap().0, Config::default());
 
-        // Those without a default are behind a `#`; a remark begins with a blank.
+        // Settings without a default are commented out with `#`. A real comment has a space after
+        // the `#`.
         let settings = |line: &str| match line.strip_prefix('#') {
             Some(remark) if remark.starts_with(' ') => String::new(),
             Some(setting) => setting.to_owned(),

@@ -1,6 +1,6 @@
-//! What this machine is called.
+//! This machine's host name.
 
-/// Its host name; `None` where it says none.
+/// Returns the host name, or `None` if it is empty or unreadable.
 pub(crate) fn name() -> Option<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     let name = name.trim();

@@ -1,8 +1,8 @@
-//! The log: to standard error, for people or (HOLDFAST_LOG_FORMAT=json) for programs.
+//! Logging to standard error, as text or (with HOLDFAST_LOG_FORMAT=json) as JSON.
 //!
-//! HOLDFAST_LOG chooses what is written, in tracing's filter language (`info`,
-//! `holdfast_gateway=debug,info`). Secrets are never given to the log: the types that hold them
-//! don't show them.
+//! HOLDFAST_LOG selects the events, in tracing's filter syntax (`info`,
+//! `holdfast_gateway=debug,info`). Secrets are never logged, because the types that hold them don't
+//! print them.
 
 mod escape;
 
@@ -17,13 +17,13 @@ use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use self::escape::{EscapedFields, JsonStderr};
 
-/// Begins to log. To be called once, before anything logs.
+/// Initializes logging. Must be called once, before anything logs.
 pub(crate) fn start() -> anyhow::Result<()> {
     let filter = filter(std::env::var("HOLDFAST_LOG").ok().as_deref())?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // It would tell standard error that standard error is gone, and panic: in requests, and in the
-        // task that waits for signals.
+        // Otherwise a failed write to standard error is reported on standard error, which panics in
+        // requests and in the signal task.
         .log_internal_errors(false)
         .with_span_events(FmtSpan::NONE);
     match std::env::var("HOLDFAST_LOG_FORMAT").as_deref() {
@@ -67,13 +67,14 @@ fn is_shown(event: &tracing::Metadata<'_>) -> bool {
     *event.level() <= tracing::Level::WARN || !IS_QUIET.load(Ordering::Relaxed)
 }
 
-/// `info`, but for a chatty library, unless something else is asked for.
+/// Parses the log filter. The default is `info`, except for one noisy library.
 fn filter(asked: Option<&str>) -> anyhow::Result<EnvFilter> {
     let text = asked
         .map(str::trim)
         .filter(|text| !text.is_empty())
         .unwrap_or(DEFAULT_FILTER);
-    // A word alone that is no level is taken for a module, and silences all others, errors too.
+    // A single word that is not a level would be parsed as a module, and would silence all other
+    // modules, including their errors.
     let is_word = !text.contains(['=', ',', ':', '[']) && !text.starts_with("holdfast");
     if is_word && text.parse::<LevelFilter>().is_err() {
         anyhow::bail!(
@@ -85,8 +86,8 @@ fn filter(asked: Option<&str>) -> anyhow::Result<EnvFilter> {
         .with_context(|| format!("HOLDFAST_LOG is not a valid filter: `{text}`"))
 }
 
-/// Adds the crates that were modules of others before: who asks for the log of such a module, or for all
-/// of the gateway's, means them as well.
+/// Extends filters that name a module's former path to its current crate. A filter for the entire
+/// gateway also covers the crates that were split from it.
 fn with_moved(text: &str) -> String {
     let mut all = text.to_owned();
     for directive in text.split(',').map(str::trim) {
@@ -119,7 +120,7 @@ fn with_moved(text: &str) -> String {
     all
 }
 
-/// Where the modules of `holdfast::serve` are now.
+/// The current paths of the former modules of `holdfast::serve`.
 const FORMERLY_SERVE: [&str; 5] = [
     "holdfast::start",
     "holdfast::roles",
@@ -128,7 +129,8 @@ const FORMERLY_SERVE: [&str; 5] = [
     "holdfast_replication::clock_watch",
 ];
 
-/// sqlx logs each slow statement at WARN with its text; the metadata logs what matters itself.
+/// sqlx logs each slow statement at WARN with its text. The metadata crate logs the relevant cases
+/// itself.
 const DEFAULT_FILTER: &str = "info,sqlx=error";
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! `holdfast`: the one binary. Reads the command line and joins the rooms.
+//! The `holdfast` binary. Parses the command line and wires the components together.
 //!
-//! Exit codes: 0 done; 1 it failed, with the reason on standard error; 2 the command line is wrong.
-//! A process that is told a second time to stop ends with 128 + the signal's number, as shells
-//! expect.
+//! Exit codes: 0 for success; 1 for failure, with the reason on standard error; 2 for an invalid
+//! command line. A process that receives a second stop signal exits with 128 plus the signal's
+//! number, as shells expect.
 
 mod admin;
 mod bench;
@@ -60,7 +60,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The error and its causes in one line. A cause that the text before it already ends with is not repeated.
+/// Formats the error and its causes on one line. A cause is omitted if the preceding text already
+/// ends with it.
 fn with_causes(error: &anyhow::Error) -> String {
     let mut line = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string) {
@@ -71,7 +72,8 @@ fn with_causes(error: &anyhow::Error) -> String {
     line
 }
 
-/// Runs a future to its end. It is boxed, because a runtime compiles three copies of what it is given.
+/// Runs a future to completion. It is boxed, because the runtime would otherwise compile three
+/// copies of it.
 fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
     let future: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(future);
     runtime.block_on(future)

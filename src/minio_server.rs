@@ -63,7 +63,8 @@ pub(crate) struct ServerArgs {
 /// Serves until it is told to stop.
 pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let mut given = Variables::of_process();
-    // An older store keeps its folder, protocol and root key, whatever the newer variables say.
+    // A store from an earlier release keeps its folder, protocol and root key, regardless of
+    // variables that only later releases read.
     let (folders, mut used) = match args.folders(&given.of_older_store()) {
         Ok(folders) if folders.is_older => (folders, given.of_older_store()),
         _ => {
@@ -152,7 +153,7 @@ impl ServerArgs {
             variables.list(VOLUMES),
             Vec::from_iter(variables.get(DATA_DIR)),
         ];
-        // The image sets the variable for `serve`.
+        // Ignore HOLDFAST_DATA, which the container image sets for `serve`.
         let of_variable =
             std::env::var_os("HOLDFAST_DATA").map(|it| crate::config::with_home(it.into()));
         let data = self
@@ -169,7 +170,7 @@ impl ServerArgs {
         )
     }
 
-    /// Those of the S3 listener and of the admin listener.
+    /// Returns the addresses of the S3 listener and the admin listener.
     fn addresses(&self, variables: &Variables) -> anyhow::Result<(SocketAddr, SocketAddr)> {
         let of_variables = |name: &str, port: &str| {
             let text = variables.get(name).map(|it| (name, it));
@@ -195,7 +196,7 @@ impl ServerArgs {
     }
 }
 
-/// The certificate of Holdfast's own variables or configuration file.
+/// Returns the certificate files named by Holdfast's own variables or configuration file.
 fn own_tls(config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
     let of_file = config
         .map(Config::read)
@@ -212,7 +213,8 @@ fn own_tls(config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
         .map_err(|(field, reason)| anyhow!("tls.{field}: {reason}"))
 }
 
-/// The files in MinIO's folder of certificates. In a named folder that can't be read, they may exist.
+/// Returns the files in MinIO's certificate folder. If an explicitly named folder can't be read,
+/// they are assumed to exist.
 fn certificates(flag: Option<&Path>, variables: &Variables) -> Option<TlsFiles> {
     let needs_https = variables
         .get("MINIO_SCHEME")
@@ -281,7 +283,8 @@ fn settings(
     let region = variables::REGION
         .iter()
         .find_map(|name| Some((name, variables.get(name)?)));
-    // A later change must not stop the start: every region is accepted anyway.
+    // The variable applies only to a new store. A later change must not prevent the start, and
+    // every region is accepted anyway.
     if let Some((name, region)) =
         region.filter(|_| serve.region.is_none() && !has_store(&folders.data))
     {
@@ -319,7 +322,7 @@ fn settings(
     Ok(settings)
 }
 
-/// Without a host, it means all addresses.
+/// Parses a listener address. An empty host means all addresses.
 fn address(text: &str) -> Result<SocketAddr, String> {
     match text.strip_prefix(':') {
         Some(port) => listener(&format!("0.0.0.0:{port}")),

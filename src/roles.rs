@@ -1,5 +1,5 @@
-//! The roles of a process, each with a start and a stop: the storage node has the drives, the gateway
-//! answers S3, the worker does background work. [`Roles`] is all three in one process.
+//! Starts and stops the roles of a process. The storage node owns the drives, the gateway serves
+//! S3, and the worker does background work. [`Roles`] runs all three in one process.
 
 pub(crate) mod admin;
 pub(crate) mod console;
@@ -34,29 +34,30 @@ use self::storage_node::StorageNode;
 use self::worker::{Ground, Worker, this_process};
 use crate::start::{DataFolder, Prepared, RunRecord, Settings, journal};
 
-/// What every role works with.
+/// The context that all roles share.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) id: ClusterId,
-    /// The first region: S3 clients know the store by its name, wherever they are.
+    /// The first region. S3 clients use its name for the store in every region.
     pub(crate) first_region: Region,
     /// The region that this process is in.
     pub(crate) region: Region,
-    /// How objects are split unless a policy says otherwise.
+    /// The default layout, which a policy can override.
     pub(crate) layout: Layout,
     pub(crate) metadata: Metadata,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Reports the reads of this process to sweepers in other processes. `serve` has none of those.
+    /// Reports the reads of this process to sweepers in other processes. `None` for `serve`, which
+    /// has no other processes.
     pub(crate) reads: Option<ReadsReporter>,
     pub(crate) https: Https,
     pub(crate) requests: RequestHealth,
 }
 
-/// All roles, started.
+/// All roles of a running process.
 pub(crate) struct Roles {
-    /// Ends before the folder is unlocked.
+    /// Must be dropped before the folder is unlocked.
     run: RunRecord,
-    /// Nobody else may have the folder until the last role has stopped.
+    /// The exclusive lock on the data folder, held until the last role has stopped.
     data: DataFolder,
     metadata: Metadata,
     node: StorageNode,
@@ -72,7 +73,7 @@ pub(crate) struct Roles {
 }
 
 impl Roles {
-    /// Starts them in the order in which they need each other.
+    /// Starts the roles in dependency order.
     pub(crate) async fn start(
         prepared: Prepared,
         settings: &Settings,
@@ -95,7 +96,8 @@ impl Roles {
         let (data, drives) = (prepared.data, &settings.store);
         let node = StorageNode::start(&cluster, prepared.store, data.drives()).await;
         let marker = start_marker(&cluster, &node).await?;
-        // Before any worker deletes: it also records from when on the clock is trusted.
+        // This must start before any worker deletes data, because it also records since when the
+        // clock is trusted.
         let clock_watch = ClockWatch::start(cluster.metadata.clone()).await;
         let master_keys = prepared.master_keys;
         let gateway = Gateway::start(
@@ -168,7 +170,7 @@ impl Roles {
         }
     }
 
-    /// Whether uploads wait for the memory that others hold.
+    /// Returns a probe for whether the memory budget for uploads is exhausted.
     pub(crate) fn pressure(&self) -> Pressure {
         let blobs = self.gateway.blobs.clone();
         Pressure::new(move || blobs.write_memory_is_exhausted())
@@ -185,8 +187,9 @@ impl Roles {
         self.gateway.services(admin, settings, addresses, stop)
     }
 
-    /// Stops everything, after the listeners have stopped: background work first, then what requests
-    /// left running, then the metadata. An error if the drives belong to another database.
+    /// Stops all roles, after the listeners have stopped: first background work, then the tasks
+    /// that requests left running, then the metadata. Returns an error if the drives belong to
+    /// another database.
     pub(crate) async fn stop(self) -> Result<(), MarkError> {
         drop((self.alerts, self.journal_size, self.key_shares));
         drop(self.deferred_changes);
@@ -207,7 +210,8 @@ impl Roles {
     }
 }
 
-/// The embedded database keeps no marks: its journal on the drives shows when it went back.
+/// Starts writing marks to the drives. The embedded database needs none, because its journal on the
+/// drives reveals a rollback.
 async fn start_marker(
     cluster: &Cluster,
     node: &StorageNode,

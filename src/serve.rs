@@ -1,8 +1,8 @@
 //! `holdfast serve`: every role in one process.
 //!
-//! Takes the addresses, makes or finds the store, starts the roles and opens the two listeners; and
-//! takes all of it down in the reverse order when told to stop, so that nothing that was acknowledged
-//! is lost and nothing in flight is cut without need.
+//! Binds the addresses, creates or opens the store, starts the roles and serves on the two
+//! listeners. Shutdown happens in the reverse order, so that no acknowledged write is lost and no
+//! request in flight is aborted unnecessarily.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
     run_with(settings, None)
 }
 
-/// [`run`] with settings that are complete.
+/// Like [`run`], with settings that are already resolved.
 pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyhow::Result<()> {
     process::prepare()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -44,7 +44,7 @@ pub(crate) fn run_with(settings: Settings, server: Option<MinioServer>) -> anyho
         .build()
         .context("can't start the runtime")?;
     let served = block_on(&runtime, serve(settings, server));
-    // Disk calls of a drive that hangs must not keep the process alive.
+    // Blocked I/O on a hung drive must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_secs(5));
     served
 }
@@ -56,7 +56,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         .flat_map(MinioServer::folders)
         .cloned()
         .collect();
-    // What can't work is refused before the first folder is made.
+    // Reject an invalid plan before any folder is created.
     check_plan(&settings.data, &settings.asked)?;
     let quiet = (!has_store(&settings.data)).then(crate::logging::Quiet::begin);
     let environment_key = root_key::from_environment()?.or_else(|| settings.minio_key.clone());
@@ -65,7 +65,7 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     }
     let https = Https::load(settings.tls.clone(), &settings.data).context("can't serve HTTPS")?;
     let tls = https.tls();
-    // Addresses first: a port that is taken must not leave a half-made store behind.
+    // Bind first, so that a port conflict does not leave a partly created store behind.
     let s3_listener = listen(settings.listen, "S3").await?;
     let admin_listener = listen(settings.admin_listen, "the admin API").await?;
     let addresses = Addresses {

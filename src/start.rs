@@ -1,5 +1,5 @@
-//! The start of a server: what it was asked for, and the store that it makes or finds before anything is
-//! served. What looks at a stopped store is here too.
+//! Server startup: resolves the settings, and creates or opens the store before anything is served.
+//! Also has the code that opens a stopped store for inspection.
 
 mod adoption;
 mod banner;

@@ -1,6 +1,6 @@
-//! `holdfast verify`: looks at a stopped store, changes nothing, and says what is broken.
+//! `holdfast verify`: checks a stopped store without changing it, and reports what is broken.
 //!
-//! A store that is being served is verified by `holdfast admin verify`; what both print is here.
+//! A running store is verified with `holdfast admin verify`, which prints the same report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +55,8 @@ pub(crate) fn run(args: &VerifyArgs) -> anyhow::Result<()> {
     tell(&report, args.json)
 }
 
-/// How old a fragment must be that no row knows, before it is told: by then the inventory must
-/// have found it.
+/// Returns how old a fragment without a row must be before it is reported. By then the inventory
+/// must have found it.
 pub(crate) fn grace_ms(workers: &WorkerConfig) -> u64 {
     let found_after = workers
         .unknown_age_seconds

@@ -1,7 +1,8 @@
-//! A gateway's start while it waits for the metadata database, and until it has joined its cluster.
+//! The startup of a gateway, from waiting for the metadata database until it has joined its
+//! cluster.
 //!
-//! The admin listener reports the wait. The S3 port stays closed, so that clients and load balancers go to another
-//! gateway, unless the region's standby can serve local reads.
+//! The admin listener reports the wait. Unless the region's standby can serve local reads, the S3
+//! port stays closed, so that clients and load balancers go to another gateway.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -22,15 +23,15 @@ use super::{leader_position, listen};
 use crate::start::Settings;
 use crate::start::first_start::Fixed;
 
-/// See the module.
+/// A gateway that is waiting for the metadata database.
 pub(super) struct Waiting<'a> {
     pub(super) settings: &'a Settings,
     pub(super) joining: &'a Joining,
     pub(super) listeners: &'a Listeners,
-    /// Whether to try again after this error.
+    /// Returns whether an error is transient and should be retried.
     pub(super) may_pass: fn(&OpenError) -> bool,
-    /// Whether the admin listener responds before an attempt has failed. A response of `holdfast gateway`'s `/healthz`
-    /// otherwise means that it serves.
+    /// Whether the admin listener responds even before an attempt has failed. This is off for
+    /// `holdfast gateway`, where a response from `/healthz` is taken to mean that it serves.
     pub(super) reports_at_once: bool,
 }
 
@@ -42,7 +43,8 @@ struct Interim {
 }
 
 impl Waiting<'_> {
-    /// The started roles and the S3 listener; `None` after `stop`.
+    /// Waits until the roles have started. Returns them with the S3 listener, or `None` after
+    /// `stop`.
     pub(super) async fn until_started(
         &self,
         stop: &CancellationToken,
@@ -72,7 +74,7 @@ impl Waiting<'_> {
         Ok(Some((roles, s3)))
     }
 
-    /// Begins again if the leader is lost halfway.
+    /// Opens the database and joins the cluster. Starts over if the leader is lost halfway.
     async fn start(
         &self,
         leader_offline: &CancellationToken,
@@ -89,7 +91,7 @@ impl Waiting<'_> {
                         "lost the metadata database while joining the cluster: {error:#}"
                     );
                     leader_offline.cancel();
-                    // Closing waits for connections, which may be silent.
+                    // Close in the background, because closing waits for connections that may hang.
                     tokio::spawn(metadata.close());
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
@@ -132,7 +134,8 @@ impl Waiting<'_> {
         Ok(metadata)
     }
 
-    /// Local reads begin only after an attempt has failed, so that clients are not drawn here during a short failover.
+    /// Runs the services during the wait. Local reads begin only after an attempt has failed, so
+    /// that a short failover does not attract clients here.
     async fn serve_meanwhile(
         &self,
         interim: &mut Interim,
@@ -189,7 +192,7 @@ impl Waiting<'_> {
     }
 }
 
-/// Whether no leader could be reached, as opposed to one that refused this process.
+/// Whether no leader could be reached, as opposed to a leader rejecting this process.
 pub(super) fn is_leader_offline(error: &OpenError) -> bool {
     match error {
         OpenError::LeaderOffline(_) => true,
@@ -206,7 +209,7 @@ fn is_outage(error: &anyhow::Error) -> bool {
     )
 }
 
-/// Used drives beside a database without nodes suggest that the database was lost.
+/// Reports used drives if the database has no nodes, which suggests that the database was lost.
 async fn report_used_drives(
     metadata: &Metadata,
     node: &str,
@@ -225,7 +228,8 @@ async fn report_used_drives(
     Ok(())
 }
 
-/// The first process to join fixes the cluster's first region, so the machines of other regions wait.
+/// Waits until the cluster has this process's region. The first process to join sets the cluster's
+/// first region, so the machines of other regions must wait.
 async fn wait_for_region(
     metadata: &Metadata,
     own_drives: &[DriveId],
@@ -235,7 +239,7 @@ async fn wait_for_region(
     loop {
         log.warn(match has_own_region(metadata).await {
             Ok(true) => return,
-            // The join refuses them.
+            // Stop waiting, because the join will reject forgotten drives.
             Ok(false) if matches!(are_forgotten(metadata, own_drives).await, Ok(true)) => return,
             Ok(false) => format!(
                 "waiting until the cluster has the region {region}: run `holdfast admin apply \

@@ -13,7 +13,7 @@ use crate::roles::gateway::Gateway;
 use crate::roles::worker::{Ground, Worker};
 use crate::start::Settings;
 
-/// See the module.
+/// The background workers and the admin API of a cluster process.
 pub(super) struct ClusterWorker {
     worker: Worker,
     pub(super) admin: Arc<Admin>,

@@ -1,4 +1,4 @@
-//! `[alerts]`: the webhook that gets the findings.
+//! `[alerts]`: the webhook that receives the findings.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,15 +11,15 @@ use serde::Deserialize;
 use super::audit::webhook_poster;
 use super::given;
 
-/// Replaces `webhook` and `webhook_file`.
+/// The variable that overrides `webhook` and `webhook_file`.
 pub(crate) const ALERTS_WEBHOOK: &str = "HOLDFAST_ALERTS_WEBHOOK";
 
-/// `[alerts]`. An empty text is the same as none.
+/// `[alerts]`. An empty string means unset.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct AlertsConfig {
     webhook: String,
-    /// Holds the URL, which is a secret with most chat services.
+    /// A file with the URL, which is a secret for most chat services.
     webhook_file: PathBuf,
     token_file: PathBuf,
     ca_file: PathBuf,
@@ -39,7 +39,7 @@ impl Default for AlertsConfig {
 }
 
 impl AlertsConfig {
-    /// An error names the setting.
+    /// Validates the settings. An error includes the setting's name.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         if !(1..=3600).contains(&self.delay_seconds) {
             return Err(("delay_seconds", "must be 1 to 3600".to_owned()));
@@ -79,13 +79,14 @@ impl AlertsConfig {
             .context(source)
     }
 
-    /// Reads the local files. The webhook is not called.
+    /// Creates the webhook client from the local files, without calling the webhook.
     pub(crate) fn poster(&self) -> anyhow::Result<Option<Poster>> {
         let poster = |url| webhook_poster("alerts", url, &self.token_file, &self.ca_file);
         self.url()?.map(poster).transpose()
     }
 
-    /// `None` without a webhook. `address` is the admin listener of a cluster's process.
+    /// Starts the alerts, or returns `None` if there is no webhook. `address` is the admin listener
+    /// of a cluster's process.
     pub(crate) fn start(
         &self,
         data: &Path,

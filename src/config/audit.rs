@@ -20,17 +20,17 @@ const WEBHOOK_DEADLINE: Duration = Duration::from_secs(10);
 /// Leaves room for the rest of an object's key.
 const MAX_PREFIX_LEN: usize = 512;
 
-/// `[audit]`. An empty text is the same as none.
+/// `[audit]`. An empty string means unset.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct AuditConfig {
     /// A path, the URL of a webhook, or `s3://BUCKET/PREFIX`.
     target: String,
-    /// Whether requests are refused while it can't be written.
+    /// Whether requests are rejected while the audit log can't be written.
     strict: bool,
-    /// Holds the webhook's bearer token.
+    /// A file with the webhook's bearer token.
     token_file: PathBuf,
-    /// The certificates that the webhook's is checked against.
+    /// The CA certificates for verifying the webhook.
     ca_file: PathBuf,
 }
 
@@ -39,12 +39,13 @@ pub(crate) struct AuditConfig {
 pub(crate) enum Destination {
     File(PathBuf),
     Webhook(HttpUrl),
-    /// With a prefix that is empty or ends with `/`.
+    /// A bucket, and a prefix that is empty or ends with `/`.
     Bucket(BucketName, String),
 }
 
 impl AuditConfig {
-    /// `None` if there is no audit log. An error names the setting.
+    /// Returns the destination, or `None` if there is no audit log. An error includes the setting's
+    /// name.
     pub(crate) fn destination(&self) -> Result<Option<Destination>, (&'static str, String)> {
         let destination = parse(self.target.trim()).map_err(|reason| ("target", reason))?;
         if self.strict && destination.is_none() {
@@ -78,7 +79,7 @@ impl AuditConfig {
                 )
             }
             Destination::Webhook(url) => {
-                // A mistake in its files must stop the start.
+                // Read the files once now, so that an error in them fails the start.
                 self.poster(url.clone())?;
                 let config = self.clone();
                 let open = move || config.poster(url.clone()).map_err(|it| format!("{it:#}"));
@@ -107,7 +108,8 @@ impl AuditConfig {
     }
 }
 
-/// For a webhook that the operator configured in `section`. It may be on a private network.
+/// Creates the client for a webhook that the operator configured in `section`. The webhook may be
+/// on a private network.
 pub(super) fn webhook_poster(
     section: &str,
     url: HttpUrl,
@@ -165,7 +167,8 @@ fn parse(target: &str) -> Result<Option<Destination>, String> {
     }))
 }
 
-/// A token with a space has its own scheme, as in `Splunk TOKEN`.
+/// Reads the `Authorization` header from a token file. A token with a space includes its own
+/// scheme, as in `Splunk TOKEN`.
 fn authorization(file: &Path) -> anyhow::Result<HeaderValue> {
     let text =
         std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;

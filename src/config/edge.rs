@@ -1,4 +1,4 @@
-//! `[tls]` and what `[gateway]` says of proxies: how clients reach the listeners.
+//! How clients reach the listeners: `[tls]` and the proxy settings of `[gateway]`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -7,23 +7,23 @@ use holdfast_net::server::{NamedBy, Network, Proxies, TlsFiles};
 use holdfast_net::{HttpUrl, Trust, Wire};
 use serde::{Deserialize, Deserializer};
 
-/// Says where the certificate is; wins over the file.
+/// The variable that names the certificate file. It overrides the configuration file.
 pub(crate) const TLS_CERT: &str = "HOLDFAST_TLS_CERT";
-/// Says where its key is; wins over the file.
+/// The variable that names the key file. It overrides the configuration file.
 pub(crate) const TLS_KEY: &str = "HOLDFAST_TLS_KEY";
 
 /// `[tls]`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct TlsConfig {
-    /// The certificate and those that sign it, as PEM.
+    /// The certificate chain, as PEM.
     pub(crate) cert: Option<PathBuf>,
-    /// Its key, as PEM.
+    /// The private key, as PEM.
     pub(crate) key: Option<PathBuf>,
 }
 
 impl TlsConfig {
-    /// What the environment says, else what the file says.
+    /// Overrides the file's settings with the values from the environment.
     pub(crate) fn over(cert: Option<OsString>, key: Option<OsString>, file: Self) -> Self {
         let path = |set: Option<OsString>| set.filter(|set| !set.is_empty()).map(PathBuf::from);
         Self {
@@ -32,7 +32,7 @@ impl TlsConfig {
         }
     }
 
-    /// Both files, or none.
+    /// Returns both files, or `None` if neither is set. Setting only one is an error.
     pub(crate) fn files(&self) -> Result<Option<TlsFiles>, (&'static str, String)> {
         match (&self.cert, &self.key) {
             (None, None) => Ok(None),
@@ -67,7 +67,7 @@ pub(crate) enum ClientAddress {
     XForwardedFor,
 }
 
-/// Joins how the client is named with who is believed.
+/// Combines the source of the client's address with the list of trusted proxies.
 pub(crate) fn proxies(
     how: ClientAddress,
     trusted: &[Network],
@@ -99,7 +99,7 @@ pub(crate) fn proxies(
     }
 }
 
-/// `gateway.public_url`; `None` for the empty text.
+/// Parses `gateway.public_url`. An empty string gives `None`.
 pub(crate) fn public_url(text: &str) -> Result<Option<HttpUrl>, String> {
     let text = text.trim();
     match HttpUrl::parse(text) {
@@ -114,7 +114,8 @@ pub(crate) fn public_url(text: &str) -> Result<Option<HttpUrl>, String> {
     }
 }
 
-/// How a service is reached. Its certificate is checked against `ca_file`, or if that is empty against the machine's.
+/// Returns the transport for a service. Its certificate is verified against `ca_file`, or against
+/// the system's authorities if that is empty.
 pub(super) fn wire(url: &HttpUrl, ca_file: &Path) -> anyhow::Result<Wire> {
     let trust = super::given(ca_file)
         .map(|file| Trust::of_file(&file))
@@ -122,7 +123,7 @@ pub(super) fn wire(url: &HttpUrl, ca_file: &Path) -> anyhow::Result<Wire> {
     Ok(Wire::for_url(url, trust)?)
 }
 
-/// Networks, from texts.
+/// Deserializes a list of networks from strings.
 pub(super) fn networks<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<Network>, D::Error> {

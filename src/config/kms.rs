@@ -16,28 +16,28 @@ use super::given;
 
 const MAX_CACHE_SECONDS: u64 = 86_400;
 
-/// `[kms]`. An empty text is the same as none.
+/// `[kms]`. An empty string means unset.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct KmsConfig {
-    /// Holds the keys, if no Vault does.
+    /// A file with the keys, as an alternative to Vault.
     key_file: PathBuf,
     /// The address of Vault or OpenBao.
     vault_url: String,
-    /// The path of its transit engine.
+    /// The mount path of Vault's transit engine.
     vault_mount: String,
-    /// Holds the token for it.
+    /// A file with the Vault token.
     pub(crate) vault_token_file: PathBuf,
-    /// The certificates that its own is checked against.
+    /// The CA certificates for verifying Vault.
     vault_ca_file: PathBuf,
-    /// The key of requests and buckets that name none.
+    /// The key for requests and buckets that name none.
     default_key: String,
     /// How long unwrapped keys stay in memory.
     cache_seconds: u64,
-    /// Whether this process may lack the files.
+    /// Whether this process may start without the key and token files.
     #[serde(skip)]
     pub(crate) is_optional: bool,
-    /// The key of a store that `holdfast server` runs without another key service.
+    /// MinIO's static key, which `holdfast server` uses if no other key service is configured.
     #[serde(skip)]
     minio_key: Option<StaticKey>,
 }
@@ -59,7 +59,7 @@ impl Default for KmsConfig {
 }
 
 impl KmsConfig {
-    /// An error names the setting.
+    /// Validates the settings. An error includes the setting's name.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         let (has_vault, has_file) = (self.vault()?.is_some(), given(&self.key_file).is_some());
         let (has_token, has_default) = (
@@ -122,7 +122,8 @@ impl KmsConfig {
         }
     }
 
-    /// Reads the local files. Vault is not called: a server starts while it is down.
+    /// Creates the key service from the local files. Vault is not called, so a server can start
+    /// while it is down.
     pub(crate) fn service(&self) -> anyhow::Result<Option<Box<dyn KeyService>>> {
         if let Some(key) = &self.minio_key {
             let line = format!("{}:{}", key.name(), key.derived("holdfast kms key"));
@@ -149,7 +150,7 @@ impl KmsConfig {
         })))
     }
 
-    /// The service behind its cache. Needs a Tokio runtime.
+    /// Returns the key service with its cache. Needs a Tokio runtime.
     pub(crate) fn open(&self, metrics: &Metrics) -> anyhow::Result<Option<Arc<Kms>>> {
         let default_key = Some(self.default_key.clone()).filter(|it| !it.is_empty());
         let cache_time = Duration::from_secs(self.cache_seconds);

@@ -1,4 +1,4 @@
-//! Addresses of listeners: as people write them, and as a client on the same machine reaches them.
+//! Parses listener addresses, and converts them to addresses that a local client can connect to.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
@@ -21,7 +21,8 @@ pub(crate) fn listener(text: &str) -> Result<SocketAddr, String> {
     let found = (host, port)
         .to_socket_addrs()
         .map_err(|error| format!("{}: {error}", wrong()))?;
-    // A name may have one of each kind, and most clients of `localhost` get along with this one.
+    // A name may resolve to both IPv4 and IPv6. Prefer IPv4, which most clients of `localhost`
+    // support.
     found
         .min_by_key(SocketAddr::is_ipv6)
         .ok_or_else(|| format!("can't resolve `{host}`"))
@@ -37,8 +38,8 @@ pub(super) fn read_some<'de, D: Deserializer<'de>>(
     read(deserializer).map(Some)
 }
 
-/// An address that a client on this machine can type: a listener on all addresses is reached at
-/// loopback.
+/// Returns an address that a local client can connect to. A wildcard address becomes the loopback
+/// address.
 pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

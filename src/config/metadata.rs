@@ -1,4 +1,4 @@
-//! `[metadata]`: where the metadata is.
+//! `[metadata]`: the metadata database.
 
 use std::ffi::OsString;
 
@@ -6,8 +6,8 @@ use anyhow::anyhow;
 use holdfast_metadata::{DatabaseServer, Failover, PostgresUrl};
 use serde::{Deserialize, Deserializer};
 
-/// Says where the metadata is; wins over the file. An address has a password in it, which need not
-/// stand in a file that everybody reads.
+/// The variable with the database URL. It overrides the configuration file, so that the URL's
+/// password need not be in a world-readable file.
 pub(crate) const METADATA_URL: &str = "HOLDFAST_METADATA_URL";
 
 /// `[metadata]`.
@@ -17,11 +17,11 @@ pub(crate) struct MetadataConfig {
     /// A PostgreSQL database; `None` for the embedded one.
     #[serde(deserialize_with = "url")]
     pub(crate) url: Option<PostgresUrl>,
-    /// In which region each of its servers is.
+    /// The database servers and their regions.
     pub(crate) servers: Vec<DatabaseServer>,
     /// How a failed leader is replaced.
     pub(crate) failover: Option<Failover>,
-    /// The size of this process's pool.
+    /// The size of this process's connection pool.
     #[serde(deserialize_with = "connections")]
     pub(crate) connections: u32,
 }
@@ -54,7 +54,7 @@ impl MetadataConfig {
         }
     }
 
-    /// What the environment says, else what the file says.
+    /// Overrides the file's URL with the value from the environment.
     pub(crate) fn over(set: Option<OsString>, file: Self) -> anyhow::Result<Self> {
         let Some(set) = set.filter(|set| !set.is_empty()) else {
             return Ok(file);
@@ -73,7 +73,8 @@ fn url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PostgresUrl>
     text.parse().map(Some).map_err(serde::de::Error::custom)
 }
 
-/// A backup or a verification keeps a connection for long, and leases must be renewed meanwhile.
+/// A backup or a verification holds a connection for a long time, and leases must be renewed
+/// meanwhile.
 const MIN_CONNECTIONS: u32 = 4;
 
 fn connections<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {

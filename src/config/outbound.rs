@@ -11,13 +11,13 @@ use serde::Deserialize;
 
 use super::{check_domain, given};
 
-/// `[outbound]`. An empty text is the same as none.
+/// `[outbound]`. An empty string means unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct OutboundConfig {
     /// The proxy's address.
     proxy: String,
-    /// Holds `USER:PASSWORD`.
+    /// A file with `USER:PASSWORD`.
     proxy_credentials_file: PathBuf,
     /// Domains that the proxy resolves.
     proxy_resolves: Vec<String>,
@@ -26,7 +26,7 @@ pub(crate) struct OutboundConfig {
 }
 
 impl OutboundConfig {
-    /// The proxy without the parts that come from files. An error names the setting.
+    /// Parses the proxy settings without reading any file. An error includes the setting's name.
     pub(super) fn parse(&self) -> Result<Option<OutboundProxy>, (&'static str, String)> {
         let network = |text: &String| text.trim().parse::<Network>().ok();
         let direct = self.no_proxy.iter().filter(|it| network(it).is_none());
@@ -51,7 +51,7 @@ impl OutboundConfig {
         }))
     }
 
-    /// Reads the local files. The proxy is not called.
+    /// Returns the proxy, reading the local files. The proxy is not contacted.
     pub(crate) fn proxy(&self) -> anyhow::Result<Option<OutboundProxy>> {
         let Some(mut proxy) = self
             .parse()
@@ -80,7 +80,7 @@ fn credentials(file: &Path) -> anyhow::Result<String> {
     Ok(STANDARD.encode(text))
 }
 
-/// `example.com`, `.example.com` and `*.example.com` mean the same.
+/// Normalizes domains. `example.com`, `.example.com` and `*.example.com` are equivalent.
 fn domains<'a>(texts: impl Iterator<Item = &'a String>) -> Result<Vec<String>, String> {
     let domain = |text: &str| {
         let name = text

@@ -1,4 +1,4 @@
-//! `[peers]`: how the processes of a cluster prove themselves to each other.
+//! `[peers]`: how the processes of a cluster authenticate to each other.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,19 +13,20 @@ use super::Config;
 use crate::cluster::SavedCertificate;
 use crate::host;
 
-/// See the module.
+/// `[peers]`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct PeersConfig {
-    /// The folder that `holdfast admin certs` made for this process.
+    /// The folder that `holdfast admin certs` created for this process.
     pub(crate) certs: Option<PathBuf>,
-    /// The file with the secret that it made, where a service mesh speaks TLS between processes.
+    /// The secret file that `holdfast admin certs` created, for clusters in which a service mesh
+    /// provides TLS.
     pub(crate) secret: Option<PathBuf>,
 }
 
 impl PeersConfig {
-    /// The identity of a gateway or worker, with the name in its certificate. With a machine's folder both are that
-    /// machine's gateway.
+    /// Loads the identity of a gateway or worker, named as in its certificate. With a machine's
+    /// folder, both roles use the identity of that machine's gateway.
     pub(crate) fn asker(&self, role: PeerRole) -> anyhow::Result<PeerIdentity> {
         let Some(own) = self.proof()? else {
             return Ok(PeerIdentity::loopback_only());
@@ -41,15 +42,16 @@ impl PeersConfig {
         Ok(PeerIdentity::load(&proof, peer)?)
     }
 
-    /// The gateway or worker that has this configuration, whichever it is: for commands that ask nodes in its
-    /// place.
+    /// Loads the identity of the gateway or worker that uses this configuration, for commands that
+    /// contact nodes on its behalf.
     pub(crate) fn same_asker(&self) -> anyhow::Result<PeerIdentity> {
         let proof = self.proof()?;
         let certified = proof.as_ref().map(certified).transpose()?.flatten();
         self.asker(certified.map_or(PeerRole::Worker, |peer| peer.role))
     }
 
-    /// The storage node `name`, which serves on `listener`. Without a proof it is for this machine alone.
+    /// Loads the identity of the storage node `name`, which serves on `listener`. Without
+    /// credentials it may serve only on loopback.
     pub(crate) fn node(&self, name: &str, listener: SocketAddr) -> anyhow::Result<PeerIdentity> {
         match self.proof()? {
             Some(proof) => Ok(PeerIdentity::load(
@@ -64,7 +66,8 @@ impl PeersConfig {
         }
     }
 
-    /// Refuses the folder of a single process, where `cluster run` needs that of the machine `name`.
+    /// Fails if the folder belongs to a single process, because `cluster run` needs the folder of
+    /// the machine `name`.
     pub(crate) fn require_machine(&self, name: &str) -> anyhow::Result<()> {
         let Some(proof) = self.proof()? else {
             return Ok(());
@@ -73,7 +76,7 @@ impl PeersConfig {
             Proof::Tls(files) => (&files.cert, MACHINE_GATEWAY_CERT),
             Proof::Secret { file } => (file, MACHINE_GATEWAY_SECRET),
         };
-        // Loading reports a folder that is missing or unreadable.
+        // A missing or unreadable folder is reported later, when it is loaded.
         if own.exists() && machine_gateway(&proof).is_none() {
             bail!(
                 "{} is missing: `holdfast cluster run` needs a machine's folder. Create one with \
@@ -95,7 +98,8 @@ impl PeersConfig {
 }
 
 impl Config {
-    /// For commands beside a server: gives `peers` the renewal that the server saved. Fails if that has expired too.
+    /// Loads the renewed certificate that a server on this machine saved into `peers`, for commands
+    /// that run next to it. Fails if that has expired too.
     pub(crate) fn with_renewal(&self, peers: PeerIdentity) -> anyhow::Result<PeerIdentity> {
         let data = std::env::var_os("HOLDFAST_DATA").filter(|it| !it.is_empty());
         let data = data.map_or_else(|| self.cluster.data.clone(), PathBuf::from);
@@ -126,7 +130,7 @@ const MACHINE_GATEWAY_CERT: &str = "gateway-cert.pem";
 /// The cluster's secret in a machine's folder, where `secret` is the node's key.
 pub(crate) const MACHINE_GATEWAY_SECRET: &str = "gateway-secret";
 
-/// The gateway's proof beside `own`, if that is in a machine's folder.
+/// Returns the gateway's credentials next to `own`, if `own` is in a machine's folder.
 fn machine_gateway(own: &Proof) -> Option<Proof> {
     match own {
         Proof::Tls(files) => {
@@ -140,15 +144,17 @@ fn machine_gateway(own: &Proof) -> Option<Proof> {
     }
 }
 
-/// A process that no certificate names, by its machine: nodes say in their logs whom they refuse.
+/// Names a process without a certificate after its host and process id. Nodes log this name when
+/// they reject it.
 fn uncertified(role: PeerRole) -> Result<Peer, PeerNameError> {
     let pid = std::process::id();
     let host = host::name().unwrap_or_default();
-    // A host's name may be longer than a peer's.
+    // A host name may be too long for a peer name.
     Peer::new(role, format!("{host}-{pid}")).or_else(|_| Peer::new(role, format!("process-{pid}")))
 }
 
-/// Whom the certificate of a proof names; `None` where there is none, or where it names nobody.
+/// Returns the peer that the certificate names, or `None` if there is no certificate or it names no
+/// peer.
 fn certified(proof: &Proof) -> anyhow::Result<Option<Peer>> {
     let Proof::Tls(files) = proof else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! `[storage_node]`: how drives are kept, and what a storage node of a cluster serves.
+//! `[storage_node]`: the settings of the drives, and of a cluster's storage node.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::listener;
 
-/// See the module.
+/// `[storage_node]`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct StorageNodeConfig {
@@ -33,9 +33,9 @@ pub(crate) struct StorageNodeConfig {
     /// Where `holdfast storage-node` serves its drives to gateways and workers.
     #[serde(deserialize_with = "listener::read")]
     pub(crate) listen: SocketAddr,
-    /// The folders of its drives.
+    /// The folders of the node's drives.
     pub(crate) drives: Vec<PathBuf>,
-    /// Whether several of them may be on one file system.
+    /// Whether several drives may share one file system.
     pub(crate) shared_disk: bool,
 }
 
@@ -69,7 +69,7 @@ impl Default for StorageNodeConfig {
 }
 
 impl StorageNodeConfig {
-    /// A storage node can't start without drives.
+    /// Fails if no drives are configured, because a storage node can't start without any.
     pub(crate) fn require_drives(&self) -> anyhow::Result<()> {
         if self.drives.is_empty() {
             bail!(
@@ -79,7 +79,8 @@ impl StorageNodeConfig {
         Ok(())
     }
 
-    /// The configured region of a process that has this node and a gateway in `gateway`.
+    /// Returns the configured region of a process that runs this node and a gateway in region
+    /// `gateway`. The two must agree.
     pub(crate) fn region_with(&self, gateway: Option<&Region>) -> anyhow::Result<Option<Region>> {
         match (&self.region, gateway) {
             (Some(node), Some(gateway)) if node != gateway => bail!(
@@ -90,12 +91,13 @@ impl StorageNodeConfig {
         }
     }
 
-    /// How `serve` keeps drives.
+    /// Returns the drive settings for `serve`.
     pub(crate) fn store(&self) -> StoreConfig {
         self.store_packing(StoreConfig::PACKED_BYTES.1)
     }
 
-    /// How a node of a cluster keeps them: by default so that it can go back to the release before.
+    /// Returns the drive settings for a cluster's node. Their defaults allow a downgrade to the
+    /// previous release.
     pub(crate) fn store_of_node(&self) -> StoreConfig {
         self.store_packing(StoreConfig::default().packed_bytes)
     }

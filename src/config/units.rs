@@ -10,7 +10,7 @@ use toml::de::{DeTable, DeValue};
 
 /// The text with every such string replaced by its number.
 pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
-    // Deserializing reports syntax errors.
+    // Syntax errors are reported later, by deserialization.
     let Ok(document) = DeTable::parse(text) else {
         return Ok(text.to_owned());
     };

@@ -43,7 +43,7 @@ impl Role {
         groups.any(|group| group.has(name) && group.roles.contains(&self))
     }
 
-    /// Warnings about those of the `given` names that this role does not use, one for each reason.
+    /// Returns warnings for the `given` names that this role does not use, one for each reason.
     pub(crate) fn unused(self, given: &[String]) -> Vec<String> {
         let groups = USAGE.iter().filter(|group| !group.roles.contains(&self));
         let warning = |group: &Group| {
@@ -111,7 +111,7 @@ pub(crate) fn settings_in(text: &str) -> Vec<String> {
 
 /// Settings, variables and flags that the same roles use.
 struct Group {
-    /// Separated by white space.
+    /// The names, separated by white space.
     names: &'static str,
     roles: &'static [Role],
     /// Why the other roles do not use them.

@@ -7,7 +7,7 @@ use super::variables::Variables;
 /// The result of reading lines such as `export NAME="value" # comment`.
 pub(super) struct EnvFile {
     pub(super) variables: Variables,
-    /// They quote no values, which may be secret.
+    /// Warnings. They never quote values, which may be secret.
     pub(super) warnings: Vec<String>,
 }
 
@@ -28,7 +28,8 @@ impl EnvFile {
                 continue;
             }
             let value = match before_comment(written) {
-                // MinIO has no comments after values, and clients know the credentials that it read.
+                // MinIO does not recognize comments after values, so clients use the credential
+                // with the comment included.
                 Some(_) if is_credential(name) => {
                     warn("includes the # and the text after it, as at MinIO");
                     written
@@ -62,7 +63,7 @@ impl EnvFile {
     }
 }
 
-/// The name, and all text after the `=`.
+/// Splits a line into the name and all text after the `=`.
 fn assignment(line: &str) -> Option<(&str, &str)> {
     let (left, written) = line.split_once('=')?;
     let words: Vec<&str> = left.split_whitespace().collect();
@@ -73,7 +74,8 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
     is_name.then_some((name, written))
 }
 
-/// `None` without a comment. A comment begins with a `#` after the closing quote, or else after white space.
+/// Returns the text before a comment, or `None` if there is no comment. A comment begins with a `#`
+/// after the closing quote, or else after white space.
 fn before_comment(written: &str) -> Option<&str> {
     let text = written.trim_start();
     if let Some(quote) = text.chars().next().filter(|it| QUOTES.contains(it)) {

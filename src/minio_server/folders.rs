@@ -1,7 +1,8 @@
 //! The folders of `holdfast server`.
 //!
-//! The store is in subfolders whose names no bucket can have, so MinIO leaves them alone, and a container does not have to
-//! own the mounted folder itself. Releases up to 0.20 hid them, so that a backup of `DIR/*` missed them.
+//! The store is in subfolders whose names are invalid bucket names. MinIO therefore ignores them,
+//! and a container does not have to own the mounted folder itself. Stores from releases up to 0.20
+//! use hidden subfolders, which a backup of `DIR/*` misses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,14 +28,14 @@ pub(super) struct Folders {
     pub(super) given: Vec<PathBuf>,
     /// The data folder of `serve`.
     pub(super) data: PathBuf,
-    /// Empty if only one folder was given.
+    /// The drive folders. Empty if only one folder was given.
     pub(super) drives: Vec<PathBuf>,
     /// Whether `serve` or a release up to 0.20 has created the store.
     pub(super) is_older: bool,
 }
 
 impl Folders {
-    /// Changes nothing. `data` replaces the data folder.
+    /// Resolves the folders without changing anything on disk. `data` overrides the data folder.
     pub(super) fn new(patterns: &[String], data: Option<&Path>) -> anyhow::Result<Self> {
         let mut given = Vec::new();
         for pattern in patterns {
@@ -84,8 +85,9 @@ impl Folders {
         !has_store(&self.data) && self.drives.iter().all(|it| read_identity(it).is_err())
     }
 
-    /// For the first start. The mount point of a disk that is not mounted is an empty folder on the disk around it. That is
-    /// refused. A container can't see that disk, so there a folder without MinIO's files is reported.
+    /// Checks for unmounted disks at the first start. The mount point of an unmounted disk is an
+    /// empty folder on the parent disk, and is rejected. A container can't see the parent disk, so
+    /// there a folder without MinIO's files is reported instead.
     pub(super) fn check_mounts(&self) -> anyhow::Result<Option<Finding>> {
         let disk_under = |path: &Path| path.ancestors().find_map(|it| disk_of(it).ok());
         let paths = self.given.iter().map(std::path::absolute);
@@ -120,7 +122,8 @@ impl Folders {
         }))
     }
 
-    /// Only at the first start. Later, a missing folder may be a disk that is not mounted.
+    /// Creates the drive folders, only at the first start. Later, a missing folder may be an
+    /// unmounted disk.
     pub(super) fn create_drives(&self) -> anyhow::Result<()> {
         let drives = if self.are_new() {
             &self.drives[..]
@@ -153,7 +156,8 @@ impl Folders {
         paths
     }
 
-    /// The same while the server runs, when `drive replace` may turn a folder without a drive into one.
+    /// Like `subfolders`, for a running server. Skips folders without a drive, which
+    /// `drive replace` may be turning into one.
     pub(super) fn subfolders_beside_drives(&self) -> Vec<PathBuf> {
         let pairs = self.given.iter().zip(&self.drives);
         let without_drive: Vec<_> = pairs.filter(|it| read_identity(it.1).is_err()).collect();
@@ -163,7 +167,8 @@ impl Folders {
     }
 }
 
-/// The bucket for an empty folder. Warns about another folder.
+/// Returns the bucket name for an empty folder with a valid name. Logs a warning for any other
+/// folder.
 pub(super) fn bucket_for(path: &Path) -> Option<String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let reason = match fs::read_dir(path).map(|mut it| it.next().is_none()) {
@@ -176,7 +181,8 @@ pub(super) fn bucket_for(path: &Path) -> Option<String> {
     None
 }
 
-/// `drive replace` may have been given the folder itself.
+/// Returns the drive's path in a folder. It can be the folder itself, if that was given to
+/// `drive replace`.
 fn drive_in(folder: &Path) -> PathBuf {
     let mut existing = [folder.to_owned(), folder.join(HIDDEN_DRIVE)].into_iter();
     existing

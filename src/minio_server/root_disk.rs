@@ -1,7 +1,8 @@
-//! MinIO's rule against drives on the root file system, where the mount point of a disk that is not mounted lies.
+//! MinIO's rule against drives on the root file system, which is where the mount point of an
+//! unmounted disk is.
 //!
-//! The rule is that of `getDiskInfo` in MinIO's `cmd/xl-storage.go`. It compares device numbers, not pools or disks, so
-//! the volumes of a container pass.
+//! The rule is that of `getDiskInfo` in MinIO's `cmd/xl-storage.go`. It compares device numbers,
+//! not pools or disks, so the volumes of a container pass.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -17,8 +18,8 @@ const THRESHOLD: [&str; 2] = [
     "MINIO_ROOTDISK_THRESHOLD_SIZE",
 ];
 
-/// Refuses a new store on several folders if one of them is on the root file system. A folder with MinIO's files is no empty
-/// mount point.
+/// Rejects a new store on several folders if one of them is on the root file system. A folder with
+/// MinIO's files is exempt, because it is not an empty mount point.
 pub(super) fn refuse(folders: &[PathBuf], variables: &Variables) -> anyhow::Result<()> {
     let is_ci = std::env::var_os("CI").is_some_and(|it| !it.is_empty());
     if folders.len() < 2 || is_ci || variables.get("MINIO_CI_CD").is_some() {
@@ -45,7 +46,8 @@ pub(super) fn refuse(folders: &[PathBuf], variables: &Variables) -> anyhow::Resu
     Ok(())
 }
 
-/// The variable that says up to which size a file system counts as the root one, and that size.
+/// Returns the size up to which a file system counts as the root file system, with the name of the
+/// variable that sets it.
 fn threshold(variables: &Variables) -> anyhow::Result<Option<(&'static str, u64)>> {
     let mut given = THRESHOLD.into_iter();
     let Some((name, text)) = given.find_map(|name| Some((name, variables.get(name)?))) else {

@@ -1,4 +1,4 @@
-//! What `holdfast server` does once the store is open, beyond the work of `serve`.
+//! The work that `holdfast server` does in addition to `serve`, once the store is open.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use super::variables::{CERTS_DIR, DATA_DIR, Variables};
 use super::{stray_volume, wide_policies};
 use crate::start::{Settings, buckets};
 
-/// Scripts use a bucket right after they have created its folder.
+/// Short, because scripts use a bucket right after creating its folder.
 const SCAN_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) struct MinioServer {
     pub(super) folders: Folders,
     pub(super) takeover: Option<Takeover>,
-    /// The settings that a release has left behind.
+    /// The settings that remain of a volume after `import release`.
     pub(super) retired: Option<Volume>,
-    /// Those of the process and of its file.
+    /// MinIO's variables from the environment and from its variables file.
     pub(super) variables: Variables,
     /// MinIO's certificate, if an older store ignores it.
     pub(super) unused_certs: Option<TlsFiles>,
@@ -79,7 +79,7 @@ impl MinioServer {
         present.chain(&self.retired).collect()
     }
 
-    /// Must end before S3 is served. Returns lines for the banner.
+    /// Runs the takeover, which must finish before S3 is served. Returns lines for the banner.
     pub(crate) async fn start(
         &mut self,
         admin: &Arc<Admin>,

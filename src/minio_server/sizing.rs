@@ -1,4 +1,4 @@
-//! The layout, the reserve and the segments of `holdfast server`, from its folders.
+//! Derives the layout, the reserve and the segment size of `holdfast server` from its folders.
 
 use anyhow::Context;
 use holdfast_minio::Volume;
@@ -11,10 +11,11 @@ use crate::config::layout_for;
 use crate::start::Settings;
 
 const STORAGE_CLASS: &str = "MINIO_STORAGE_CLASS_STANDARD";
-/// The most drives of one of MinIO's erasure sets.
+/// The maximum number of drives in one of MinIO's erasure sets.
 const MAX_WIDTH: u8 = 16;
 
-/// Leaves alone what flags or the configuration have set. `volume` is MinIO's, if the folders have one.
+/// Fills in the sizes that no flag or configuration setting has set. `volume` is MinIO's volume, if
+/// the folders have one.
 pub(super) fn fit(
     settings: &mut Settings,
     folders: &Folders,
@@ -24,7 +25,8 @@ pub(super) fn fit(
     let asked = &mut settings.asked;
     if folders.are_new() && asked.layout.is_none() && asked.drives.is_none() {
         match u8::try_from(asked.folders.len()).unwrap_or(u8::MAX) {
-            // Parity on one disk repairs only damaged blocks, so one fragment of it is enough.
+            // Parity on a single disk can repair only damaged blocks, so one parity fragment is
+            // enough.
             0 => {
                 (asked.layout, asked.drives) = (
                     Some(Layout::erasure(8, 1, Layout::DEFAULT_BLOCK_LEN)?),
@@ -49,15 +51,16 @@ pub(super) fn fit(
     if store.reserve_bytes == usual.reserve_bytes {
         store.reserve_bytes = (capacity / 32).clamp(8 << 20, usual.reserve_bytes);
     }
-    // Compaction copies a segment within the reserve.
+    // Compaction copies a segment, which must fit in the reserve.
     if store.segment_bytes == usual.segment_bytes {
         store.segment_bytes = (store.reserve_bytes / 8).clamp(1 << 20, usual.segment_bytes);
     }
     Ok(())
 }
 
-/// A layout with MinIO's parity, which its first set decides. It is no wider than any of the `sets`, so that each pool
-/// takes uploads when the others are full. `None` for Holdfast's default.
+/// Returns a layout with MinIO's parity, which its first erasure set determines, or `None` for
+/// Holdfast's default. The layout is no wider than any of the `sets`, so that each pool can accept
+/// uploads when the others are full.
 fn layout_like_minio(
     drives: u8,
     class: Option<String>,
@@ -98,7 +101,7 @@ fn layout_like_minio(
     }
 }
 
-/// Of the file system that has the folder, or would have it.
+/// Returns the capacity of the file system that contains the folder, or would contain it.
 fn capacity_bytes(folder: &std::path::Path) -> Option<u64> {
     let absolute = std::path::absolute(folder).ok()?;
     let found = absolute

@@ -1,7 +1,9 @@
-//! Keeps the server settings of MinIO's volume in the metadata, so that they outlast the volume and any one disk.
+//! Keeps the server settings of MinIO's volume in the metadata, so that they outlast the volume and
+//! any one disk.
 //!
-//! Only the volume that the store took over first supplies them. A MinIO that is started after the release creates a new
-//! volume with default settings, which would lift every limit.
+//! Only the first volume that the store took over supplies them. If MinIO is started after that
+//! volume was released, it creates a new volume with default settings, which would lift every
+//! limit.
 
 use std::path::Path;
 
@@ -29,8 +31,9 @@ pub(super) fn of_volume(volume: &Volume) -> anyhow::Result<Variables> {
 }
 
 impl StoredSettings {
-    /// Brings them up to date. `None` if the store has never seen a volume. `taken_over` is the id of the volume that an
-    /// earlier start has imported, and `volumes` are those that can be read, released or not.
+    /// Updates the stored settings and returns them, or `None` if the store has never seen a
+    /// volume. `taken_over` is the id of the volume that an earlier start imported. `volumes` are
+    /// the readable volumes, released or not.
     pub(super) async fn update(
         metadata: &Metadata,
         data: &Path,

@@ -1,4 +1,4 @@
-//! The new volume that MinIO creates if it is started on folders that were released.
+//! Handles the new volume that MinIO creates if it is started on folders that were released.
 
 use anyhow::bail;
 use holdfast_admin_api::findings::{Code, Finding, Severity};
@@ -7,8 +7,8 @@ use holdfast_minio::{SYSTEM_FOLDER, Volume};
 
 const CAUSE: &str = "MinIO was started on these folders again, and has created a new volume";
 
-/// Returns a finding if the volume has no objects, so that there is nothing to take over. Fails if a bucket with objects
-/// has the name of one here.
+/// Returns a finding if the volume has no objects, so that there is nothing to take over. Fails if
+/// one of its non-empty buckets has the same name as a bucket in this store.
 pub(super) async fn check(volume: &Volume, metadata: &Metadata) -> anyhow::Result<Option<Finding>> {
     let (buckets, mut has_objects) = (volume.buckets()?, false);
     let names = || {

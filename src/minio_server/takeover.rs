@@ -1,4 +1,5 @@
-//! The start on MinIO's own volume: before S3 is served, each bucket becomes an import and the users are created.
+//! Takes over MinIO's own volume at startup. Before S3 is served, an import is started for each
+//! bucket and the users are created.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -29,21 +30,23 @@ use tokio_util::sync::CancellationToken;
 
 use crate::start::process;
 
-/// A bucket without one of these keeps its objects, and shows them to fewer callers.
+/// Settings that may be skipped. Without them, a bucket still keeps its objects and grants no
+/// additional access.
 const DISPENSABLE_SETTINGS: [&str; 3] = ["lifecycle", "policy", "tagging"];
 const LINES_IN_FINDING: usize = 10;
 
-/// The buckets and users that earlier starts imported. None is imported twice: it may have been deleted here on purpose.
+/// The buckets and users that earlier starts imported. None is imported twice, because it may have
+/// been deleted here on purpose.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct State {
     deployment: String,
-    /// With the differences that the operator should know.
+    /// Each imported bucket, with the differences to report to the operator.
     buckets: BTreeMap<String, Vec<String>>,
     /// See [`holdfast_links::users_activity`].
     users_activity: Option<String>,
     users_notes: Vec<String>,
-    /// A digest of the rights that each key had in MinIO then.
+    /// A digest of the rights that each key had in MinIO at the time of the import.
     key_rights: BTreeMap<String, String>,
 }
 
@@ -59,7 +62,7 @@ pub(super) async fn earlier(metadata: &Metadata) -> anyhow::Result<(Option<Strin
 pub(super) struct Takeover {
     pub(super) volume: Volume,
     pub(super) kms_key: Option<StaticKey>,
-    /// MinIO's root user, which its volume does not name.
+    /// MinIO's root user, whose name is not stored in the volume.
     pub(super) root_user: Option<String>,
 }
 
@@ -81,7 +84,7 @@ impl Takeover {
         Ok(paths.join(","))
     }
 
-    /// Returns a finding if something was left out.
+    /// Runs the takeover. Returns a finding if something was left out.
     pub(super) async fn run(
         &self,
         admin: &Arc<Admin>,
@@ -140,7 +143,8 @@ impl Takeover {
         Ok(finding(&state))
     }
 
-    /// Writes only a change, so that the start works on a full disk.
+    /// Stores the link to the volume. Writes only if it has changed, so that the start works on a
+    /// full disk.
     async fn store_link(&self, admin: &Admin) -> anyhow::Result<()> {
         let secret = self
             .kms_key
@@ -170,7 +174,7 @@ impl Takeover {
         Ok(admin.metadata.put_link(LINK, settings, secret).await?)
     }
 
-    /// Orders another copy if MinIO has run again, or if space was missing.
+    /// Starts another copy if MinIO has run again, or if the last copy ran out of space.
     async fn catch_up(&self, admin: &Admin, import: &Import) -> anyhow::Result<()> {
         let Some(facts) = &import.job.source.volume else {
             return Ok(());
@@ -201,7 +205,7 @@ impl Takeover {
         Ok(())
     }
 
-    /// Returns the notes.
+    /// Starts the import of a bucket. Returns notes on the differences.
     async fn start_import(
         &self,
         admin: &Admin,
@@ -251,8 +255,8 @@ impl Takeover {
         }
     }
 
-    /// After MinIO has run again, this only disables the keys that it has changed. A second import would bring back
-    /// those that were deleted here.
+    /// Imports MinIO's users. After MinIO has run again, this only disables the keys that MinIO
+    /// changed, because a second import would restore the keys that were deleted here.
     async fn import_users(
         &self,
         admin: &Arc<Admin>,
@@ -318,8 +322,8 @@ fn finding(state: &State) -> Option<Finding> {
     })
 }
 
-/// The importer of users is a client of the admin API. It gets a listener of its own, so that the real one stays closed
-/// to health checks until S3 is served.
+/// A private admin listener for the user importer, which is a client of the admin API. The real
+/// listener stays closed to health checks until S3 is served.
 struct OwnListener {
     url: String,
     root: KeyPair,

@@ -27,12 +27,12 @@ const CORS_ORIGINS: &str = "MINIO_API_CORS_ALLOW_ORIGIN";
 const ENV_FILE: &str = "MINIO_CONFIG_ENV_FILE";
 const KMS_KEY: &str = "MINIO_KMS_SECRET_KEY";
 
-/// The master key of a store that is given MinIO's KMS key.
+/// Derives a store's master key from MinIO's KMS key.
 pub(crate) fn master_key_of(key: &StaticKey) -> MasterKey {
     MasterKey::parse(&key.derived("holdfast master key"), 0).expect("a derived key has 32 bytes")
 }
 
-/// An empty variable counts as unset.
+/// MinIO's variables. An empty variable counts as unset.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Variables(BTreeMap<String, String>);
 
@@ -60,7 +60,8 @@ impl Variables {
         variables
     }
 
-    /// As at MinIO, the file overrides the environment, and need not exist.
+    /// Adds the variables from MinIO's variables file. As in MinIO, the file overrides the
+    /// environment and need not exist.
     pub(crate) fn with_env_file(self) -> anyhow::Result<Self> {
         let Some(file) = self.get(ENV_FILE) else {
             return Ok(self);
@@ -111,7 +112,7 @@ impl Variables {
             bail!("{CORS_ORIGINS} contains a #: put the comment on a line of its own");
         }
         let allows_all = origins.iter().any(|it| it == "*");
-        // Comments of other styles, such as `// was *`.
+        // Also detect comments in other styles, such as `// was *`.
         let is_word = |it: &&String| !it.contains(['*', '.', ':']) && *it != "null";
         if let Some(word) = origins.iter().find(is_word).filter(|_| allows_all) {
             bail!(
@@ -121,7 +122,7 @@ impl Variables {
         Ok(if allows_all { Vec::new() } else { origins })
     }
 
-    /// Applies the protections that can change at any start.
+    /// Applies the security settings that can change at any start.
     pub(super) fn protect(&self, settings: &mut Settings) -> anyhow::Result<()> {
         settings.has_console &= self.switch("MINIO_BROWSER")? != Some(false);
         settings.s3.cors_origins = self.cors_origins()?;
@@ -143,14 +144,14 @@ impl Variables {
             .map(|(name, value)| (name, minio_habits::variable(name, value)))
     }
 
-    /// Without those that protect nothing and have no effect here.
+    /// Removes the variables that are not security settings and have no effect here.
     pub(super) fn without_ignored(mut self) -> Self {
         self.0
             .retain(|name, value| minio_habits::variable(name, value).0 != Treatment::Ignored);
         self
     }
 
-    /// Those that releases up to 0.20 used.
+    /// Returns only the variables that releases up to 0.20 used.
     pub(super) fn of_older_store(&self) -> Self {
         let is_old = |name: &str| {
             let key = name.strip_suffix("_FILE").unwrap_or(name);
@@ -169,7 +170,8 @@ impl Variables {
         Self::new(self.0.clone().into_iter().filter(|it| is_old(&it.0)))
     }
 
-    /// A finding for each protection that a store lacks because it uses none of the newer variables.
+    /// Returns a finding for each security setting that is not in force because the store ignores
+    /// the newer variables.
     pub(super) fn missing_protections(&self, next_step: &str) -> Vec<Finding> {
         let missing =
             self.treatments()
@@ -246,7 +248,7 @@ impl Variables {
         }
     }
 
-    /// Names those that are not among `used`.
+    /// Logs a warning for the variables that are not in `used`.
     pub(crate) fn warn_of_others(&self, used: &Self, advice: &str) {
         let names = Vec::from_iter(
             self.0

@@ -1,7 +1,9 @@
-//! Corrects the bucket policies that release 0.22 took over with more rights than they gave in MinIO.
+//! Corrects the bucket policies that release 0.22 imported with more rights than they granted in
+//! MinIO.
 //!
-//! The first start of a later release reviews them once. A policy is corrected if it is exactly that release's rewrite
-//! of MinIO's. Another one that may have the fault is reported until it is changed.
+//! The first start of a later release reviews them once. A policy is corrected if it exactly
+//! matches that release's translation of MinIO's policy. Any other policy that may have the fault
+//! is reported until it is changed.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +16,13 @@ use holdfast_metadata::identity::{BucketAccessChange, PolicyPlace};
 use holdfast_minio::Volume;
 use serde_json::Value;
 
-/// Its value has the doubtful policies by their buckets, as JSON.
+/// The setting that holds the suspect policies by bucket, as JSON.
 const SETTING: &str = "minio_wide_policies";
 
 type Policies = BTreeMap<String, String>;
 
-/// Returns the policies that remain doubtful. `buckets` were taken over by earlier starts, from `volume`.
+/// Reviews the policies and returns those that remain suspect. `buckets` are those that earlier
+/// starts imported from `volume`.
 pub(super) async fn review(
     admin: &Admin,
     buckets: &[String],
@@ -87,7 +90,7 @@ fn original(volume: &Volume, bucket: &str) -> Option<Value> {
 async fn correct(admin: &Admin, bucket: &str, policy: String) -> anyhow::Result<()> {
     let id = admin.metadata.bucket(bucket).await?.id;
     let import = admin.metadata.imports(Some(id)).await?.pop();
-    // An open import must record the change, or it would count as an operator's.
+    // An open import must record the change, or it would be taken for an operator's change.
     if let Some(import) = import.filter(|it| !it.job.phase.is_detached()) {
         let _repeated_by_its_next_pass = admin.links.refresh_settings(&import).await;
     }
@@ -100,7 +103,7 @@ async fn correct(admin: &Admin, bucket: &str, policy: String) -> anyhow::Result<
     Ok(())
 }
 
-/// Names the doubtful policies that are still in force.
+/// Returns a finding that lists the suspect policies still in force.
 pub(super) async fn finding(
     metadata: &Metadata,
     mut doubtful: Policies,

@@ -1,4 +1,4 @@
-//! What the admin listener serves: the admin API over the roles of this process.
+//! Builds the admin API from the roles of this process.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -21,12 +21,12 @@ use super::Cluster;
 use super::gateway::Gateway;
 use super::worker::Worker;
 
-/// What is administered, and by whom.
+/// The components that the admin API manages, and its access settings.
 pub(crate) struct Administered<'a> {
     pub(crate) cluster: &'a Cluster,
     /// The drives.
     pub(crate) fragments: Arc<dyn FragmentStore>,
-    /// What they have of the metadata's journal.
+    /// Each drive's file store for the metadata journal.
     pub(crate) journal: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
     /// The storage nodes, in a cluster.
     pub(crate) nodes: Option<RemoteStore>,
@@ -39,7 +39,7 @@ pub(crate) struct Administered<'a> {
 }
 
 impl Administered<'_> {
-    /// The admin API.
+    /// Builds the admin API.
     pub(crate) fn api(self) -> Arc<Admin> {
         let Self {
             cluster,

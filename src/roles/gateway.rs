@@ -1,4 +1,4 @@
-//! The gateway: S3 requests, and the blobs that they read and write.
+//! The gateway role: handles S3 requests, and reads and writes their blobs.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -30,7 +30,7 @@ use super::shared_compat::SharedCompat;
 use super::worker::this_process;
 use crate::start::{S3Settings, Settings};
 
-/// See the module.
+/// A running gateway and its background tasks.
 pub(crate) struct Gateway {
     pub(super) cluster: Cluster,
     pub(crate) operations: ops::Gateway,
@@ -52,7 +52,8 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Ready to answer, for whoever listens. A gateway without a leader reads its settings from a `standby`.
+    /// Starts the gateway. The caller provides the listener. A gateway without a database leader
+    /// reads its settings from `standby`.
     pub(crate) async fn start(
         cluster: &Cluster,
         standby: Option<&Metadata>,
@@ -164,7 +165,7 @@ impl Gateway {
         pipeline.with_read_modes(Arc::new(operations))
     }
 
-    /// Checks requests that are signed for `service` by the keys that the metadata knows.
+    /// Returns a verifier for requests that are signed for `service` with a key in the metadata.
     pub(crate) fn verifier(&self, service: &'static str) -> Verifier {
         Verifier::new(
             service,
@@ -190,7 +191,8 @@ impl Gateway {
         }
     }
 
-    /// Ends it. Nobody else may have its blobs any more: the last reporter of damage goes with them.
+    /// Stops the gateway. All other clones of `blobs` must be dropped first, because the debt
+    /// reporter ends only with the last one.
     pub(crate) async fn stop(self) {
         drop((self.operations, self.blobs));
         if tokio::time::timeout(DEBTS_DEADLINE, self.debts)
@@ -210,7 +212,7 @@ const fn compatibility(settings: &S3Settings) -> Compatibility {
     }
 }
 
-/// The codec for this machine; the log says which kernel it uses.
+/// Chooses the codec for this machine, and logs which kernel it uses.
 fn codec() -> Vectorized {
     let codec = Vectorized::new();
     for kernel in codec.rejected() {
@@ -225,7 +227,8 @@ fn codec() -> Vectorized {
 
 /// The service that S3 requests are signed for.
 const S3_SERVICE: &str = "s3";
-/// How long a stop waits for commits and clean-ups whose clients have left.
+/// How long a shutdown waits for commits and clean-ups whose clients have disconnected.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(30);
-/// How long a stop waits for reports of damage to be written: reads find them again, so not long.
+/// How long a shutdown waits for damage reports to be written. It is short, because later reads
+/// find the damage again.
 const DEBTS_DEADLINE: Duration = Duration::from_millis(500);

@@ -1,4 +1,5 @@
-//! A gateway's report of its reads in progress, from which sweepers learn which deleted bytes must stay.
+//! A gateway's report of its running reads, from which sweepers learn which deleted data must be
+//! kept.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use uuid::Uuid;
 /// Makes the reports. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadsReporter {
-    /// Empty until the process has a data path: it announces itself before that.
+    /// Empty until the process has a data path, because its first heartbeat comes earlier.
     blobs: Arc<OnceLock<Blobs>>,
     grace_ms: u64,
 }
@@ -50,5 +51,5 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Most reads end sooner, and need not be listed.
+/// Only reads older than this are listed individually. Most reads end sooner.
 const LISTED_AFTER: Duration = Duration::from_secs(1);

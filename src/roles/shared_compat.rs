@@ -1,4 +1,4 @@
-//! Follows the `minio_compat` of the cluster file, so that no request has to read it.
+//! Polls the cluster file's `minio_compat` setting, so that no request has to read it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The storage node: the drives of this process, looked after.
+//! The storage node role: owns and monitors the drives of this process.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use holdfast_types::FragmentStore;
 use super::Cluster;
 use crate::start::drive_links;
 
-/// See the module.
+/// The local drives and their monitor.
 pub(crate) struct StorageNode {
     pub(crate) store: Arc<LocalStore>,
     file_systems: Arc<FileSystems>,
@@ -21,7 +21,8 @@ pub(crate) struct StorageNode {
 }
 
 impl StorageNode {
-    /// A drive that is not where it was is looked for in `folder`.
+    /// Starts monitoring the drives. A drive that is missing from its recorded path is searched for
+    /// in `folder`.
     pub(crate) async fn start(cluster: &Cluster, store: Arc<LocalStore>, folder: PathBuf) -> Self {
         let file_systems = Arc::new(FileSystems::default());
         let watch = DriveWatch::start(
@@ -38,7 +39,8 @@ impl StorageNode {
         }
     }
 
-    /// Scrubs the drives, and lets their set change while it serves.
+    /// Starts scrubbing the drives, and returns the host through which drives are added and removed
+    /// at run time.
     pub(crate) fn host(
         &self,
         cluster: &Cluster,
@@ -66,12 +68,12 @@ impl StorageNode {
         Arc::new(local)
     }
 
-    /// The drives as those see them who read and write fragments.
+    /// Returns the drives as a fragment store.
     pub(crate) fn fragments(&self) -> Arc<dyn FragmentStore> {
         Arc::clone(&self.store) as _
     }
 
-    /// Stops looking after the drives. They are closed with their last user.
+    /// Stops monitoring the drives. They are closed when their last user is dropped.
     pub(crate) async fn stop(self) {
         self.watch.stop().await;
     }

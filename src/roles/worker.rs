@@ -1,4 +1,4 @@
-//! The worker: all background work, and what is seen of it.
+//! The worker role: starts all background workers and holds their status handles.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use tokio::sync::watch;
 use super::Cluster;
 use crate::host;
 
-/// See the module.
+/// The running background workers and their status handles.
 pub(crate) struct Worker {
     pub(crate) workers: Workers,
-    /// Writes the journal's last segment at the stop.
+    /// Writes the journal's last segment at shutdown.
     journal: Option<JournalWriter>,
     pub(crate) upkeep: Arc<Upkeep>,
     pub(crate) placing: Placing,
@@ -39,7 +39,7 @@ pub(crate) struct Worker {
     pub(crate) webhooks: WebhookBoard,
 }
 
-/// What the workers work on.
+/// The dependencies of the background workers.
 pub(crate) struct Ground<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) blobs: &'a Blobs,
@@ -47,13 +47,13 @@ pub(crate) struct Ground<'a> {
     pub(crate) links: &'a holdfast_links::Engine,
     /// The drives.
     pub(crate) fragments: Arc<dyn FragmentStore>,
-    /// Their files of PostgreSQL's journal.
+    /// The drives' files of the PostgreSQL journal.
     pub(crate) journal_files: Arc<dyn JournalStore>,
-    /// Their files of SQLite's journal.
+    /// The drives' files of the SQLite journal.
     pub(crate) journal_shelves: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
-    /// For temporary files.
+    /// The folder for temporary files.
     pub(crate) data_folder: &'a Path,
-    /// Starts what looks after them, and says who has them.
+    /// Starts the workers that monitor the drives, and returns the drives' host.
     pub(crate) host: &'a (dyn Fn(&Workers) -> Arc<dyn DriveHost> + Send + Sync),
     /// The master keys.
     pub(crate) keyring: Keyring,
@@ -61,7 +61,7 @@ pub(crate) struct Ground<'a> {
     pub(crate) marks: Option<Marks>,
 }
 
-/// What is seen of the workers that bring fragments to where they belong.
+/// Status handles of the workers that repair and move fragments.
 pub(crate) struct Placing {
     repair: RepairHandle,
     drain: DrainHandle,
@@ -69,7 +69,7 @@ pub(crate) struct Placing {
     pub(crate) reencode: ReencodeHandle,
 }
 
-/// What is seen of the workers that look whether all is there.
+/// Status handles of the workers that check data integrity.
 pub(crate) struct Checking {
     pub(crate) risk: watch::Receiver<Option<Risk>>,
     pub(crate) marks: Option<Marks>,
@@ -79,7 +79,7 @@ pub(crate) struct Checking {
 }
 
 impl Worker {
-    /// Starts all of them.
+    /// Starts all background workers.
     pub(crate) async fn start(ground: Ground<'_>, config: &WorkerConfig) -> anyhow::Result<Self> {
         let metadata = &ground.cluster.metadata;
         let Cluster { region, .. } = ground.cluster;
@@ -138,7 +138,7 @@ impl Worker {
         })
     }
 
-    /// Ends all of them after the step that each is in.
+    /// Stops all workers after their current steps.
     pub(crate) async fn stop(self) {
         if let Some(journal) = self.journal {
             flush_journal(journal).await;
@@ -150,7 +150,8 @@ impl Worker {
 }
 
 impl Ground<'_> {
-    /// SQLite has a journal of its own.
+    /// Returns the drives for the PostgreSQL journal, or `None` with SQLite, which has its own
+    /// journal.
     fn journal(&self) -> Option<JournalDrives> {
         (!self.cluster.metadata.is_embedded()).then(|| JournalDrives {
             metadata: self.cluster.metadata.clone(),
@@ -172,7 +173,7 @@ fn start_journal(
     JournalWriter::new(region, ground.cluster.id)
 }
 
-/// Stores the waiting changes at the stop of a process.
+/// Writes the pending changes to the journal at shutdown.
 pub(crate) async fn flush_journal(journal: JournalWriter) {
     let flushed = tokio::time::timeout(FLUSH_DEADLINE, journal.flush()).await;
     if !matches!(flushed, Ok(Ok(()))) {
@@ -284,7 +285,7 @@ fn start_checking(
     }
 }
 
-/// What removes or renews rows and bytes that have had their time.
+/// Starts the maintenance workers that remove or refresh expired rows and data.
 fn start_chores(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) {
     let Ground { cluster, blobs, .. } = *ground;
     let metadata = &cluster.metadata;
@@ -318,7 +319,7 @@ fn start_webhooks(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig)
     webhooks
 }
 
-/// The set of drives, which changes while it serves.
+/// Creates the drive set, which can change at run time, and starts the worker that retires drives.
 fn start_drive_set(
     workers: &Workers,
     ground: &Ground<'_>,
@@ -342,7 +343,7 @@ fn start_drive_set(
     drives
 }
 
-/// Which process this is, for an operator who sees several.
+/// Returns a name by which an operator can identify this process.
 pub(crate) fn this_process() -> String {
     let pid = std::process::id();
     match host::name() {
@@ -353,5 +354,5 @@ pub(crate) fn this_process() -> String {
 
 const FLUSH_DEADLINE: Duration = Duration::from_secs(2);
 
-/// How long a stop waits for background work: its steps are far shorter.
+/// How long a shutdown waits for background work. Steps are normally far shorter.
 const DEADLINE: Duration = Duration::from_secs(10);

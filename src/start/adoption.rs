@@ -13,8 +13,8 @@ use holdfast_types::{ClusterId, Drive, DriveClass, DriveState};
 
 use super::data_folder::DataFolder;
 
-/// The unrecorded drives of this store in `DATA/drives` and in the folders of the `known` ones, of which there must be some.
-/// Empty unless a restore waits for its confirmation.
+/// Returns this store's unrecorded drives in `DATA/drives` and in the folders of the `known`
+/// drives, which must not be empty. Returns none unless a restore is waiting for confirmation.
 pub(super) async fn unknown_drives(
     metadata: &Metadata,
     data: &DataFolder,
@@ -52,7 +52,7 @@ pub(super) struct Adoption {
 }
 
 impl Adoption {
-    /// Of the `unknown` drives, with the folders in which they were `found`.
+    /// Prepares the adoption of the `unknown` drives, with the folders in which they were `found`.
     pub(super) fn new(mut unknown: Vec<Drive>, known: &[Drive], found: &[FoundDrive]) -> Self {
         if unknown.is_empty() {
             return Self::default();

@@ -24,14 +24,14 @@ use crate::roles::console::Addresses;
 pub(crate) struct Banner {
     s3_url: String,
     admin_url: String,
-    /// Empty if the console is off.
+    /// The lines about the console. Empty if it is off.
     console: Vec<String>,
     region: String,
     data: String,
     layout: Layout,
-    /// The online drives that uploads need: while the server runs, and at its start.
+    /// Number of online drives that uploads need: while the server runs, and at startup.
     needed_drives: (usize, usize),
-    /// Known once the roles have started.
+    /// The protection that the store provides. Set once the roles have started.
     pub(crate) promise: Option<ProtectionView>,
     drives: Vec<String>,
     offline: usize,
@@ -41,9 +41,10 @@ pub(crate) struct Banner {
     relaxed_for_minio: Vec<String>,
     /// Empty unless MinIO's volume is being taken over.
     pub(crate) minio_volume: Vec<String>,
-    /// Whether `holdfast server` runs. Its owner has chosen the disks, and may have real data on them.
+    /// Whether this is `holdfast server`, whose operator has chosen the disks and may have real
+    /// data on them.
     pub(crate) is_in_place_of_minio: bool,
-    /// Empty in a release build.
+    /// A note about a development build. Empty in a release build.
     build: Vec<String>,
     /// The command that starts this binary.
     program: String,
@@ -256,7 +257,8 @@ async fn needed_drives(prepared: &Prepared, write_quorum: u8) -> (usize, usize) 
     )
 }
 
-/// The link that signs in as root is printed only to a terminal, so that it ends up in no log.
+/// Returns the lines about the console. The root sign-in link is printed only to a terminal, so
+/// that it never ends up in a log.
 async fn console_lines(prepared: &Prepared, admin_url: &str) -> Vec<String> {
     let mut lines = vec![format!("{admin_url}{}", holdfast_console::PATH)];
     if std::io::stdout().is_terminal() {

@@ -1,8 +1,9 @@
 //! The metadata commits that `serve` makes when it starts an existing store.
 //!
-//! Nothing is committed before the journal runs. After a crash, a missing drive may have a commit that the database lacks, and
-//! another commit in its place would fork the history. With too few drives the journal refuses commits. The server then starts
-//! read-only, and commits these changes as soon as it can.
+//! Nothing is committed before the journal runs. After a crash, a missing drive may have a commit
+//! that the database lacks, and another commit in its place would fork the history. With too few
+//! drives, the journal rejects commits. The server then starts read-only, and commits these changes
+//! as soon as it can.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::first_start::DriveChanges;
 use super::{own_drives, root_key};
 
-/// A check reads only memory. It is frequent because encrypted writes fail until a new master key is recorded.
+/// Interval between checks for writability, which read only memory. It is short, because encrypted
+/// writes fail until a new master key is recorded.
 const POLL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -32,7 +34,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Commits them now, or returns the task that does so once the store is writable.
+    /// Commits the changes now, or returns a task that commits them once the store is writable.
     pub(super) async fn apply(self) -> anyhow::Result<Option<AbortOnDropHandle<()>>> {
         if !self.is_read_only() {
             match self.commit().await {
@@ -63,7 +65,8 @@ impl Changes {
         journal.is_some_and(|it| it.state == JournalState::Stopped)
     }
 
-    /// Can be repeated. An ordinary start commits nothing, so it works on a full disk.
+    /// Commits the changes. This is idempotent. An ordinary start commits nothing, so it works on a
+    /// full disk.
     async fn commit(&self) -> anyhow::Result<()> {
         let metadata = &self.metadata;
         self.master_keys.admit().await?;

@@ -1,14 +1,14 @@
-//! The data folder: where things are in it, and that one process at a time has it.
+//! The layout of the data folder, and the lock that gives one process exclusive use of it.
 //!
 //! ```text
-//! DATA/.gitignore       keeps the keys out of a Git repository around the folder
+//! DATA/.gitignore       keeps the keys out of an enclosing Git repository
 //! DATA/lock             held while a process serves
-//! DATA/running          left behind by a crash; lists the recent ones
-//! DATA/store            which store this is; left by the first start that was finished
-//! DATA/root-key.env     the root key, when it was made here; mode 0600
-//! DATA/master-keys      the master keys of encryption; mode 0600
+//! DATA/running          left behind by a crash; lists the recent crashes
+//! DATA/store            identifies the store; written when the first start finishes
+//! DATA/root-key.env     the root key, if it was generated here; mode 0600
+//! DATA/master-keys      the master keys for encryption; mode 0600
 //! DATA/alerts.json      the alerts that were posted, if there is a webhook
-//! DATA/leader-position  how far a standby must be for a gateway that starts without a leader
+//! DATA/leader-position  the position that a standby needs for a gateway to start without a leader
 //! DATA/metadata/        the metadata database, unless it is in PostgreSQL
 //! DATA/drives/01, 02... the drives; each may be a mount point or a link to one
 //! DATA/drives/link-01...  links to the folders that `--drive` lists
@@ -28,24 +28,25 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::marker::Marker;
 
-/// A data folder that this process has to itself.
+/// A data folder that this process has locked exclusively.
 #[derive(Debug)]
 pub(crate) struct DataFolder {
     root: PathBuf,
-    /// Unlocked by the kernel when the process ends, however it ends.
+    /// The lock file. The kernel releases the lock when the process exits for any reason.
     lock: File,
 }
 
 impl Drop for DataFolder {
-    /// Closing the file would not do: a child process that is just being started has it open too.
+    /// Unlocks explicitly. Closing the file is not enough, because a child process that is being
+    /// spawned also has it open.
     fn drop(&mut self) {
-        // If it fails, the close that follows unlocks it, if a moment later.
+        // If this fails, closing the file releases the lock a moment later.
         let _left_to_the_close = flock(&self.lock, FlockOperation::Unlock);
     }
 }
 
 impl DataFolder {
-    /// Takes the folder; makes it if it is not there.
+    /// Locks the folder, creating it if necessary.
     pub(crate) fn take(root: &Path) -> anyhow::Result<Self> {
         make_folder(root)
             .with_context(|| format!("can't create the data folder {}", root.display()))?;
@@ -78,18 +79,18 @@ impl DataFolder {
         drive_folder(&self.root, number)
     }
 
-    /// The metadata's database.
+    /// The path of the metadata database.
     pub(crate) fn database(&self) -> PathBuf {
         database_file(&self.root)
     }
 
-    /// Makes the database's folder.
+    /// Creates the database's folder.
     pub(crate) fn make_database_folder(&self) -> anyhow::Result<()> {
         let folder = self.root.join("metadata");
         make_folder(&folder).with_context(|| format!("can't create {}", folder.display()))
     }
 
-    /// What says that a store was finished here.
+    /// The marker file that records a finished first start.
     pub(crate) fn marker(&self) -> Marker {
         Marker::of(&self.root)
     }
@@ -105,7 +106,8 @@ impl DataFolder {
     }
 }
 
-/// Whether this folder has a store: its database, the drives to make it anew from, or word of it.
+/// Whether this folder has a store: a database, a marker file, or drives from which to rebuild the
+/// database.
 pub(crate) fn has_store(root: &Path) -> bool {
     let entries = fs::read_dir(root.join(DRIVES)).into_iter().flatten();
     let mut drives = entries.flatten().map(|entry| entry.path());
@@ -119,18 +121,18 @@ pub(super) fn drive_folder(root: &Path, number: u16) -> PathBuf {
     root.join(DRIVES).join(format!("{number:02}"))
 }
 
-/// The metadata's database in a data folder, for those who only look.
+/// The path of the metadata database in a data folder, for callers that don't hold the lock.
 pub(crate) fn database_file(root: &Path) -> PathBuf {
     root.join("metadata").join("holdfast.db")
 }
 
-/// The file of the root key in a data folder, for those who only read it.
+/// The path of the root key file in a data folder, for callers that don't hold the lock.
 pub(crate) fn root_key_file(root: &Path) -> PathBuf {
     root.join("root-key.env")
 }
 
-/// Keeps `git add` from taking the keys in a new folder. An existing `.gitignore` stays. A failure is only logged,
-/// because nothing else needs the file.
+/// Writes a `.gitignore`, so that `git add` skips the keys in a new folder. An existing file is
+/// kept. A failure is only logged, because nothing else needs the file.
 pub(crate) fn ignore_in_git(folder: &Path) {
     let file = folder.join(".gitignore");
     let text = "# Written by Holdfast: this folder has secret keys.\n*\n";
@@ -141,7 +143,7 @@ pub(crate) fn ignore_in_git(folder: &Path) {
     }
 }
 
-/// Makes a folder that only we may enter (it holds keys and other people's data), durably.
+/// Durably creates a folder that only its owner may enter, because it holds keys and users' data.
 fn make_folder(folder: &Path) -> io::Result<()> {
     durable::create_folders(folder, 0o700)
 }
@@ -160,7 +162,7 @@ fn lock(root: &Path) -> anyhow::Result<File> {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // Who holds it is a courtesy: an unreadable file only makes the message shorter.
+            // The holder's process id is optional. If the file is unreadable, the message omits it.
             let _unreadable = file.read_to_string(&mut holder);
             bail!(
                 "the data folder {} is in use by another holdfast process{}",
@@ -217,7 +219,7 @@ mod tests {
             message.contains(&format!("(process {})", std::process::id())),
             "{message}"
         );
-        // As a child process has it until it runs its own program.
+        // A forked child holds such a duplicate until it executes its own program.
         let _inherited = first.lock.try_clone().unwrap();
         drop(first);
         DataFolder::take(folder.path()).unwrap();

@@ -1,5 +1,5 @@
-//! Where a store's metadata is: in its data folder, or in PostgreSQL. That is settled by the first
-//! start and changed only by `holdfast admin metadata move` and `restore --into`.
+//! The location of a store's metadata: its data folder or PostgreSQL. The first start decides it,
+//! and only `holdfast admin metadata move` and `restore --into` change it.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,19 +9,19 @@ use holdfast_metadata::PostgresUrl;
 
 use super::data_folder::DataFolder;
 
-/// See the module.
+/// The database that holds a store's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Database {
-    /// The embedded one, in this file.
+    /// The embedded database, in this file.
     Embedded(PathBuf),
-    /// A server.
+    /// A PostgreSQL server.
     Postgres(PostgresUrl),
 }
 
 impl Database {
-    /// The database of the store in `data`, or of one that is yet to be made there. Refuses an address
-    /// for a store that is embedded, and a store that needs one without: an empty database would be
-    /// made in place of the one that knows where everything is.
+    /// Returns the database of the store in `data`, which may not exist yet. Fails if an embedded
+    /// store is given a URL, or a PostgreSQL store is given none. Otherwise an empty database would
+    /// be created in place of the real one.
     pub(crate) fn of(data: &DataFolder, url: Option<PostgresUrl>) -> anyhow::Result<Self> {
         let marker = data.marker();
         let marked = marker
@@ -44,7 +44,7 @@ impl Database {
         }
     }
 
-    /// Its address, password and all.
+    /// Returns the database's URL, including the password.
     pub(crate) fn url(&self) -> String {
         match self {
             Self::Embedded(file) => format!("sqlite:{}", file.display()),
@@ -81,7 +81,7 @@ mod tests {
         assert_eq!(Database::of(&data, None).unwrap(), embedded);
         assert_eq!(Database::of(&data, Some(url.clone())).unwrap(), postgres);
 
-        // What earlier releases wrote.
+        // The marker format of earlier releases.
         std::fs::write(data.marker().path(), format!("cluster {cluster}\n")).unwrap();
         assert_eq!(Database::of(&data, None).unwrap(), embedded);
         let message = refused(Some(url.clone()));
@@ -95,7 +95,7 @@ mod tests {
         assert!(refused(None).contains("HOLDFAST_METADATA_URL"));
         assert_eq!(Database::of(&data, Some(url.clone())).unwrap(), postgres);
 
-        // A first start that was cut before it left its marker.
+        // Simulate a first start that was interrupted before it wrote its marker.
         std::fs::remove_file(data.marker().path()).unwrap();
         data.make_database_folder().unwrap();
         std::fs::write(data.database(), "").unwrap();

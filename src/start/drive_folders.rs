@@ -21,7 +21,8 @@ use crate::config::DEFAULT_DRIVES;
 
 const SHARING_ADVICE: &str = "pass --shared-disk (storage_node.shared_disk = true)";
 
-/// The absolute path without symbolic links, as far as it exists and its disk responds.
+/// Returns the absolute path with symbolic links resolved, as far as the path exists and its disk
+/// responds.
 pub(super) fn real_path(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let owned = absolute.clone();
@@ -35,7 +36,7 @@ pub(super) fn real_path(path: &Path) -> PathBuf {
     look(&absolute, resolve).ok().flatten().unwrap_or(absolute)
 }
 
-/// The listed folders by their real paths.
+/// Returns the real paths of the listed folders.
 pub(super) fn listed(asked: &Asked) -> Vec<PathBuf> {
     let folders = asked.folders.iter();
     folders.map(|folder| real_path(folder)).collect()
@@ -69,7 +70,8 @@ pub(super) fn numbered(root: &Path, count: u16) -> Vec<PathBuf> {
     numbers.map(|number| drive_folder(root, number)).collect()
 }
 
-/// Six, unless disks are mounted on numbered folders: then every numbered folder is meant to be a drive.
+/// Returns the number of drives: six, unless disks are mounted on numbered folders. In that case
+/// every numbered folder is meant to be a drive.
 fn count_numbered(root: &Path, asked: &Asked) -> u16 {
     let drives = root.join(DRIVES);
     let number_of = |path: &PathBuf| {
@@ -155,8 +157,9 @@ pub(super) fn is_on_one_of(root: &Path, drives: &[PathBuf]) -> bool {
     (1..drives.len()).contains(&beside) && !is_beside(Path::new("/"))
 }
 
-/// Refuses a mix of drives on the system disk and drives on other disks. All on one disk is a trial, and the
-/// banner says so. The data folder's disk counts too: in a container it is the host's system disk.
+/// Rejects a mix of drives on the system disk and drives on other disks. Having all drives on one
+/// disk counts as a trial, and the banner says so. The data folder's disk is treated like the
+/// system disk, because in a container it is the host's system disk.
 fn refuse_system_disk(root: &Path, folders: &[PathBuf], disks: &[DiskId]) -> anyhow::Result<()> {
     if disks.iter().all(|disk| *disk == disks[0]) {
         return Ok(());
@@ -207,7 +210,8 @@ fn check_usable(folder: &Path) -> anyhow::Result<()> {
         );
     }
     match check_formattable(folder) {
-        // An interrupted first start formatted it, or it is refused later with the name of its cluster.
+        // Either an interrupted first start formatted the folder, or it is rejected later with the
+        // name of its cluster.
         Ok(()) | Err(FormatError::AlreadyFormatted { .. }) => Ok(()),
         Err(FormatError::NotEmpty { found, .. }) => bail!(
             "drive folder {name} is not empty (it contains `{found}`): use an empty folder, such as a \

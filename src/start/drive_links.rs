@@ -37,15 +37,16 @@ pub(super) fn replace(data: &DataFolder, folders: &[PathBuf]) -> anyhow::Result<
         .try_for_each(|folder| add(data.root(), folder))
 }
 
-/// Links the listed folders that hold a drive of this store which `DATA/drives` does not lead to yet: one that
-/// was added or mounted elsewhere, or all of them if the data folder was lost.
+/// Links the listed folders that hold a drive of this store and are not yet reachable from
+/// `DATA/drives`. These are drives that were added or remounted elsewhere, or all drives if the
+/// data folder was lost.
 pub(super) fn add_listed(data: &DataFolder, listed: &[PathBuf]) -> anyhow::Result<()> {
     if listed.is_empty() {
         return Ok(());
     }
     let marker = data.marker().read()?;
     if marker.is_none() && !data.database().exists() {
-        // Links of a start that was refused, perhaps for a wrong folder.
+        // Remove the links of an earlier start that failed, perhaps because of a wrong folder.
         replace(data, &[])?;
     }
     let present = identities(data.root())?;
@@ -68,7 +69,7 @@ pub(super) fn add_listed(data: &DataFolder, listed: &[PathBuf]) -> anyhow::Resul
     Ok(())
 }
 
-/// Gives drives that were found through a link the path of their folder.
+/// Replaces the path of each drive that was found through a link with the link's target.
 pub(super) fn resolve(data: &DataFolder, mut drives: Vec<FoundDrive>) -> Vec<FoundDrive> {
     for (link, target) in links(data.root()) {
         if let Some(drive) = drives.iter_mut().find(|drive| drive.path == link) {
@@ -78,14 +79,15 @@ pub(super) fn resolve(data: &DataFolder, mut drives: Vec<FoundDrive>) -> Vec<Fou
     drives
 }
 
-/// Links the store's drives that `DATA/drives` does not lead to yet, so that the next start compares the database with all of them.
+/// Links the store's drives that are not yet reachable from `DATA/drives`, so that the next start
+/// compares the database with all of them.
 pub(super) fn add_known(data: &DataFolder, drives: &[FoundDrive]) {
     for drive in drives {
         add_drive(data.root(), drive);
     }
 }
 
-/// The same for one drive of the store in the data folder `root`.
+/// Links one drive of the store in the data folder `root`, if it is not yet reachable.
 pub(crate) fn add_drive(root: &Path, drive: &FoundDrive) {
     if !drive.path.starts_with(root.join(DRIVES))
         && links(root).iter().all(|(_, target)| *target != drive.path)
@@ -108,7 +110,8 @@ pub(super) fn prune(data: &DataFolder, drives: &[FoundDrive]) {
     }
 }
 
-/// The entry of `DATA/drives` that is `folder` or leads to it, other than one of these links.
+/// Returns the entry of `DATA/drives` that is `folder` or points to it, ignoring the `link-N`
+/// entries.
 pub(super) fn other_entry(root: &Path, folder: &Path) -> Option<PathBuf> {
     let mut entries = paths_in(&root.join(DRIVES)).into_iter();
     entries.find(|entry| !is_ours(entry) && same_folder(entry, folder))

@@ -1,15 +1,18 @@
-//! The first start: makes a cluster of an empty folder, so that a crash at any moment leaves what
-//! the next start completes or refuses clearly; and every later start, which makes nothing.
+//! The first start, which turns an empty folder into a cluster, and later starts, which create
+//! nothing. After a crash at any point, the next start either completes the first start or fails
+//! with a clear message.
 //!
-//! The order, each step durable before the next:
-//! 1. the listed folders are linked, and one setting in the metadata fixes cluster, region, layout and number of drives;
+//! Each step is durable before the next begins:
+//! 1. the listed folders are linked, and one setting in the metadata fixes the cluster id, region,
+//!    layout and number of drives;
 //! 2. the folders without an identity are formatted as drives of that cluster;
 //! 3. all drives are recorded in the metadata, in one transaction.
 //!
-//! Only step 3 ends the first start. Until then nobody was told that anything is stored, so an empty
-//! folder may be formatted. From then on nothing is ever formatted: an empty folder is a missing
-//! drive. Drives with a database that does not know their cluster are refused before anything is
-//! written: someone lost the database, and a new one would make their data unreadable for good.
+//! Only step 3 ends the first start. Until then no write has been acknowledged, so an empty folder
+//! may be formatted. After it, nothing is ever formatted: an empty folder is a missing drive. If
+//! the database does not know the drives' cluster, the start fails before anything is written. The
+//! real database was lost in that case, and a new one would make the drives' data unreadable for
+//! good.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -34,7 +37,7 @@ use super::settings::Asked;
 use super::{drive_folders, drive_links, original};
 use crate::config::{DEFAULT_DRIVES, MAX_DRIVES, check_drives, layout_for};
 
-/// What is fixed for good.
+/// The settings that the first start fixes permanently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Fixed {
@@ -48,8 +51,8 @@ pub(crate) struct Fixed {
 /// The setting's key in the metadata.
 pub(crate) const SETTING: &str = "cluster";
 
-/// Refuses a first start in the data folder `root` that can't work, before anything is created. Accepts
-/// everything for an existing store, also one of which only the listed drives are left.
+/// Rejects an invalid first start in the data folder `root`, before anything is created. An
+/// existing store always passes, even if only its listed drives are left.
 pub(crate) fn check_plan(root: &Path, asked: &Asked) -> anyhow::Result<()> {
     if is_new(root, asked) {
         plan_store(root, asked)?;
@@ -90,7 +93,8 @@ pub(super) fn planned_region(asked: &Asked) -> anyhow::Result<Region> {
     }
 }
 
-/// What would be fixed if this were the first start of a cluster. Its drives come with its nodes.
+/// Returns the settings that the first start of a cluster would fix. A cluster's drives are added
+/// with its nodes.
 pub(crate) fn plan_cluster(asked: &Asked) -> anyhow::Result<Fixed> {
     if asked.drives.is_some() {
         bail!(
@@ -106,16 +110,16 @@ pub(crate) fn plan_cluster(asked: &Asked) -> anyhow::Result<Fixed> {
     })
 }
 
-/// The number of drives of a store whose drives are on storage nodes.
+/// The value of `drives` for a store whose drives are on storage nodes.
 const OF_NODES: u16 = 0;
 
 impl Fixed {
-    /// Whether the drives are on storage nodes, and not this process's.
+    /// Whether the drives are on storage nodes rather than in this process.
     pub(crate) const fn is_of_nodes(&self) -> bool {
         self.drives == OF_NODES
     }
 
-    /// The same store, whose drives are on storage nodes from now on.
+    /// Returns the same settings for a store whose drives are on storage nodes.
     pub(crate) fn on_nodes(&self) -> Self {
         Self {
             drives: OF_NODES,
@@ -123,7 +127,7 @@ impl Fixed {
         }
     }
 
-    /// What a database says is fixed, unless it is empty.
+    /// Reads the fixed settings from a database. Returns `None` if it is empty.
     pub(crate) async fn of(metadata: &Metadata) -> anyhow::Result<Option<Self>> {
         let text = metadata.setting(SETTING).await?;
         text.map(|text| Self::parse(&text)).transpose()
@@ -135,8 +139,8 @@ impl Fixed {
     }
 }
 
-/// Fixes the settings of a cluster, or takes those that were fixed before; refuses to be asked for
-/// others, and the database of a store whose drives belong to one process.
+/// Stores the settings of a new cluster, or returns those of an existing one. Fails if different
+/// settings are requested, or if the database belongs to a single-process store.
 pub(crate) async fn settle_cluster(
     metadata: &Metadata,
     planned: &Fixed,
@@ -160,7 +164,8 @@ pub(crate) async fn settle_cluster(
     Ok(fixed)
 }
 
-/// The region of a gateway or worker: the cluster's first, unless it is told another that was added.
+/// Returns the region of a gateway or worker: the cluster's first region, unless it is configured
+/// with one that was added.
 pub(crate) async fn region(
     metadata: &Metadata,
     fixed: &Fixed,
@@ -186,8 +191,9 @@ pub(crate) async fn region(
     }
 }
 
-/// Refuses a data folder that has drives but no database, or nothing of a store that was finished
-/// here: then it may not be mounted. To be called before the database is opened, which would make an empty one.
+/// Fails if the data folder has drives but no database, or has only the marker of a finished store,
+/// in which case a disk may be unmounted. Must be called before the database is opened, which would
+/// create an empty one.
 pub(crate) fn refuse_lost_database(data: &DataFolder) -> anyhow::Result<()> {
     if data.database().exists() {
         return Ok(());
@@ -229,7 +235,8 @@ fn other_database(path: &Path, identity: DriveIdentity) -> anyhow::Error {
     )
 }
 
-/// Fixes the settings, or takes those that were fixed before; refuses to be asked for others.
+/// Stores the settings of a new store, or returns those of an existing one. Fails if different
+/// settings are requested.
 pub(crate) async fn settle(
     metadata: &Metadata,
     data: &DataFolder,
@@ -273,8 +280,9 @@ pub(crate) async fn settle(
     Ok(fixed)
 }
 
-/// Checks the folders just before they are formatted. After an interrupted first start, disks may have been
-/// unmounted and the list changed or left out; the links then say which folders were meant.
+/// Checks the folders just before they are formatted. After an interrupted first start, disks may
+/// have been unmounted, and the list may have been changed or omitted. If it was omitted, the links
+/// show which folders were meant.
 fn confirm_folders(data: &DataFolder, fixed: &Fixed, asked: &Asked) -> anyhow::Result<()> {
     let mut asked = Asked {
         drives: Some(fixed.drives),
@@ -333,8 +341,8 @@ fn refuse_changes(fixed: &Fixed, asked: &Asked, root: &Path) -> anyhow::Result<(
     }
 }
 
-/// The drives of this cluster: formats and records them if the first start was not finished, else
-/// finds them, wherever below DATA/drives each is now.
+/// Returns this cluster's drives. If the first start is unfinished, formats and records them.
+/// Otherwise finds each at its current location below DATA/drives.
 pub(super) async fn drives(
     metadata: &Metadata,
     data: &DataFolder,
@@ -373,8 +381,9 @@ pub(super) async fn drives(
     Ok((made, DriveChanges::default()))
 }
 
-/// Refuses a data folder that is not the one whose drives the database knows. An embedded database
-/// is copied with its folder, and then two stores go their own ways; this one would be both's.
+/// Fails unless the data folder is the one whose drives the PostgreSQL database records. An
+/// embedded database is copied with its folder, which gives two independent stores. Two folders
+/// would share a PostgreSQL database.
 fn refuse_shared_metadata(
     data: &DataFolder,
     cluster: ClusterId,
@@ -409,12 +418,13 @@ fn refuse_shared_metadata(
 #[derive(Default)]
 pub(super) struct DriveChanges {
     adoption: Adoption,
-    /// With their new paths, so that the next start does not look for them in the folder that this one was copied or moved from.
+    /// The moved drives with their new paths, so that the next start does not search the folder
+    /// that this one was copied or moved from.
     moved: Vec<Drive>,
 }
 
 impl DriveChanges {
-    /// Also records that the store is now served from `data_folder`.
+    /// Commits the changes, and records that the store is now served from `data_folder`.
     pub(super) async fn record(
         &self,
         metadata: &Metadata,
@@ -443,7 +453,7 @@ fn moved_drives(known: Vec<Drive>, found: &[FoundDrive]) -> Vec<Drive> {
     moved.collect()
 }
 
-/// The settings and drives of a store whose first start was finished. Makes nothing.
+/// Returns the settings and drives of a store whose first start has finished. Creates nothing.
 pub(crate) async fn finished(
     metadata: &Metadata,
     data: &DataFolder,
@@ -461,7 +471,7 @@ pub(crate) async fn finished(
     Ok((fixed, drive_links::resolve(data, drives)))
 }
 
-/// Records the policy that buckets follow unless they name another.
+/// Creates the default policy for buckets, unless it exists.
 pub(crate) async fn default_policy(metadata: &Metadata, fixed: &Fixed) -> anyhow::Result<()> {
     if metadata.policy(DEFAULT_POLICY).await?.is_some() {
         return Ok(());
@@ -475,7 +485,7 @@ pub(crate) async fn default_policy(metadata: &Metadata, fixed: &Fixed) -> anyhow
     Ok(())
 }
 
-/// Makes a drive of a folder, or takes the one that an earlier, unfinished start made of it.
+/// Formats a folder as a drive, or reuses the drive that an unfinished earlier start created there.
 fn form(path: &Path, cluster: ClusterId) -> anyhow::Result<FoundDrive> {
     let found = |id| FoundDrive {
         id,
@@ -504,7 +514,7 @@ fn form(path: &Path, cluster: ClusterId) -> anyhow::Result<FoundDrive> {
 async fn record(metadata: &Metadata, fixed: &Fixed, made: &[FoundDrive]) -> anyhow::Result<()> {
     let rows = made
         .iter()
-        // What it is like, and which node and zone it is in, is recorded at the first look at it.
+        // The drive's real state, node and zone are recorded when it is first checked.
         .map(|drive| Drive {
             id: drive.id,
             region: fixed.region.clone(),
@@ -523,7 +533,7 @@ async fn record(metadata: &Metadata, fixed: &Fixed, made: &[FoundDrive]) -> anyh
     Ok(())
 }
 
-/// The drives below a data folder, and the cluster that they are of; `None` where there are none.
+/// Returns the drives below a data folder and their cluster, or `None` if there are no drives.
 pub(crate) fn drives_there(
     data: &DataFolder,
 ) -> anyhow::Result<Option<(ClusterId, Vec<FoundDrive>)>> {
@@ -540,7 +550,7 @@ pub(crate) fn drives_there(
                 identity.cluster
             );
         }
-        // Of several that say they are one drive none is read twice.
+        // If several folders have the same drive id, use only the first.
         drives.entry(identity.drive).or_insert(path);
     }
     let drives = drives.into_iter();
@@ -548,14 +558,14 @@ pub(crate) fn drives_there(
     Ok(Some((cluster, drives)))
 }
 
-/// The cluster that the drives of a data folder are of, where there are some.
+/// Returns the cluster of a data folder's drives, if it has any.
 pub(crate) fn cluster_of(data: &DataFolder) -> anyhow::Result<Option<ClusterId>> {
     let mut found = identities(data.root())?.into_values();
     Ok(found.next().map(|identity| identity.cluster))
 }
 
 mod layout_text {
-    //! A layout as people write it.
+    //! Serializes a layout in its text form.
 
     use holdfast_types::Layout;
     use serde::{Deserialize, Deserializer, Serializer};

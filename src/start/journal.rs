@@ -1,5 +1,5 @@
-//! The metadata's journal on the drives: restores a lost database before anything is served, and keeps
-//! the journal from then on.
+//! Manages the metadata journal on the drives: restores a lost database before anything is served,
+//! and writes the journal from then on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use holdfast_types::{ClusterId, FragmentStore as _, Shelf};
 use super::data_folder::DataFolder;
 use super::first_start::{Fixed, SETTING};
 
-/// Brings the database to what the drives below the data folder have of it. To be called before
-/// the database is opened.
+/// Brings the database up to date from the journal on the drives below the data folder. Must be
+/// called before the database is opened.
 pub(crate) async fn restore(
     data: &DataFolder,
     permission: Permission,
@@ -54,7 +54,7 @@ pub(crate) async fn restore(
     Ok(recovered)
 }
 
-/// Keeps the journal on the drives of `store` from now on. With too few of them the store is read-only.
+/// Starts writing the journal to the drives of `store`. With too few drives the store is read-only.
 pub(crate) async fn keep(
     metadata: &Metadata,
     store: &Arc<LocalStore>,
@@ -83,8 +83,9 @@ pub(crate) async fn keep(
     }
 }
 
-/// Lets drives know that the metadata is in PostgreSQL, if they have a journal from before: it must never be
-/// taken for the newest again. Holds up nobody; a drive that is away is told by the next start.
+/// Marks any earlier SQLite journal on the drives as ended, because the metadata is now in
+/// PostgreSQL and that journal must never be restored. Runs in the background. An offline drive is
+/// updated at the next start.
 pub(crate) async fn end(
     metadata: &Metadata,
     store: &Arc<LocalStore>,
@@ -100,8 +101,8 @@ pub(crate) async fn end(
     Ok(())
 }
 
-/// Gives what the drives of an open store have of the metadata's journal: nothing, where the metadata
-/// is in PostgreSQL, whose standbys are its journal. What a store that moved there left is passed over.
+/// Returns a function that lists the drives' file stores for the SQLite journal. The list is empty
+/// if the metadata is in PostgreSQL, so any journal left from before a move is ignored.
 pub(crate) fn kept_on(
     store: &Arc<LocalStore>,
     metadata: &Metadata,
@@ -118,10 +119,10 @@ fn shelves_of(store: &Arc<LocalStore>) -> Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + 
     Arc::new(move || store.shelves(ShelfFolder::Metadata))
 }
 
-/// The shelves of all folders below DATA/drives that are drives of this store.
+/// Returns the file stores of all folders below DATA/drives that are drives of this store.
 ///
-/// A drive of another store among them (it was in its way, or is on its way there) is passed over
-/// where the database says which is ours; where it does not, nobody knows whose metadata to restore.
+/// A drive of another store is skipped if the database identifies this store's cluster. Otherwise
+/// this fails, because it is unknown whose metadata to restore.
 pub(crate) async fn closed_shelves(
     data: &DataFolder,
     folder: ShelfFolder,
@@ -134,7 +135,8 @@ pub(crate) async fn closed_shelves(
     if let (true, [first, ..]) = (found.is_empty(), &silent[..])
         && !data.database().exists()
     {
-        // They may have the metadata of this store: it must not be taken for a new one.
+        // The unresponsive drives may hold this store's metadata, so the store must not be treated
+        // as new.
         bail!(
             "there is no database, and {} is not responding: it may hold an existing store, so no new \
              one was created. Check that disk",
@@ -186,7 +188,7 @@ mod tests {
         );
         let (ours, theirs) = (ClusterId::generate(), ClusterId::generate());
         let ids: Vec<DriveId> = (1..=3).map(|n| DriveId::from_bytes([n; 16])).collect();
-        // Theirs is the first in order.
+        // The other store's drive sorts first.
         for (number, cluster) in [(0, theirs), (1, ours), (2, ours)] {
             format_drive(&data.drive(number + 1), cluster, ids[usize::from(number)]).unwrap();
         }

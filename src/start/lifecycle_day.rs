@@ -1,17 +1,17 @@
-//! How long a day is to lifecycle rules: a day, unless somebody tests them or tries them out.
+//! The length of a day for lifecycle rules, which can be shortened for testing.
 //!
-//! What is set is taken or the start is refused, and is said loudly: objects go early by it, and
-//! whoever set it for a test must not forget it.
+//! An invalid value fails the start. A shortened day is logged as a warning, because it deletes
+//! objects early and must not stay set after a test.
 
 use std::ffi::OsString;
 
 use anyhow::anyhow;
 use holdfast_replication::WorkerConfig;
 
-/// Says how long a lifecycle day is; wins over the file.
+/// The variable that sets the length of a lifecycle day. It overrides the configuration file.
 pub(crate) const LIFECYCLE_DAY_SECONDS: &str = "HOLDFAST_LIFECYCLE_DAY_SECONDS";
 
-/// What the environment says, else what the file says.
+/// Overrides the file's setting with the value from the environment.
 pub(super) fn over(set: Option<OsString>, file: WorkerConfig) -> anyhow::Result<WorkerConfig> {
     let Some(set) = set.filter(|set| !set.is_empty()) else {
         return Ok(file);
@@ -27,12 +27,12 @@ pub(super) fn over(set: Option<OsString>, file: WorkerConfig) -> anyhow::Result<
         Err(error) if error.field == "lifecycle_day_seconds" => {
             Err(anyhow!("{LIFECYCLE_DAY_SECONDS}: {}", error.reason))
         }
-        // What the file says was checked with the file.
+        // The other settings were already validated with the file.
         Err(error) => Err(error.into()),
     }
 }
 
-/// Says it in the log where it is not a day, and gives what the metadata is told.
+/// Logs a warning if the day is shortened, and returns the value for the metadata configuration.
 pub(crate) fn announce(config: &WorkerConfig) -> Option<u64> {
     if let Some(seconds) = config.short_lifecycle_day() {
         tracing::warn!(

@@ -1,7 +1,7 @@
-//! A stopped store, opened to be looked at: nothing is made, formatted, swept or repaired.
+//! Opens a stopped store for inspection. Nothing is created, formatted, swept or repaired.
 //!
-//! What the database itself does when it is opened (bringing in the log that the last process left)
-//! is all that changes.
+//! The only change is the database's own recovery when it is opened, which replays the log that the
+//! last process left.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,22 +18,23 @@ use super::database::Database;
 use super::first_start::{self, FoundDrive};
 use super::marker::Marker;
 
-/// A store that nobody else has now.
+/// A stopped store that this process has opened exclusively.
 pub(crate) struct LookedAt {
-    /// Nobody else may have the folder meanwhile.
+    /// The exclusive lock on the data folder.
     pub(crate) data: DataFolder,
     _sole: Option<SoleServer>,
-    /// The rows.
+    /// The metadata database.
     pub(crate) metadata: Metadata,
     /// The drives.
     pub(crate) store: Arc<LocalStore>,
-    /// Its region.
+    /// The store's region.
     pub(crate) region: Region,
-    /// What time it is.
+    /// The source of the current time.
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// Opens the store in a data folder; `url` is where its metadata is, unless that is there too.
+/// Opens the store in a data folder. `url` is its PostgreSQL database, unless the metadata is
+/// embedded.
 pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Result<LookedAt> {
     let (database, marker) = (database_file(root), Marker::of(root));
     if !database.exists() && !marker.path().exists() {
@@ -69,7 +70,7 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
         metadata.close().await;
         metadata = open(fixed.region.clone()).await?;
     }
-    // Who serves it would change what is looked at.
+    // Lock out any server, which would change the store during the inspection.
     let sole = metadata.serve_alone().await?;
     let store = open_store(fixed.cluster, &fixed.region, &drives).await?;
     Ok(LookedAt {
@@ -82,8 +83,8 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
     })
 }
 
-/// Opens the drives below a data folder, without any metadata. Which regions their fragments are of
-/// stands on the fragments.
+/// Opens the drives below a data folder, without any metadata. Each fragment records its own
+/// region.
 pub(crate) async fn open_drives(data: &DataFolder) -> anyhow::Result<LocalStore> {
     let Some((cluster, drives)) = first_start::drives_there(data)? else {
         bail!("there is no drive in {}", data.drives().display());

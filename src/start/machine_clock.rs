@@ -1,10 +1,10 @@
-//! The machine's clocks: the time of day, the steady one beside it, and whether the system calls the
-//! former synchronised.
+//! The machine's wall clock and monotonic clock, and whether the system reports the wall clock as
+//! synchronised.
 //!
-//! The kernel knows that (`adjtimex`), and there is no safe call for it here. Two that ask it are
-//! asked instead: systemd-timesyncd touches a file with each synchronisation, and `timedatectl` tells
-//! what the kernel says whichever time service disciplines it. Where neither is, as in most
-//! containers, the answer is no.
+//! The kernel knows the synchronisation state (`adjtimex`), but no safe call for it is available
+//! here. Two indirect sources are used instead: systemd-timesyncd touches a file at each
+//! synchronisation, and `timedatectl` reports the kernel's state for any time service. If neither
+//! exists, as in most containers, the clock counts as not synchronised.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -14,10 +14,10 @@ use holdfast_types::{Clock, SystemClock};
 use parking_lot::Mutex;
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
-/// See the module.
+/// The system clock, with its synchronisation state.
 #[derive(Debug, Default)]
 pub(crate) struct MachineClock {
-    /// When `timedatectl` was asked last, and what it said.
+    /// The time and result of the last `timedatectl` call.
     asked: Mutex<Option<(Instant, bool)>>,
 }
 
@@ -32,7 +32,7 @@ impl Clock for MachineClock {
 
     fn is_synchronised(&self) -> bool {
         let kernel_ms = as_ms(clock_gettime(ClockId::Realtime));
-        // What the system says is about the kernel's time; a process may be shown another.
+        // The system reports on the kernel's time, and this process may see a different one.
         kernel_ms.abs_diff(self.now_ms()) < SAME_MS
             && (timesyncd_says_so(kernel_ms) || self.timedatectl_says_so())
     }
@@ -57,8 +57,8 @@ impl MachineClock {
     }
 }
 
-/// Whether systemd-timesyncd has synchronised the clock within a day, by the clock as it is now: one
-/// that was set since shows another day.
+/// Whether systemd-timesyncd has synchronised the clock within the last day. This is measured with
+/// the current clock, so a large jump since then makes the check fail.
 fn timesyncd_says_so(now_ms: u64) -> bool {
     let touched = fs::metadata(TIMESYNCD_FILE).and_then(|found| found.modified());
     let touched = touched
@@ -76,12 +76,12 @@ fn as_ms(time: Timespec) -> u64 {
     seconds.saturating_mul(1000).saturating_add(millis)
 }
 
-/// Touched with each synchronisation, at least every 34 minutes unless the servers are away.
+/// Touched at each synchronisation, at least every 34 minutes while the time servers are reachable.
 const TIMESYNCD_FILE: &str = "/run/systemd/timesync/synchronized";
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// Two readings within this are of one clock.
+/// Two readings that differ by less than this count as the same time.
 const SAME_MS: u64 = 60 * 1000;
-/// Each question is a process.
+/// How long a `timedatectl` result is cached, because each call spawns a process.
 const ASK_EVERY: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-/// In bytes; 0 where the system does not say.
+/// Returns the limit in bytes, or 0 if the system does not report it.
 pub(super) fn available_bytes() -> u64 {
     available_below(Path::new("/"))
 }
@@ -29,7 +29,7 @@ fn total_bytes(meminfo: &str) -> Option<u64> {
 fn group_limit(root: &Path, line: &str) -> Option<u64> {
     let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
     let (mount, files): (_, &[_]) = match controllers {
-        // Above `memory.high` the kernel throttles the process until it is of no use.
+        // Above `memory.high`, the kernel throttles the process so much that it is unusable.
         "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
         "memory" => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
         _ => return None,

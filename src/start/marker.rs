@@ -1,8 +1,9 @@
-//! `DATA/store`: what a data folder says of its store, left by the first start that was finished.
+//! `DATA/store`: the marker file that identifies a data folder's store. It is written when the
+//! first start finishes.
 //!
 //! ```text
 //! cluster 0123456789abcdef0123456789abcdef
-//! metadata postgresql                        (absent where it is embedded)
+//! metadata postgresql                        (absent if the metadata is embedded)
 //! ```
 
 use std::fs;
@@ -12,13 +13,13 @@ use std::path::{Path, PathBuf};
 use holdfast_runtime::durable;
 use holdfast_types::ClusterId;
 
-/// The file, whether it is there or not.
+/// The path of the marker file, which may not exist.
 pub(crate) struct Marker(PathBuf);
 
-/// What it says.
+/// The contents of the marker file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MarkedStore {
-    /// `None` if that can't be read.
+    /// The cluster id, or `None` if it can't be parsed.
     pub(crate) cluster: Option<ClusterId>,
     /// Whether the metadata is in PostgreSQL.
     pub(crate) in_postgres: bool,
@@ -27,7 +28,7 @@ pub(crate) struct MarkedStore {
 const IN_POSTGRES: &str = "metadata postgresql";
 
 impl Marker {
-    /// That of a data folder.
+    /// Returns the marker of a data folder.
     pub(crate) fn of(root: &Path) -> Self {
         Self(root.join("store"))
     }
@@ -36,7 +37,7 @@ impl Marker {
         &self.0
     }
 
-    /// `None` where no store was ever finished.
+    /// Reads the marker. Returns `None` if no first start has finished.
     pub(crate) fn read(&self) -> io::Result<Option<MarkedStore>> {
         let text = match fs::read(&self.0) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -50,7 +51,7 @@ impl Marker {
         }))
     }
 
-    /// Says that the store of `cluster` is finished, whole or not at all.
+    /// Atomically records that the first start of `cluster` has finished.
     pub(crate) fn write(&self, cluster: ClusterId, in_postgres: bool) -> io::Result<()> {
         let says = Some(MarkedStore {
             cluster: Some(cluster),

@@ -1,12 +1,14 @@
-//! Whether a data folder is the one that its store was served from last, that one moved, or a copy
-//! of it.
+//! Determines whether a data folder is the one that its store was last served from, that folder
+//! after a move, or a copy of it.
 //!
-//! The metadata names drives by absolute paths, and `cp -a` copies those too: a copy that went by
-//! them would delete from the original's drives. So the metadata also has the data folder that it was
-//! served from last. If that is another folder, and still there, this one is a copy. Nothing in the
-//! other folder is written or opened: it may be served, read-only or another user's.
+//! The metadata names drives by absolute paths, and `cp -a` copies those paths too. A copy that
+//! used them would delete data from the original's drives. The metadata therefore also records the
+//! data folder that it was last served from. If that is a different folder that still exists, this
+//! one is a copy. Nothing in the other folder is written or opened, because it may be in use,
+//! read-only or owned by another user.
 //!
-//! Metadata of a release that recorded no folder has drives in DATA/drives, whose paths say it.
+//! If the metadata is from a release that recorded no folder, the folder is derived from the
+//! drives' paths in DATA/drives.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -23,7 +25,7 @@ use super::marker::Marker;
 /// The setting's key in the metadata.
 pub(super) const SETTING: &str = "data_folder";
 
-/// Where the store of `cluster` in `data` was served last; `known` are its drives.
+/// Returns where the store of `cluster` in `data` was last served. `known` are its recorded drives.
 pub(crate) async fn last_served(
     metadata: &Metadata,
     data: &DataFolder,
@@ -44,10 +46,10 @@ pub(crate) async fn last_served(
     })
 }
 
-/// Records that the store is served from this folder. To be called when the metadata has the paths
-/// of the drives that are used: until then it is still the copy that it was.
+/// Records that the store is served from this folder. Call this only after the metadata has the
+/// paths of the drives in use. Until then the store must still count as a copy.
 pub(crate) async fn remember(metadata: &Metadata, data_folder: &Path) -> anyhow::Result<()> {
-    // A path that is no text can't be recorded; the drives' paths are as good.
+    // A path that is not UTF-8 can't be recorded. The drives' paths are used instead.
     let Some(root) = data_folder.to_str() else {
         return Ok(());
     };
@@ -57,7 +59,8 @@ pub(crate) async fn remember(metadata: &Metadata, data_folder: &Path) -> anyhow:
     Ok(())
 }
 
-/// The data folder whose drives are recorded; `None` if that is this one, or can't be told.
+/// Derives the data folder from the recorded drives' paths. Returns `None` if it is this folder or
+/// can't be determined.
 fn told_by_drives(data: &DataFolder, known: &[Drive]) -> Option<PathBuf> {
     let own = data.drives();
     let paths = || known.iter().map(|drive| Path::new(&drive.path));
@@ -82,7 +85,7 @@ fn has_store(root: &Path, cluster: ClusterId, is_embedded: bool) -> bool {
     if !is_there(root, needed) {
         return false;
     }
-    // Another store may have been made where this one was. Drives that can't be read say nothing.
+    // Another store may have been created at the old location. Unreadable drives are ignored.
     let drives = root.join(DRIVES);
     let paths = look(root, move || paths_in(&drives)).unwrap_or_default();
     let identities = paths.iter().filter_map(|path| read_identity(path).ok());
@@ -90,8 +93,8 @@ fn has_store(root: &Path, cluster: ClusterId, is_embedded: bool) -> bool {
     clusters.is_empty() || clusters.contains(&cluster)
 }
 
-/// Only what is certainly not there is not there: a folder that may not be entered is, and one whose
-/// disk gives no answer.
+/// Returns false only if the file is certainly absent. A file in an inaccessible folder or on an
+/// unresponsive disk counts as present.
 fn is_there(root: &Path, file: PathBuf) -> bool {
     let gone = [ErrorKind::NotFound, ErrorKind::NotADirectory];
     match look(root, move || fs::symlink_metadata(file)) {

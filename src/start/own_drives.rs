@@ -10,7 +10,7 @@ use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
 use super::first_start::Fixed;
 use super::journal;
 
-/// With an embedded database, the drives keep its journal from now on.
+/// Opens the drives. With an embedded database, also starts its journal on them.
 pub(super) async fn open(
     metadata: &Metadata,
     fixed: &Fixed,

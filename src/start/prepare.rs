@@ -1,5 +1,5 @@
-//! What a start makes sure of before anything is served: the data folder, the metadata, the drives and
-//! the keys are there, and they belong together.
+//! Startup checks before anything is served: the data folder, the metadata, the drives and the keys
+//! must exist and belong to the same store.
 
 use std::sync::Arc;
 
@@ -24,16 +24,16 @@ use super::settings::Settings;
 use super::{drive_folders, drive_links, journal, lifecycle_day, own_drives, relocation};
 use crate::minio_server::variables::master_key_of;
 
-/// See the module.
+/// An opened and validated store, ready to be served.
 pub(crate) struct Prepared {
     pub(crate) data: DataFolder,
     pub(crate) metadata: Metadata,
     pub(crate) database: Database,
-    /// Where another process could use the metadata too.
+    /// The exclusive lock on the database, if other processes could also use it.
     pub(crate) sole: Option<SoleServer>,
     pub(crate) fixed: Fixed,
     pub(crate) drives: Vec<FoundDrive>,
-    /// The drives, opened.
+    /// The opened drives.
     pub(crate) store: Arc<LocalStore>,
     pub(crate) root: RootKey,
     pub(crate) master_keys: Arc<MasterKeys>,
@@ -42,7 +42,8 @@ pub(crate) struct Prepared {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// Makes or finds the store: data folder, metadata, drives and root key. A commit to an existing store belongs in [`Changes`].
+/// Creates or opens the store: data folder, metadata, drives and root key. A commit to an existing
+/// store belongs in [`Changes`].
 pub(crate) async fn prepare(
     settings: &Settings,
     environment_key: Option<KeyPair>,
@@ -77,12 +78,13 @@ pub(crate) async fn prepare(
     let mut metadata = open_metadata(&config, region.clone(), &clock, &database).await?;
     let fixed = first_start::settle(&metadata, &data, &settings.asked).await?;
     if fixed.region != region {
-        // Which region this is stands in the metadata, which is told its region when it is opened.
+        // The region is stored in the metadata but must be given when opening it, so reopen.
         metadata.close().await;
         metadata = open_metadata(&config, fixed.region.clone(), &clock, &database).await?;
     }
-    // Of the handle that stays: it is told when the database is away. Until here at most the cluster's
-    // setting was written, which the first of several starts makes.
+    // Take the lock on the final handle, which is notified if the database goes offline. At most
+    // the cluster's setting was written so far, and the first of several concurrent starts wins
+    // that.
     let sole = metadata.serve_alone().await?;
     relocation::admit(&metadata, &data).await?;
     let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;
@@ -168,7 +170,7 @@ async fn master_keys(
     Ok(keys)
 }
 
-/// Room for tens of thousands of deletes when the metadata's disk is full.
+/// Space reserved for tens of thousands of deletes when the metadata's disk is full.
 const METADATA_RESERVE: u64 = 32 << 20;
 
 async fn open_metadata(

@@ -1,12 +1,12 @@
-//! The process itself: how many files it may have open, the limits that follow from them and from its memory, and what
-//! its allocator keeps.
+//! Process-wide settings: the open file limit, the limits derived from it and from the available
+//! memory, and allocator tuning.
 
 use holdfast_net::server::Limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::machine_memory;
 
-/// With less, requests within the limits can get a process killed.
+/// With less memory, requests within the limits can get the process killed.
 const MIN_MEMORY_MIB: u64 = 192;
 
 /// Prepares the process of a server, before it creates any pool.
@@ -26,8 +26,8 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Raises the number of files that may be open to what the system allows. A request at 4+2 has up
-/// to seven open, and many systems begin with 1024.
+/// Raises the open file limit to the system's maximum. A request at 4+2 holds up to seven files,
+/// and many systems default to 1024.
 pub(crate) fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum;
@@ -46,8 +46,9 @@ pub(crate) fn raise_file_limit() {
     }
 }
 
-/// Makes glibc keep the read buffers of sockets when they are freed, instead of faulting them in again: 9 % of a large
-/// PUT. It trims a heap above twice the largest mapped block that was freed so far; see `mallopt(3)`.
+/// Makes glibc keep freed socket read buffers instead of faulting them in again, which costs 9% of
+/// a large PUT. glibc trims a heap only above twice the largest mapped block freed so far; see
+/// `mallopt(3)`.
 fn raise_trim_threshold() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }
@@ -57,14 +58,15 @@ pub(crate) fn limits() -> Limits {
     limits_of_part(1)
 }
 
-/// The same for one of `parts` servers that share the process's files and memory equally.
+/// Returns the limits for one of `parts` servers that share the process's files and memory equally.
 pub(crate) fn limits_of_part(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     Limits::for_process(files / parts, machine_memory::available_bytes() / parts)
 }
 
-/// The same for a storage node. A request that it refuses counts as a failed drive, and holds only one block. So a
-/// small node accepts up to four times as many as a gateway does.
+/// Returns the limits for a storage node. A rejected request counts as a drive failure, and each
+/// request holds only one block, so a small node accepts up to four times as many requests as a
+/// gateway.
 pub(crate) fn node_limits(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let memory_bytes = machine_memory::available_bytes() / parts;
@@ -77,14 +79,15 @@ pub(crate) fn node_limits(parts: u64) -> Limits {
     }
 }
 
-/// The memory budget where none is configured.
+/// Returns the memory budget to use if none is configured.
 pub(crate) fn default_memory_budget_bytes() -> u64 {
     let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     memory_budget_bytes(files, machine_memory::available_bytes())
 }
 
-/// An eighth of the memory, or up to a quarter of a small one. A gateway has a connection to a node for each block that it reads or writes, so few open
-/// files limit it too.
+/// Returns an eighth of the memory, or up to a quarter on a small machine. A low open file limit
+/// also caps the budget, because a gateway needs a connection to a node for each block that it
+/// reads or writes.
 fn memory_budget_bytes(files: u64, memory_bytes: u64) -> u64 {
     let usual = holdfast_erasure::Config::default().memory_budget_bytes;
     let least = match memory_bytes {

@@ -1,10 +1,11 @@
-//! Moves a stopped store's metadata between its data folder and PostgreSQL, and the store into a cluster.
+//! Moves a stopped store's metadata between its data folder and PostgreSQL, and converts the store
+//! into a cluster.
 //!
-//! `DATA/store` says which of the two databases is the store's. It changes at one moment: after the copy is
-//! durable, and before anything is done to the database that is left. So whatever cuts a move short, one of
-//! the two can be served and the other can't, and the same command again goes on from there. Into a cluster
-//! it is one step more: a transaction gives the drives to a storage node, and from then on only gateways
-//! and workers take the database.
+//! `DATA/store` records which of the two databases is the store's. It changes atomically, after the
+//! copy is durable and before the old database is touched. After any interruption, exactly one of
+//! the two can be served, and repeating the command resumes the move. Converting to a cluster takes
+//! one more step: a transaction assigns the drives to a storage node, after which only gateways and
+//! workers accept the database.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,32 +30,32 @@ use super::database::Database;
 use super::first_start::{self, DriveChanges, Fixed, SETTING};
 use super::{journal, original};
 
-/// What a move has done, durably, when it says so.
+/// A step of a move. Each is reported once it is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// All rows are in the new database.
     Copied(Copied),
-    /// The store has the new database from now on, and not the old one.
+    /// The store has switched to the new database.
     Chosen,
-    /// The drives know that what they have of the metadata is old; all but these.
+    /// The journal on the drives is marked as ended, except on the listed drives.
     JournalEnded(Vec<String>),
     /// The drives have the metadata's journal again.
     JournalBegun,
-    /// This is left of the old database.
+    /// The old database was moved aside under this name.
     SetAside(String),
 }
 
-/// A move that was asked for.
+/// A requested move.
 pub(crate) struct Relocation<'a> {
     pub(crate) data: &'a DataFolder,
-    /// The database in PostgreSQL, whichever way it goes.
+    /// The PostgreSQL database, which is the source or the destination.
     pub(crate) url: &'a PostgresUrl,
     pub(crate) rows: Rows,
-    /// Told each step; an error ends the move there.
+    /// Called after each step. An error ends the move at that point.
     pub(crate) told: &'a (dyn Fn(Step) -> anyhow::Result<()> + Sync),
 }
 
-/// The storage node that a store's drives are to belong to.
+/// The storage node that will own the store's drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NewNode {
     pub(crate) name: String,
@@ -62,7 +63,7 @@ pub(crate) struct NewNode {
     pub(crate) address: NodeAddress,
 }
 
-/// A store that belongs to a cluster now, and what its first storage node has to be told.
+/// A store that has become a cluster, with the settings that its first storage node needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HandedOver {
     pub(crate) region: Region,
@@ -85,7 +86,7 @@ impl HandedOver {
 }
 
 impl Relocation<'_> {
-    /// Moves the metadata into PostgreSQL, and with a `node` the store into a cluster.
+    /// Moves the metadata into PostgreSQL. With a `node`, also converts the store into a cluster.
     pub(crate) async fn to_postgres(
         &self,
         node: Option<NewNode>,
@@ -172,14 +173,15 @@ impl Relocation<'_> {
         Ok((metadata, sole))
     }
 
-    /// The embedded database, brought to what the drives have of it, as by any start.
+    /// Opens the embedded database after updating it from the journal on the drives, as every start
+    /// does.
     async fn open_embedded(&self) -> anyhow::Result<Metadata> {
         journal::restore(self.data, Permission::Careful).await?;
         first_start::refuse_lost_database(self.data)?;
         open(&Database::Embedded(self.data.database())).await
     }
 
-    /// Copies the embedded database and lets the copy take its place.
+    /// Copies the embedded database into PostgreSQL and switches to the copy.
     async fn copy_out(&self, target: &Metadata) -> anyhow::Result<Stopped> {
         let from = self.open_embedded().await?;
         let store = Stopped::open(&from, self.data).await?;
@@ -193,7 +195,7 @@ impl Relocation<'_> {
         Ok(store)
     }
 
-    /// Copies what is in PostgreSQL and lets the copy take its place.
+    /// Copies the PostgreSQL database into the embedded one and switches to the copy.
     async fn copy_in(&self) -> anyhow::Result<Stopped> {
         let (from, sole) = self.open_postgres().await?;
         if Fixed::of(&from).await?.is_some_and(|it| it.is_of_nodes()) {
@@ -224,7 +226,7 @@ impl Relocation<'_> {
         })
     }
 
-    /// The one moment at which the store changes its database.
+    /// The commit point of the move: switches the store's database.
     fn choose(&self, store: &Stopped, copied: Copied, in_postgres: bool) -> anyhow::Result<()> {
         (self.told)(Step::Copied(copied))?;
         let marker = self.data.marker();
@@ -235,8 +237,8 @@ impl Relocation<'_> {
     }
 }
 
-/// Makes the database that a start was given the store's own, where a move had come so far and was cut.
-/// To be called before it is changed.
+/// Accepts a copied database as the store's own, if a move was interrupted after it had switched to
+/// the copy. Must be called before the database is changed.
 pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
     if metadata.is_embedded() || !metadata.is_copy().await? {
         return Ok(());
@@ -251,7 +253,7 @@ pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Res
     Ok(())
 }
 
-/// Sets the embedded database aside, without the room that was kept for its deletes.
+/// Moves the embedded database aside, and deletes the file that reserved space for its deletes.
 fn leave(database: &Path) -> std::io::Result<Option<PathBuf>> {
     durable::remove_if_exists(&database.with_added_extension("reserve"))?;
     drives_journal::set_aside(database)
@@ -259,20 +261,20 @@ fn leave(database: &Path) -> std::io::Result<Option<PathBuf>> {
 
 async fn open(database: &Database) -> anyhow::Result<Metadata> {
     let config = MetadataConfig::new(database.url());
-    // Which region it is matters to those who ask for placements.
+    // The region matters only for queries about placements.
     let region = Region::parse(DEFAULT_REGION).context("the default region")?;
     Metadata::open(&config, region, Arc::new(SystemClock))
         .await
         .map_err(|error| anyhow!("{database}: {error}"))
 }
 
-/// A store with its drives, which nobody else has.
+/// A stopped store and its drives, opened exclusively.
 struct Stopped {
     fixed: Fixed,
     found: Vec<FoundDrive>,
     drives: Arc<LocalStore>,
     changes: DriveChanges,
-    /// The number of drives that must learn of a move.
+    /// Number of drives whose journal must record a move.
     to_be_told: usize,
 }
 
@@ -310,7 +312,8 @@ impl Stopped {
         })
     }
 
-    /// Does what a start does before its first request. Only a running journal shows that an embedded database is current.
+    /// Runs the startup steps that precede the first request. Only a running journal shows that an
+    /// embedded database is current.
     async fn start(&self, metadata: &Metadata, data: &DataFolder) -> anyhow::Result<()> {
         if metadata.is_embedded() {
             journal::keep(metadata, &self.drives, self.fixed.cluster).await?;
@@ -325,8 +328,8 @@ impl Stopped {
         self.changes.record(metadata, data.root()).await
     }
 
-    /// Refuses to move while so few drives can be told of it that those which are away would be believed
-    /// later.
+    /// Fails if too few drives can record the move, because the outdated journal on the offline
+    /// drives would be trusted later.
     fn refuse_too_few(&self) -> anyhow::Result<()> {
         let shelves = self.drives.shelves(ShelfFolder::Metadata);
         let there = shelves.iter().filter(|shelf| shelf.is_writable()).count();
@@ -357,7 +360,7 @@ impl Stopped {
         told(Step::JournalEnded(untold))
     }
 
-    /// Gives the drives to a storage node, and the store to a cluster.
+    /// Assigns the drives to a storage node, which converts the store into a cluster.
     async fn hand_to(&self, target: &Metadata, node: NewNode) -> anyhow::Result<HandedOver> {
         let drives = target.drives().await?.into_iter().map(|drive| Drive {
             node: node.name.clone(),
@@ -380,7 +383,7 @@ impl Stopped {
     }
 }
 
-/// What an earlier move has given to `node`.
+/// Returns the result of an earlier move that assigned the drives to `node`.
 async fn handed_over(
     metadata: &Metadata,
     region: Region,

@@ -1,11 +1,12 @@
-//! The root key: from the environment, or made once and kept in a file that only we can read.
+//! The root key. It comes from the environment, or is generated once and kept in a file that only
+//! its owner can read.
 //!
-//! There is one root key at a time. The environment wins; a changed secret or another access key
-//! there takes effect at the next start, and the former root key stops working. The file is
-//! written before the metadata is told, so that a crash in between leaves a key that the next start
-//! finds and records; the row in the metadata is what requests are checked against. In a cluster a
-//! process that still has a former root key changes nothing. The row's secret is encrypted, and a process that was
-//! started with the current root key needs no master key to use it.
+//! There is one root key at a time, and the environment takes precedence. A changed secret or
+//! access key there takes effect at the next start, and the former root key stops working. Requests
+//! are checked against the key's row in the metadata. The file is written before that row, so a
+//! crash in between leaves a key that the next start finds and records. In a cluster, a process
+//! that still has a former root key changes nothing. The row's secret is encrypted, but a process
+//! that was started with the current root key needs no master key to use it.
 
 use std::fs;
 use std::io::{self, Write};
@@ -23,15 +24,15 @@ use holdfast_types::ClusterId;
 use super::{Prepared, Settings, drive_folders, first_start, root_key_file};
 use crate::minio_server::variables::ROOT_KEY;
 
-/// The variables that set it.
+/// The variables that set the root key.
 pub(crate) const ACCESS_KEY: &str = "HOLDFAST_ACCESS_KEY";
 /// See [`ACCESS_KEY`].
 pub(crate) const SECRET_KEY: &str = "HOLDFAST_SECRET_KEY";
 
-/// Set to 1, lets a process of a cluster make a former root key the current one again.
+/// If set to 1, lets a cluster process make a former root key the current one again.
 const REVIVE: &str = "HOLDFAST_REVIVE_ROOT_KEY";
 
-/// The store whose root key the other two are, where `root-key.env` set them.
+/// The variable in which `root-key.env` names the store that its key belongs to.
 const STORE: &str = "HOLDFAST_STORE";
 
 /// Where the root key came from.
@@ -39,9 +40,9 @@ const STORE: &str = "HOLDFAST_STORE";
 pub(crate) enum Source {
     /// The environment.
     Environment,
-    /// This file, which was there.
+    /// This file, which already existed.
     Kept(PathBuf),
-    /// This file, which was made now.
+    /// This file, which this start created.
     Made(PathBuf),
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct RootKey {
     pub(crate) source: Source,
 }
 
-/// The key that the environment gives, if it gives one.
+/// Returns the root key from the environment, if one is set.
 pub(crate) fn from_environment() -> anyhow::Result<Option<KeyPair>> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     from_variables(variable(ACCESS_KEY), variable(SECRET_KEY))
@@ -74,8 +75,9 @@ fn from_variables(
     }
 }
 
-/// Whether a key in the environment is meant for the store `cluster`. In a shell that has read another
-/// store's `root-key.env` it is not, and would replace this store's.
+/// Whether a key in the environment is meant for the store `cluster`. A shell that has loaded
+/// another store's `root-key.env` has a key that is not, and that would otherwise replace this
+/// store's.
 pub(crate) fn is_for(cluster: ClusterId) -> bool {
     let store = std::env::var(STORE).unwrap_or_default();
     let is_for = store.is_empty() || store == cluster.to_string();
@@ -133,7 +135,8 @@ fn variables_of(settings: &Settings) -> [&'static str; 2] {
     }
 }
 
-/// The root key of this start: the environment's, else the file's, else a new one in the file.
+/// Returns the root key from the environment, or else from the file. If neither has one, generates
+/// a key and writes it to the file.
 pub(crate) fn find_or_make(
     environment: Option<KeyPair>,
     file: &Path,
@@ -154,7 +157,8 @@ pub(crate) fn find_or_make(
     Ok(RootKey { pair, source })
 }
 
-/// Makes the metadata know this root key and no other. For `serve`, whose key is the only one given.
+/// Records this key as the only root key in the metadata. This is for `serve`, where no other
+/// process can have a different one.
 pub(super) async fn record(metadata: &Metadata, root: &AccessKey) -> Result<(), MetadataError> {
     metadata.use_root_key(root.clone());
     if !is_recorded(metadata, root).await? {
@@ -176,8 +180,9 @@ pub(super) async fn use_unrecorded(
     Ok(())
 }
 
-/// [`record`] for a process of a cluster, unless the key was replaced since this process was configured. The process
-/// then runs with the cluster's key: it needs none of its own.
+/// Like [`record`] for a cluster process, but does nothing if the key was replaced since this
+/// process was configured. The process then runs with the cluster's current key, because it needs
+/// none of its own.
 pub(crate) async fn record_in_cluster(
     metadata: &Metadata,
     root: &KeyPair,
@@ -215,18 +220,19 @@ async fn is_recorded(metadata: &Metadata, root: &AccessKey) -> Result<bool, Meta
         return Ok(false);
     }
     match metadata.key_secret(&root.access_key).await {
-        // The fingerprint is another, so the secret is too.
+        // The fingerprint differs, so the secret does too.
         Err(MetadataError::Secret(_)) => Ok(false),
         secret => Ok(secret?.as_ref() == Some(&root.secret_key)),
     }
 }
 
-/// The description alone is not enough: users and other accounts choose their own.
+/// Whether a key is a root key. The description alone is not enough, because users and other
+/// accounts choose their own descriptions.
 fn is_root_key(key: &AccessKey) -> bool {
     key.has_root_owner() && key.description == ROOT_KEY_DESCRIPTION
 }
 
-/// Writes the file anew out of metadata that was restored, where it was lost too.
+/// Recreates the key file from restored metadata, if the file was lost too.
 pub(crate) async fn restore(
     metadata: &Metadata,
     file: &Path,
@@ -257,7 +263,7 @@ pub(crate) async fn restore(
     Ok(())
 }
 
-/// The key in the file; `None` where there is no file.
+/// Reads the key from the file. Returns `None` if there is no file.
 pub(crate) fn read(file: &Path) -> anyhow::Result<Option<KeyPair>> {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
@@ -285,7 +291,7 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Option<KeyPair>> {
     Ok(Some(pair))
 }
 
-/// Written whole or not at all, and never readable by others, not even for a moment.
+/// Writes the file atomically. It is never readable by others, even briefly.
 fn write(file: &Path, pair: &KeyPair, cluster: ClusterId) -> io::Result<()> {
     let mut new = NewFile::create(file, file.with_extension("env.new"), 0o600)?;
     new.file.write_all(text(pair, cluster).as_bytes())?;

@@ -13,12 +13,13 @@ const COUNTED_MS: u64 = 3_600_000;
 #[derive(Debug)]
 pub(crate) struct RunRecord {
     path: PathBuf,
-    /// Those of the last hour since the last clean stop, this start included.
+    /// Number of unclean restarts in the last hour since the last clean stop, including this start.
     pub(crate) unclean_restarts: u64,
 }
 
 impl RunRecord {
-    /// The caller has locked the data folder. A full disk must not prevent the start.
+    /// Records the start. The caller must have locked the data folder. A write error is only
+    /// logged, so that a full disk does not prevent the start.
     pub(crate) fn begin(data: &Path) -> Self {
         let (path, now_ms) = (data.join("running"), SystemClock.now_ms());
         let mut restarts = Vec::new();

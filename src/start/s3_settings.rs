@@ -10,12 +10,12 @@ use holdfast_s3::sigv4::Version2;
 use crate::cli::S3Args;
 use crate::config::{GatewayConfig, check_distinct, check_domain, given, public_url};
 
-/// Flags and environment over the file.
+/// The resolved S3 settings. Flags and environment override the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct S3Settings {
-    /// `BUCKET.DOMAIN` addresses a bucket through the S3 API. In lower case.
+    /// Domains for which `BUCKET.DOMAIN` addresses a bucket through the S3 API, in lower case.
     pub(crate) domains: Vec<String>,
-    /// `BUCKET.DOMAIN` is a bucket's website. In lower case.
+    /// Domains for which `BUCKET.DOMAIN` is a bucket's website, in lower case.
     pub(crate) website_domains: Vec<String>,
     /// Where users reach S3.
     pub(crate) public_url: Option<HttpUrl>,
@@ -27,13 +27,14 @@ pub(crate) struct S3Settings {
     pub(crate) drop_leading_slashes: bool,
     /// With `minio_compat`, the only origins that buckets without CORS rules allow.
     pub(crate) cors_origins: Vec<String>,
-    /// Uploads that ask for no encryption get SSE-S3.
+    /// Whether uploads that request no encryption get SSE-S3.
     pub(crate) encrypts_all: bool,
     /// The folder with the secret files of OpenID Connect providers.
     pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
     pub(crate) new_bucket_ownership: ObjectOwnership,
-    /// The settings while the cluster file has `minio_compat`. `None` if this process has made its own choice.
+    /// The settings to use while the cluster file enables `minio_compat`. `None` if this process
+    /// sets it explicitly.
     pub(crate) with_shared_compat: Option<Box<S3Settings>>,
 }
 

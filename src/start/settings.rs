@@ -1,8 +1,8 @@
-//! What this start was asked for: flags over environment over file over defaults.
+//! The resolved settings of a start. The order of precedence is flag, environment, file, default.
 //!
-//! What is fixed at first start (layout, drives, region) stays `None` here unless someone asked for
-//! it, so that a later start without flags takes what is recorded, and one with other flags is
-//! refused rather than ignored.
+//! The settings that the first start fixes (layout, drives, region) stay `None` here unless they
+//! were given explicitly. A later start without flags thus uses the recorded values, and one with
+//! different flags fails instead of ignoring them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -30,11 +30,11 @@ use crate::config::{
     proxies,
 };
 
-/// What `serve` goes by.
+/// The settings of a server process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) data: PathBuf,
-    /// Where the metadata is, unless it is in the data folder.
+    /// The PostgreSQL URL, or `None` if the metadata is in the data folder.
     pub(crate) metadata_url: Option<PostgresUrl>,
     pub(crate) metadata_servers: Vec<DatabaseServer>,
     pub(crate) metadata_failover: Option<Failover>,
@@ -45,13 +45,13 @@ pub(crate) struct Settings {
     pub(crate) s3: S3Settings,
     pub(crate) alerts: AlertsConfig,
     pub(crate) audit: AuditConfig,
-    /// The default in a process that does not serve S3.
+    /// The key service. It is reset to the default in a worker that can't load it.
     pub(crate) kms: KmsConfig,
-    /// HTTPS, where it is asked for.
+    /// The certificate files, if HTTPS is enabled.
     pub(crate) tls: Option<TlsFiles>,
     pub(crate) proxies: Proxies,
     pub(crate) peers: PeersConfig,
-    /// Where a gateway or worker of a cluster is.
+    /// The zone of a cluster's gateway or worker.
     pub(crate) zone: Option<String>,
     pub(crate) wait_for_region: bool,
     pub(crate) metrics_readers: MetricsReaders,
@@ -59,7 +59,7 @@ pub(crate) struct Settings {
     pub(crate) idle_timeout: Duration,
     pub(crate) stop_timeout: Duration,
     pub(crate) store: StoreConfig,
-    /// The section as it was written, for the node of `cluster run`.
+    /// The `[storage_node]` section as written, for the node of `cluster run`.
     pub(crate) storage_node: StorageNodeConfig,
     pub(crate) worker: WorkerConfig,
     pub(crate) asked: Asked,
@@ -73,26 +73,28 @@ pub(crate) struct Settings {
     pub(crate) minio_kms_key: Option<StaticKey>,
     /// The folders that `holdfast server` was given. Empty for `serve`.
     pub(crate) server_folders: Vec<PathBuf>,
-    /// What may be done about a database that is lost, damaged or old.
+    /// How the start may recover a database that is lost, damaged or outdated.
     pub(crate) restore: Permission,
 }
 
-/// What someone asked for and only a first start can give.
+/// Explicitly requested settings that only a first start can apply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Asked {
     pub(crate) layout: Option<Layout>,
     pub(crate) drives: Option<u16>,
-    /// The folders of the drives, as they were typed. Empty: numbered folders in the data folder.
+    /// The drive folders as they were typed. If empty, numbered folders in the data folder are
+    /// used.
     pub(crate) folders: Vec<PathBuf>,
     /// Whether drives may share a disk with each other or with the system.
     pub(crate) shared_disk: bool,
     pub(crate) region: Option<Region>,
-    /// What HOLDFAST_REGION says. It counts at first start alone: earlier releases passed over it, and
-    /// the stores that they made may have another.
+    /// The value of HOLDFAST_REGION. It applies only at the first start, because earlier releases
+    /// ignored it and their stores may have a different region.
     pub(crate) region_variable: Option<Region>,
 }
 
-/// Names the region of a first start; `holdfast admin` signs for it.
+/// The variable that names the region of a first start. `holdfast admin` also signs for this
+/// region.
 const REGION: &str = "HOLDFAST_REGION";
 
 fn region_variable(set: Option<OsString>, data: &Path) -> anyhow::Result<Option<Region>> {
@@ -115,7 +117,7 @@ impl Settings {
         Self::of(Role::Serve, args)
     }
 
-    /// Joins the command line (which has the environment in it) with the file.
+    /// Merges the command line, which includes the environment, with the configuration file.
     pub(crate) fn of(role: Role, args: ServeArgs) -> anyhow::Result<Self> {
         let mut config = Config::load(args.config.as_deref(), role)?;
         config.kms.is_optional = role == Role::Worker;
@@ -126,7 +128,7 @@ impl Settings {
         {
             proxy.install();
         }
-        // A mistake must stop the start before it creates anything.
+        // Validate now, so that an error fails the start before anything is created.
         config.alerts.poster()?;
         let proxies = proxies(
             (args.s3.client_address).unwrap_or(config.gateway.client_address),

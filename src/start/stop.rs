@@ -1,10 +1,10 @@
-//! Being told to stop: the first time gracefully, the second time at once.
+//! Handles stop signals. The first starts a graceful shutdown, and the second exits immediately.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Listens for SIGINT and SIGTERM. The token is cancelled by the first; the second ends the process
-/// with 128 + its number. Must be called within a tokio runtime.
+/// Listens for SIGINT and SIGTERM. The first signal cancels the token. The second exits the process
+/// with 128 plus the signal's number. Must be called within a tokio runtime.
 pub(crate) fn on_signals() -> anyhow::Result<CancellationToken> {
     let mut signals = Signals {
         interrupt: signal(SignalKind::interrupt())?,

@@ -118,7 +118,7 @@ fn remove_index(path: &Path) -> Result<()> {
     }
 }
 
-/// Seconds, and bytes of memory.
+/// Starts the drive in a child process. Returns the start time in seconds and the memory in bytes.
 fn start_in_child(path: &Path) -> Result<(f64, f64)> {
     let mut child = Command::new(std::env::current_exe()?);
     let output = child.arg("start").arg(path).output()?;

@@ -1,7 +1,7 @@
-//! CRC-64/NVME, the one checksum of everything on a drive.
+//! CRC-64/NVME, the checksum for all data on a drive.
 //!
-//! A block's checksum is seeded with its fragment's identity and its number, so that a block that
-//! landed in the wrong place, or in the wrong fragment, never verifies.
+//! A block's checksum is seeded with its fragment's identity and its number, so a block that was
+//! written to the wrong position or the wrong fragment never verifies.
 
 use bytes::Bytes;
 use holdfast_digest::Crc64;
@@ -15,14 +15,14 @@ pub(crate) fn of(bytes: &[u8]) -> u64 {
     digest.finalize()
 }
 
-/// Makes the checksums of one fragment's blocks.
+/// Computes the checksums of one fragment's blocks.
 #[derive(Clone)]
 pub struct BlockChecksum {
     seeded: Crc64,
 }
 
 impl BlockChecksum {
-    /// For the fragment `id`.
+    /// Creates the checksum state for the fragment `id`.
     #[must_use]
     pub fn new(id: &FragmentId) -> Self {
         let mut seeded = Crc64::default();
@@ -41,14 +41,14 @@ impl BlockChecksum {
         digest.finalize()
     }
 
-    /// Whether `block` is what was written as block `number`.
+    /// Returns whether `block` matches the checksum `expected` for block `number`.
     #[must_use]
     pub fn holds(&self, number: u64, block: &Bytes, expected: u64) -> bool {
         mutant::active(Mutant::SkipChecksum) || self.of(number, block) == expected
     }
 }
 
-/// Whether a fragment is the one that was asked for.
+/// Returns whether the fragment that was found is the expected one.
 pub(crate) fn is_same(found: &FragmentHeader, expected: &FragmentHeader) -> bool {
     mutant::active(Mutant::SkipIdentity) || found == expected
 }

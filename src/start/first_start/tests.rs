@@ -1,4 +1,5 @@
-//! First starts that are cut after each step, and later starts on folders that changed meanwhile.
+//! Tests first starts that are interrupted after each step, and later starts on folders that have
+//! changed.
 
 use std::assert_matches;
 use std::fs;
@@ -14,7 +15,7 @@ use crate::config::default_layout;
 mod copies;
 mod listed;
 
-/// A data folder and its metadata, as one process has them.
+/// A locked data folder and its open metadata.
 struct Store {
     data: DataFolder,
     metadata: Metadata,
@@ -36,7 +37,7 @@ impl Store {
         Self { data, metadata }
     }
 
-    /// What `serve` does with it, in one go.
+    /// Runs the startup steps of `serve`.
     async fn start(&self, asked: &Asked) -> anyhow::Result<(Fixed, Vec<FoundDrive>)> {
         let fixed = settle(&self.metadata, &self.data, asked).await?;
         let (drives, changes) = drives(&self.metadata, &self.data, &fixed).await?;
@@ -58,7 +59,7 @@ fn asked(layout: &str, drives: u16) -> Asked {
     }
 }
 
-/// A finished first start with 2+1 on three drives.
+/// Completes a first start with 2+1 on three drives.
 async fn finished(folder: &TempDir) -> (Fixed, Vec<FoundDrive>) {
     let store = Store::open(folder).await;
     let started = store.start(&asked("2+1", 3)).await.unwrap();
@@ -138,7 +139,7 @@ async fn a_format_that_is_cut_half_way_is_completed() {
     let store = Store::open(&folder).await;
     let wanted = asked("2+1", 3);
     settle(&store.metadata, &store.data, &wanted).await.unwrap();
-    // The folder and its sub-folders are made before the identity, which comes last.
+    // Formatting creates the folder and its subfolders first, and writes the identity last.
     fs::create_dir_all(store.data.drive(1).join("fragments")).unwrap();
     fs::create_dir_all(store.data.drive(2)).unwrap();
     let (_, drives) = store.start(&wanted).await.unwrap();
@@ -306,7 +307,7 @@ async fn a_store_that_is_not_mounted_is_not_made_anew() {
     let data = DataFolder::take(&folder.path().join("data")).unwrap();
     data.marker().write(fixed.cluster, false).unwrap();
     refuse_lost_database(&data).unwrap();
-    // What was mounted on these is not there.
+    // Simulate disks that are not mounted on these folders.
     for mounted in [data.database().parent().unwrap(), &data.drives()] {
         fs::remove_dir_all(mounted).unwrap();
         fs::create_dir(mounted).unwrap();
@@ -329,7 +330,7 @@ async fn drives_without_their_database_are_refused_and_left_alone() {
     assert!(!data.database().exists(), "no empty database was made");
     drop(data);
 
-    // Someone made an empty database: it knows no cluster either.
+    // An empty database that someone created does not know the cluster either.
     let store = Store::open(&folder).await;
     let message = store
         .start(&Asked::default())

@@ -1,4 +1,5 @@
-//! Moves that are cut after each step: one of the two databases can be served, and the same command goes on.
+//! Tests moves that are interrupted after each step: exactly one of the two databases can be
+//! served, and repeating the command resumes the move.
 
 use std::fs;
 use std::sync::OnceLock;
@@ -14,7 +15,7 @@ use crate::start::first_start::{plan_cluster, settle_cluster};
 use crate::start::settings::Asked;
 use crate::start::{Settings, prepare};
 
-/// A store that is served and moved, and every bucket that was made in it.
+/// A store that is served and moved, with the buckets created in it so far.
 struct Store {
     folder: TempDir,
     url: PostgresUrl,
@@ -23,7 +24,7 @@ struct Store {
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The PostgreSQL server of these tests; `None` where none is installed.
+/// Returns the PostgreSQL server for these tests, or `None` if none is installed.
 fn server() -> Option<&'static postgres::Server> {
     static SERVER: OnceLock<Option<postgres::Server>> = OnceLock::new();
     let server = SERVER.get_or_init(postgres::Server::start).as_ref();
@@ -34,7 +35,7 @@ fn server() -> Option<&'static postgres::Server> {
 }
 
 impl Store {
-    /// One that was served once.
+    /// Creates a store that has been served once.
     async fn new(server: &postgres::Server, database: &str) -> Self {
         assert!(server.run("createdb", &[database]));
         let mut store = Self {
@@ -50,8 +51,8 @@ impl Store {
         self.folder.path().join("data")
     }
 
-    /// Serves it, with its metadata in PostgreSQL or not, if that is let: makes a bucket, and finds all that
-    /// were made before.
+    /// Tries to serve the store from PostgreSQL or from the embedded database. Creates a bucket,
+    /// and checks that all earlier buckets exist.
     async fn serve(&mut self, in_postgres: bool) -> anyhow::Result<()> {
         let args = ServeArgs {
             data: Some(self.data()),
@@ -81,7 +82,8 @@ impl Store {
         Ok(())
     }
 
-    /// Runs the command until it has done so many steps; those that it did.
+    /// Runs the move and interrupts it after `steps` steps. Returns its result and the completed
+    /// steps.
     async fn relocate(&self, into: bool, steps: usize) -> (anyhow::Result<()>, Vec<Step>) {
         let done = std::sync::Mutex::new(Vec::new());
         let told = |step| {
@@ -104,14 +106,15 @@ impl Store {
             false => relocation.to_data().await,
         };
         if ended.is_err() {
-            // What a crash ends at once ends here with its last task.
+            // Wait for the remaining tasks, which a real crash would end immediately.
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
         (ended, done.into_inner().unwrap())
     }
 }
 
-/// What a process that crashed had open is free at once; here its tasks are still ending.
+/// Retries while the store is still locked. A real crash releases its locks immediately, but here
+/// the tasks are still ending.
 async fn retried<T>(try_it: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let began = Instant::now();
     loop {
@@ -147,7 +150,8 @@ async fn a_move_that_is_cut_anywhere_leaves_one_database_and_goes_on() {
             if in_postgres != into {
                 continue;
             }
-            // The same command ends what is left to do, and then the store goes back for the next cut.
+            // Repeating the command finishes the move. The store is then moved back for the next
+            // interruption.
             let (ended, _) = store.relocate(into, usize::MAX).await;
             ended.unwrap();
             let (ended, _) = store.relocate(!into, usize::MAX).await;
@@ -159,7 +163,8 @@ async fn a_move_that_is_cut_anywhere_leaves_one_database_and_goes_on() {
     assert!(cuts >= 6, "{cuts} cuts");
 }
 
-/// Whoever loses the word of the move, or finds an old copy of what was left, is not served from it.
+/// The old metadata is never served, even if the marker of the move is lost or an old copy of the
+/// database reappears.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_move_has_left_is_never_taken_for_the_newest() {
     let Some(server) = server() else {
@@ -199,7 +204,8 @@ fn set_aside_in(folder: &Path) -> std::path::PathBuf {
     files.find(is_left).unwrap()
 }
 
-/// The last step into a cluster is one transaction: before it `serve` has the store, afterwards the cluster.
+/// The last step into a cluster is one transaction. Before it only `serve` can use the store, and
+/// after it only the cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_in_a_cluster_is_served_by_that_alone() {
     let Some(server) = server() else {

@@ -1,9 +1,10 @@
 //! The drives of all storage nodes as one fragment store.
 //!
-//! Which nodes there are and which drives are the store's the caller says, out of the metadata
-//! ([`RemoteStore::set_members`]). How they are is seen by asking each node every second. What is seen
-//! is a hint for order and patience: a node that does not answer here may answer others, and is asked
-//! once more before a request fails for want of its drives ([`FragmentStore::look_again`]).
+//! The caller provides the store's nodes and drives from the metadata
+//! ([`RemoteStore::set_members`]). Their state is found by polling each node every second. That
+//! state is only a hint for ordering and timeouts. A node that does not respond to this process may
+//! respond to others, and is polled once more before a request fails for lack of its drives
+//! ([`FragmentStore::look_again`]).
 
 mod batch;
 mod checks;
@@ -58,9 +59,9 @@ pub use self::seen::DriveConflict;
 /// A storage node that belongs to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it is reached.
+    /// The node's address.
     pub address: NodeAddress,
 }
 
@@ -71,19 +72,19 @@ pub struct Members {
     pub nodes: Vec<Member>,
     /// The drives that were not removed, as they were last recorded.
     pub drives: Vec<Drive>,
-    /// Those of them that are to take nothing new.
+    /// The drives that are being drained and must not receive new fragments.
     pub draining: BTreeSet<DriveId>,
-    /// Nodes that have answered another process just now.
+    /// Nodes that have recently responded to another process.
     pub reached_by_others: BTreeSet<String>,
 }
 
-/// See the module. Cheap to clone: all clones are one.
+/// A fragment store backed by the storage nodes. Cheap to clone: all clones share one state.
 #[derive(Clone)]
 pub struct RemoteStore {
     shared: Arc<Shared>,
-    /// The lease under which fragments are written and deleted.
+    /// The generation of the lease under which fragments are written and deleted.
     generation: Option<u64>,
-    /// Whose drives are shown; `None`: those of all regions.
+    /// The region whose drives are shown, or `None` for all regions.
     region: Option<Region>,
     /// See [`FragmentStore::for_slow_writes`].
     writes_slowly: bool,
@@ -91,21 +92,21 @@ pub struct RemoteStore {
 }
 
 struct Shared {
-    /// This process, as the nodes know it.
+    /// This process's identity towards the nodes.
     peers: PeerIdentity,
     zones: Zones,
     own_node: RwLock<Weak<NodeApi>>,
     members: RwLock<Arc<Members>>,
-    /// When the read of the metadata began that `members` are from.
+    /// The start time of the metadata read that `members` came from.
     members_as_of: RwLock<Option<Instant>>,
     links: RwLock<BTreeMap<String, Arc<Link>>>,
     seen: RwLock<Arc<Seen>>,
-    /// When the last look at all nodes began; held while one is under way.
+    /// The start time of the last poll of all nodes. The lock is held during a poll.
     looked: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Members {
-    /// Whether both have the same nodes and drives, to be used alike.
+    /// Whether both have the same nodes, drives, drive classes and draining drives.
     fn are_the_same(&self, other: &Self) -> bool {
         let ids = |members: &Self| -> BTreeSet<(DriveId, String, DriveClass)> {
             let drives = members.drives.iter();
@@ -117,7 +118,7 @@ impl Members {
     }
 }
 
-/// Where a drive is.
+/// The link and zone through which a drive is reached.
 #[derive(Clone)]
 struct Place {
     link: Arc<Link>,
@@ -125,13 +126,13 @@ struct Place {
 }
 
 impl RemoteStore {
-    /// A store without nodes, for a process that proves itself to them by `peers`.
+    /// Creates a store without nodes, for a process that authenticates to them with `peers`.
     #[must_use]
     pub fn new(peers: PeerIdentity) -> Self {
         Self::in_zone(peers, None)
     }
 
-    /// The same for a process in this zone, whose drives are near.
+    /// Like `new`, for a process in `zone`, whose drives count as near.
     #[must_use]
     pub fn in_zone(peers: PeerIdentity, zone: Option<String>) -> Self {
         let shared = Shared {
@@ -153,7 +154,7 @@ impl RemoteStore {
         }
     }
 
-    /// The same store for who looks after the drives of one region: it shows no others.
+    /// Returns a view of the store that shows only the drives of one region.
     #[must_use]
     pub fn in_region(&self, region: Region) -> Self {
         Self {
@@ -162,7 +163,8 @@ impl RemoteStore {
         }
     }
 
-    /// The same store for a process in `region`, whose nodes spool the blocks that it reads from other regions.
+    /// Returns a view for a process in `region`, whose nodes spool the blocks that it reads from
+    /// other regions.
     #[must_use]
     pub fn spooling_in(&self, region: Region) -> Self {
         Self {
@@ -171,7 +173,7 @@ impl RemoteStore {
         }
     }
 
-    /// Those that it does not show.
+    /// Returns the drives of the regions that this view does not show.
     #[must_use]
     pub fn drives_elsewhere(&self) -> Vec<Drive> {
         let drives = Arc::clone(&self.shared.seen.read().drives);
@@ -183,7 +185,7 @@ impl RemoteStore {
         self.region.as_ref().is_none_or(|own| own == region)
     }
 
-    /// Says which nodes and drives there are from now on. They are seen with the next look.
+    /// Sets the nodes and drives. Their state becomes visible with the next poll.
     pub fn set_members(&self, members: Members) {
         let mut links = self.shared.links.write();
         let before = std::mem::take(&mut *links);
@@ -194,13 +196,14 @@ impl RemoteStore {
                 .unwrap_or_else(|| Arc::new(Link::new(node, &self.shared.peers)));
             links.insert(node.name.clone(), link);
         }
-        // Who reads both finds them as one: the links are still locked.
+        // Update the members while the links are locked, so that a reader of both sees a consistent
+        // pair.
         *self.shared.members.write() = Arc::new(members);
         drop(links);
     }
 
-    /// The same for members whose read from the metadata `began` then, unless a later read has finished first: that one
-    /// may have a node that was just added.
+    /// Sets members from a metadata read that started at `began`, unless a later read has finished
+    /// first. The later read may include a node that was just added.
     pub fn set_members_as_of(&self, members: Members, began: Instant) {
         let mut as_of = self.shared.members_as_of.write();
         if *as_of <= Some(began) {
@@ -209,7 +212,7 @@ impl RemoteStore {
         }
     }
 
-    /// Asks each node how it is. To be called every second or so.
+    /// Polls the state of every node. Should be called about once a second.
     #[boxed]
     pub async fn look(&self) {
         let mut began = self.shared.looked.lock().await;
@@ -217,8 +220,8 @@ impl RemoteStore {
         self.ask_all().await;
     }
 
-    /// Looks once more if other nodes and drives are members than at the last look: what is seen then is not
-    /// older than what [`set_members`](Self::set_members) was told.
+    /// Polls again if the members have changed since the last poll, so that the observed state is
+    /// not older than the last call of [`set_members`](Self::set_members).
     #[boxed]
     pub async fn look_at_new_members(&self) {
         let seen = Arc::clone(&self.shared.seen.read());
@@ -243,19 +246,20 @@ impl RemoteStore {
         for link in links.into_iter().filter(|link| link.has_answered()) {
             let view = link.view().ok();
             if let Some(cluster) = view.and_then(|view| awaited_cluster(&view, &members)) {
-                // Opening drives takes seconds, which checks of other nodes must not wait for.
+                // Run in the background, because opening drives takes seconds and must not delay
+                // the polls of other nodes.
                 tokio::spawn(name_cluster(link, cluster));
             }
         }
     }
 
-    /// The nodes of all regions, whether they answer or not.
+    /// Returns the nodes of all regions, whether or not they respond.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.shared.members.read().nodes.clone()
     }
 
-    /// Drives that a node other than their recorded one shows.
+    /// Returns the drives that are reported by a node other than their recorded one.
     #[must_use]
     pub fn conflicts(&self) -> Vec<DriveConflict> {
         let mut conflicts = self.shared.seen.read().conflicts.clone();
@@ -271,7 +275,7 @@ impl RemoteStore {
         views.any(|view| !at_least(&view.version, OURS))
     }
 
-    /// Each node as it described itself last, by name; `None`, and why, if it does not answer.
+    /// Returns each node with its latest status, or with an error message if it does not respond.
     #[must_use]
     pub fn nodes(&self) -> Vec<(Member, Result<NodeView, String>)> {
         let links = self.shared.links.read();
@@ -282,13 +286,13 @@ impl RemoteStore {
                 let view = usable_view(links.get(&node.name)?, &members);
                 Some((node.clone(), view.map(Arc::unwrap_or_clone)))
             })
-            // Where one is that does not answer nobody knows.
+            // Keep the nodes that don't respond, because their region is unknown.
             .filter(|(_, view)| !view.as_ref().is_ok_and(|view| !self.shows(&view.region)))
             .collect()
     }
 
-    /// In how many seconds the certificates end that peers are known by: this process's own (`None`), and
-    /// that of each node that answers.
+    /// Returns the seconds until each peer certificate expires: this process's own (with the name
+    /// `None`), and that of each responding node.
     #[must_use]
     pub fn certificates(&self) -> Vec<(Option<String>, u64)> {
         let own = self.shared.peers.certificate_seconds_left();
@@ -300,19 +304,20 @@ impl RemoteStore {
         own.into_iter().chain(nodes).collect()
     }
 
-    /// Asks a node that need not be a member how it is.
+    /// Requests the status of a node, which need not be a member.
     ///
     /// # Errors
-    /// If it does not answer, or is another one.
+    /// The node does not respond, or identifies itself as a different node.
     #[boxed]
     pub async fn ask(&self, node: &Member) -> Result<NodeView, Unreached> {
         Link::new(node, &self.shared.peers).ask_view().await
     }
 
-    /// Has a node make drives of some of its new folders. Asked again, it gives the same drives.
+    /// Makes a node format some of its new folders as drives. Repeating the request returns the
+    /// same drives.
     ///
     /// # Errors
-    /// Why it did not.
+    /// The node does not respond or rejects the request.
     #[boxed]
     pub async fn take_folders(
         &self,
@@ -326,7 +331,8 @@ impl RemoteStore {
             .await
     }
 
-    /// What the nodes' scrubs found and nobody has noted, with the node that found it.
+    /// Returns the scrub findings that have not been acknowledged yet, with the node that reported
+    /// them.
     #[boxed]
     pub async fn findings(&self) -> Vec<(String, Vec<BadFragment>)> {
         let links: Vec<(String, Arc<Link>)> = self
@@ -338,7 +344,8 @@ impl RemoteStore {
             .map(|(name, link)| (name.clone(), Arc::clone(link)))
             .collect();
         let asked = links.into_iter().map(async |(name, link)| {
-            // One that does not answer holds up nobody, and is asked again with the next round.
+            // A node that does not respond must not delay the others. It is queried again in the
+            // next round.
             let found = timeout(FINDINGS_DEADLINE, link.read_json("findings")).await;
             (
                 name,
@@ -350,10 +357,10 @@ impl RemoteStore {
         found
     }
 
-    /// Tells a node that findings of its scrubs were noted: they go on.
+    /// Acknowledges scrub findings to a node, so that its scrubs continue.
     ///
     /// # Errors
-    /// If it does not answer; it is told again with the same finding.
+    /// The node does not respond. It then reports the same findings again.
     #[boxed]
     pub async fn noted(&self, node: &str, findings: &[BadFragment]) -> Result<(), Unreached> {
         let link = self.shared.links.read().get(node).cloned();
@@ -363,8 +370,8 @@ impl RemoteStore {
         }
     }
 
-    /// Tells a node why it is not whole, or with no `problems` that it is. A failure is not reported: the node's previous
-    /// assessment expires.
+    /// Sends a node its current problems, or an empty list if it is intact. A failure is not
+    /// reported, because the node's previous assessment expires.
     #[boxed]
     pub async fn assess(&self, node: &NodeView, problems: Vec<String>) {
         let link = self.shared.links.read().get(&node.node).cloned();
@@ -399,7 +406,7 @@ impl RemoteStore {
     }
 }
 
-/// Has a node open its drives of this cluster.
+/// Makes a node open its drives of this cluster.
 async fn name_cluster(link: Arc<Link>, cluster: ClusterId) {
     let folders = Vec::new();
     let request = TakeFolders { cluster, folders };
@@ -619,7 +626,7 @@ impl FragmentStore for RemoteStore {
         let seen = Arc::clone(&self.shared.seen.read());
         let node = seen.drives.iter().find(|it| it.id == drive);
         node.is_none_or(|drive| {
-            // A node that answers and reports a hanging disk is trusted.
+            // If a responding node reports a hung disk, that report is trusted.
             let is_cut_off = seen.on_offline_nodes.contains(&drive.id);
             !(is_cut_off && members.reached_by_others.contains(&drive.node))
         })
@@ -667,7 +674,7 @@ impl FragmentStore for RemoteStore {
     async fn look_again(&self) {
         let asked = Instant::now();
         let mut began = self.shared.looked.lock().await;
-        // Many may ask at once: all that waited here for one look have what it found.
+        // Concurrent callers that waited here share the result of one poll.
         if began.is_none_or(|began| began < asked) {
             *began = Some(Instant::now());
             self.ask_all().await;
@@ -681,7 +688,7 @@ fn name_generation(generation: Option<u64>, headers: &mut HeaderMap) {
     }
 }
 
-/// What a node says of a fragment, or why nothing is known.
+/// Converts the error of a request for a fragment into a store error.
 fn answered<T>(
     answer: Result<T, AskError>,
     drive: DriveId,
@@ -690,12 +697,12 @@ fn answered<T>(
     answer.map_err(|error| error.into_store_error(drive, id))
 }
 
-/// Why there is no answer to go on with.
+/// Why a request to a node failed.
 #[derive(Debug, Clone)]
 pub(crate) enum AskError {
-    /// The node said no.
+    /// The node responded with an error.
     Failed(Failure),
-    /// It said nothing.
+    /// The node gave no usable response.
     Unreached(Unreached),
 }
 
@@ -712,7 +719,7 @@ impl AskError {
     }
 }
 
-/// For what a node has in memory.
+/// Timeout for requests that a node answers from memory.
 const FINDINGS_DEADLINE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Blocks on the wire: 8 bytes of checksum, then the block. The lengths follow from the fragment's
-//! header, which both sides have.
+//! The wire format of blocks: an 8-byte checksum, then the block. The lengths follow from the
+//! fragment's header, which both sides have.
 //!
-//! A write ends with [`COMMIT`]: a fragment becomes visible only when its writer says so, and not
-//! because the last block has come.
+//! A write ends with [`COMMIT`]. A fragment becomes visible only on that explicit marker, not when
+//! its last block arrives.
 
 use bytes::{Buf as _, Bytes};
 use holdfast_digest::Crc64;
@@ -10,13 +10,13 @@ use holdfast_types::{Buffer, FragmentHeader};
 use http_body::Body;
 use http_body_util::BodyExt as _;
 
-/// Bytes of a checksum.
+/// The length of a checksum, in bytes.
 pub(crate) const CHECKSUM_LEN: usize = 8;
-/// What ends a write.
+/// The marker that ends a write.
 pub(crate) const COMMIT: &[u8; 8] = b"HFCOMMIT";
 
-/// The checksum of block `number`: CRC-64/NVME over its number and its bytes, so that neither a
-/// changed block nor one in another's place is taken.
+/// Returns the checksum of block `number`: CRC-64/NVME over its number and its bytes, which detects
+/// both corrupted and misplaced blocks.
 pub(crate) fn checksum(number: u64, block: &Bytes) -> Bytes {
     let mut digest = Crc64::default();
     digest.update(&number.to_le_bytes());
@@ -24,12 +24,12 @@ pub(crate) fn checksum(number: u64, block: &Bytes) -> Bytes {
     Bytes::copy_from_slice(&digest.finalize().to_le_bytes())
 }
 
-/// Bytes of a whole write.
+/// Returns the length of a write's entire body.
 pub(crate) const fn write_len(header: &FragmentHeader) -> u64 {
     header.len() + header.blocks() * CHECKSUM_LEN as u64 + COMMIT.len() as u64
 }
 
-/// Why bytes could not be taken off a body.
+/// Why reading from a body failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("the body ended early")]
@@ -40,10 +40,10 @@ pub(crate) enum FrameError {
     Changed(u64),
 }
 
-/// Takes blocks off a body.
+/// Reads blocks from a body.
 pub(crate) struct Frames<B> {
     body: B,
-    /// What has come and was not asked for yet.
+    /// Bytes that were received but not yet consumed.
     held: Bytes,
 }
 
@@ -59,7 +59,7 @@ where
         }
     }
 
-    /// Block `number`, which has `len` bytes.
+    /// Reads and verifies block `number`, which has `len` bytes.
     pub(crate) async fn block(&mut self, number: u64, len: usize) -> Result<Bytes, FrameError> {
         let expected = self.take(CHECKSUM_LEN).await?;
         let block = self.take(len).await?;
@@ -69,12 +69,13 @@ where
         Ok(block)
     }
 
-    /// The next `len` bytes, copied: a drive can write a pooled block directly, and the connection can reuse its buffer.
+    /// Copies the next `len` bytes into a pooled buffer. A drive can write that buffer directly,
+    /// and the connection can reuse its own.
     pub(crate) async fn take(&mut self, len: usize) -> Result<Bytes, FrameError> {
         let (mut taken, mut filled) = (Buffer::new(len), 0);
         while filled < len {
             if self.held.is_empty() {
-                // Even an empty rest would keep the connection's buffer.
+                // Even an empty slice would keep the connection's buffer alive.
                 self.held = Bytes::new();
                 self.held = self.more().await?;
             }
@@ -152,7 +153,7 @@ mod tests {
         assert!(taken == block && Buffer::is_aligned(&taken));
         assert_eq!(checksum(7, &taken), sum[..]);
 
-        // Into the same memory.
+        // Free the buffer, so that the next read reuses the same memory.
         drop(taken);
         sent[70_000] ^= 1;
         let changed = Frames::new(in_pieces(&sent, 50_000))

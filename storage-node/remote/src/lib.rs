@@ -1,11 +1,12 @@
 //! Storage nodes over the network.
 //!
-//! A storage node serves its drives over HTTP/1.1 ([`Node`], [`NodeApi`]); gateways and workers see the
-//! drives of all nodes as one fragment store ([`RemoteStore`]). `docs/internals/protocol.md` states each request.
+//! A storage node serves its drives over HTTP/1.1 ([`Node`], [`NodeApi`]). Gateways and workers see
+//! the drives of all nodes as one fragment store ([`RemoteStore`]). `docs/internals/protocol.md`
+//! specifies each request.
 //!
-//! A node keeps fragments. It has no database and knows no names: whoever breaks into one finds
-//! fragments. Each block carries a checksum over the network, so that neither side takes bytes that
-//! were changed on their way.
+//! A node stores fragments. It has no database and does not know the names of objects, so an
+//! intruder finds only fragments. Each block carries a checksum over the network, so that neither
+//! side accepts bytes that were corrupted in transit.
 
 mod client;
 mod frame;

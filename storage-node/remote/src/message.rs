@@ -1,4 +1,4 @@
-//! What requests and answers say: paths, headers, and errors as JSON.
+//! The contents of requests and responses: paths, headers, and JSON messages and errors.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,84 +17,88 @@ use crate::frame::{CHECKSUM_LEN, checksum};
 
 /// The version of the protocol, which every path begins with.
 pub const PROTOCOL: u32 = 1;
-/// Fragments that one answer to a listing names at most.
+/// Maximum number of fragments in one listing response.
 pub const MAX_LISTED: usize = 10_000;
 
-/// How a fragment's blob is laid out, such as `4+2/131072`.
+/// The layout of a fragment's blob, such as `4+2/131072`.
 pub(crate) const LAYOUT: &str = "holdfast-layout";
-/// Bytes of a fragment's blob.
+/// The length of a fragment's blob, in bytes.
 pub(crate) const BLOB_LEN: &str = "holdfast-blob-length";
-/// Which of the blocks that were asked for are damaged: their places in the answer, `0,3`.
+/// The positions of the damaged blocks within the response, such as `0,3`.
 pub(crate) const BAD_BLOCKS: &str = "holdfast-bad-blocks";
-/// In a read: the sender can verify stored checksums. In its response: the body has those, and then the unverified blocks.
+/// In a read request: the sender can verify stored checksums. In the response: the body has the
+/// stored checksums, followed by the unverified blocks.
 pub(crate) const STORED: &str = "holdfast-stored";
 /// In the response to a prefetch: the node waited for its disk.
 pub(crate) const WAITED: &str = "holdfast-waited";
-/// The generation of the lease under which something is written or deleted.
+/// The generation of the lease under which a fragment is written or deleted.
 pub(crate) const GENERATION: &str = "holdfast-generation";
 /// Marks a write that may pause for [`SLOW_WRITE_PAUSE`]: a copy that is throttled, or waits for another region.
 pub(crate) const SLOW_WRITE: &str = "holdfast-slow-write";
 pub(crate) const SLOW_WRITE_PAUSE: Duration = Duration::from_secs(3600);
-/// Until when a delete is wanted: the node's session and milliseconds since it began, `SESSION/MS`.
+/// When a delete expires, as `SESSION/MS`: the node's session id and the milliseconds since that
+/// session began.
 pub(crate) const WANTED_UNTIL: &str = "holdfast-wanted-until";
-/// When a delete was sent at the latest, by the same clock.
+/// The latest possible send time of a delete, on the same clock.
 pub(crate) const SENT: &str = "holdfast-sent";
-/// Whether a delete found something: `removed` or `absent`.
+/// The result of a delete: `removed` or `absent`.
 pub(crate) const DELETED: &str = "holdfast-deleted";
 
-/// A node, as it describes itself.
+/// The status that a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeView {
-    /// The newest version of the protocol that it speaks.
+    /// The newest protocol version that the node supports.
     pub protocol: u32,
     /// The program's version.
     pub version: String,
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// The zone that it is in.
+    /// The node's zone.
     pub zone: String,
-    /// The region that it is in.
+    /// The region that the node is in.
     pub region: Region,
-    /// The cluster that its drives belong to; `None`: it has none yet.
+    /// The cluster that the node's drives belong to, or `None` if it has none yet.
     pub cluster: Option<ClusterId>,
-    /// Its drives as they are now.
+    /// The current state of the node's drives.
     pub drives: Vec<Drive>,
-    /// The room on their file systems, each counted once.
+    /// The space on the drives' file systems, counting each file system once.
     pub space: Space,
-    /// How many more drives it has than disks.
+    /// The number of the node's drives minus the number of its disks.
     #[serde(default)]
     pub surplus_drives: usize,
     /// Folders that could become drives.
     pub new_folders: Vec<String>,
-    /// Tells this start of the node from others.
+    /// A random id that distinguishes this start of the node from others.
     pub session: u64,
-    /// For how many milliseconds it has run.
+    /// The node's uptime in milliseconds.
     pub running_ms: u64,
-    /// The highest generation of a lease under which any of its drives was written to.
+    /// The highest lease generation under which any of the node's drives was written.
     pub highest_generation: u64,
-    /// In how many seconds its certificate ends; `None`: it has none, or is too old to say.
+    /// Seconds until the node's certificate expires. `None` if it has none, or its release does not
+    /// report this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_seconds: Option<u64>,
-    /// The whole lifetime of that certificate.
+    /// The total lifetime of that certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_lifetime_seconds: Option<u64>,
     /// Whether a worker should renew that certificate now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wants_renewal: bool,
-    /// Drives in its folders that it leaves closed: those of another cluster, or all while it can't tell which
-    /// cluster is its own.
+    /// Drives in the node's folders that it leaves closed: those of another cluster, or all of them
+    /// while it can't tell which cluster is its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unopened: Vec<UnopenedDrive>,
     /// Folders without an open drive whose identity can't be read, each with the error.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unreadable_folders: BTreeMap<String, String>,
-    /// Whether it was recently asked if it is whole, and so needs a worker's assessment.
+    /// Whether `/health?whole` was requested recently, so that the node needs a worker's
+    /// assessment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_probed: bool,
     /// See [`crate::NodeConfig::replaces_empty_drives`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_empty_drives: bool,
-    /// `None` from releases before it was reported.
+    /// The node's spool usage. `None` from releases that don't report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spool: Option<SpoolUsage>,
 }
@@ -102,50 +106,52 @@ pub struct NodeView {
 /// A node's part of its region's spool. The counts are since the node's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpoolUsage {
-    /// The size of its blocks.
+    /// The total size of the spooled blocks, in bytes.
     pub bytes: u64,
     /// Above this size, blocks are evicted.
     pub limit_bytes: u64,
-    /// Bytes that readers got from it.
+    /// Bytes that readers got from the spool.
     pub hit_bytes: u64,
     /// Bytes that readers were told to fetch from another region.
     pub miss_bytes: u64,
 }
 
-/// The query of a poll. Without it, a node of 0.23 expects no [`Assessment`], and can report itself intact.
+/// The query string of a poll. Without it, a node of release 0.23 expects no [`Assessment`], and
+/// can report itself intact.
 pub(crate) const ASSESSES: &str = "assesses=";
 
-/// Tells a node whether it is whole.
+/// A worker's message that tells a node whether it is intact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assessment {
-    /// The start of the node that was assessed.
+    /// The session id of the node start that was assessed.
     pub(crate) session: u64,
-    /// Empty if it is whole.
+    /// The problems found. Empty if the node is intact.
     pub(crate) problems: Vec<String>,
 }
 
 /// A drive that a node has found and not opened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnopenedDrive {
-    /// Its folder.
+    /// The drive's folder.
     pub path: String,
-    /// The cluster that its identity file names.
+    /// The cluster that the drive's identity file names.
     pub cluster: ClusterId,
-    /// Its id.
+    /// The drive's id.
     pub drive: DriveId,
 }
 
-/// Asks a node to make drives of its new folders.
+/// A request to format a node's new folders as drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TakeFolders {
-    /// Whose drives they will be.
+    /// The cluster that the drives will belong to.
     pub(crate) cluster: ClusterId,
-    /// Which of the new folders. With none, the node only opens the drives that it has of this cluster.
+    /// The new folders to format. If empty, the node only opens its existing drives of this
+    /// cluster.
     pub(crate) folders: Vec<String>,
 }
 
-/// An answer that is no success, as JSON.
+/// The JSON body of an error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "error", rename_all = "kebab-case")]
 pub(crate) enum Failure {
@@ -161,14 +167,14 @@ pub(crate) enum Failure {
     },
     Io {
         message: String,
-        /// The operating system's number of the error.
+        /// The operating system's error number.
         os: Option<i32>,
     },
-    /// The request makes no sense.
+    /// The request is invalid.
     Invalid {
         message: String,
     },
-    /// The sender is no peer, or one that may not ask for this.
+    /// The sender is not a peer, or is not allowed to make this request.
     Refused,
 }
 
@@ -191,7 +197,8 @@ impl Failure {
         }
     }
 
-    /// The error that the node's store gave for `id` on `drive`.
+    /// Converts this failure back into the error that the node's store returned for `id` on
+    /// `drive`.
     pub(crate) fn into_store_error(self, drive: DriveId, id: &FragmentId) -> StoreError {
         let id = id.clone();
         match self {
@@ -240,7 +247,8 @@ impl From<StoreError> for Failure {
     }
 }
 
-/// The node or the network failed at it: what was asked for may have happened.
+/// Returns the error for a node or network failure, after which the request may still have taken
+/// effect.
 pub(crate) fn io_error(drive: DriveId, what: impl ToString) -> StoreError {
     StoreError::Io {
         drive,
@@ -248,8 +256,8 @@ pub(crate) fn io_error(drive: DriveId, what: impl ToString) -> StoreError {
     }
 }
 
-/// How long a delete may take to reach the node: less than anybody waits before trying again
-/// (`erasure/src/delete.rs`).
+/// How long a delete may take to reach the node. This is shorter than any sender waits before
+/// retrying (`erasure/src/delete.rs`).
 pub(crate) const DELETE_WANTED_FOR: Duration = Duration::from_secs(20);
 
 /// The path of a drive's fragments.
@@ -257,18 +265,18 @@ pub(crate) fn fragments_path(drive: DriveId) -> String {
     format!("/v{PROTOCOL}/drives/{drive}/fragments")
 }
 
-/// The path of one of them.
+/// The path of one fragment.
 pub(crate) fn fragment_path(drive: DriveId, id: &FragmentId) -> String {
     format!("{}/{id}", fragments_path(drive))
 }
 
-/// The longest slip that a node takes or gives.
+/// The maximum size of a backup manifest that a node accepts or returns.
 pub(crate) const MAX_SLIP_BYTES: usize = holdfast_storage_node::ShelfFiles::MAX_BYTES;
 
-/// A shorter page of journal files is the last.
+/// Journal file names per page. A shorter page is the last.
 pub(crate) const NAMES_PER_PAGE: usize = 50_000;
 
-/// The path of a drive's slips, or of one of them.
+/// The path of a drive's backup manifests, or of one manifest.
 pub(crate) fn slips_path(drive: DriveId, name: &str) -> String {
     match name {
         "" => format!("/v{PROTOCOL}/drives/{drive}/slips"),
@@ -276,7 +284,8 @@ pub(crate) fn slips_path(drive: DriveId, name: &str) -> String {
     }
 }
 
-/// Whether a slip may be called so: `backup-` and an id. Nobody names another file.
+/// Whether this is a valid manifest name: `backup-` and an id. This keeps requests from naming any
+/// other file.
 pub(crate) fn is_slip(name: &str) -> bool {
     let id = name.strip_prefix("backup-");
     id.is_some_and(|id| {
@@ -284,7 +293,7 @@ pub(crate) fn is_slip(name: &str) -> bool {
     })
 }
 
-/// A slip as it came over the network, without its checksum.
+/// Verifies a manifest received over the network, and returns it without its checksum.
 pub(crate) fn open_slip(mut body: Bytes) -> Result<Bytes, &'static str> {
     if body.len() < CHECKSUM_LEN {
         return Err("the backup manifest is truncated");
@@ -296,14 +305,14 @@ pub(crate) fn open_slip(mut body: Bytes) -> Result<Bytes, &'static str> {
     }
 }
 
-/// Says how a fragment's blob is laid out.
+/// Adds the layout and length of a fragment's blob to `headers`.
 pub(crate) fn describe(header: &FragmentHeader, headers: &mut HeaderMap) {
     let layout = HeaderValue::from_str(&header.layout.to_string());
     headers.insert(LAYOUT, layout.expect("a layout is digits and signs"));
     headers.insert(BLOB_LEN, header.blob_len.into());
 }
 
-/// The header of fragment `id`, as `headers` describe it.
+/// Parses the header of fragment `id` from `headers`.
 pub(crate) fn described(id: FragmentId, headers: &HeaderMap) -> Result<FragmentHeader, Failure> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let layout = text(LAYOUT).and_then(|text| text.parse().ok());

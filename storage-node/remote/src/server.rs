@@ -1,4 +1,5 @@
-//! What a storage node serves: its drives, to gateways and workers of its cluster.
+//! The HTTP API through which a storage node serves its drives to its cluster's gateways and
+//! workers.
 
 mod answer;
 mod fences;
@@ -36,7 +37,7 @@ pub use self::findings::BadFragment;
 pub(crate) use self::marks::{AdvanceMark, EPOCH};
 pub use self::node::{Node, NodeConfig, NodeError};
 
-/// The protocol of a node as a listener serves it.
+/// The HTTP service that implements the node protocol.
 pub struct NodeApi {
     node: Arc<Node>,
     peers: PeerIdentity,
@@ -44,7 +45,8 @@ pub struct NodeApi {
 }
 
 impl NodeApi {
-    /// That of `node`, for the gateways and workers of its cluster. Anybody else learns that it is alive.
+    /// Creates the service of `node` for its cluster's gateways and workers. Other clients can only
+    /// check its health.
     #[must_use]
     pub fn new(node: Arc<Node>, peers: PeerIdentity) -> Self {
         Self {
@@ -69,7 +71,7 @@ impl NodeApi {
         serve(listener, transport, self, limits, stop.cancelled_owned()).await;
     }
 
-    /// Identifies this start of the node.
+    /// Returns the session id, which identifies this start of the node.
     pub(crate) fn session(&self) -> u64 {
         self.node.fences.clock().0
     }
@@ -117,7 +119,8 @@ impl NodeApi {
             )));
         };
         let segments: Vec<&str> = path.split('/').collect();
-        // A process of any epoch may read the node and the marks: they tell it that it must stop.
+        // A process of any epoch may read the node's status and the marks, from which it learns
+        // that it must stop.
         let is_open = matches!(
             (&head.method, &segments[..]),
             (&Method::GET, ["node"] | ["drives", _, "mark"])
@@ -223,8 +226,8 @@ impl NodeApi {
                 let store = self.node.opened_store()?;
                 let fences = &self.node.fences;
                 let admitted = fences.admit(&store, drive, Some(&fragment), &head).await?;
-                // A disk goes on when the client has left: until it has ended nobody may write there
-                // under a newer lease.
+                // The disk operation continues if the client disconnects. Hold the fence until it
+                // ends, so that no write under a newer lease can start.
                 let deleting = tokio::spawn(async move {
                     let _until_done = admitted;
                     store.delete(drive, &fragment).await
@@ -257,9 +260,9 @@ impl NodeApi {
     }
 }
 
-/// Says that a node is alive, to anybody.
+/// The health check, which needs no authentication.
 const HEALTH: &str = "/health";
-/// Of a body that is JSON.
+/// Maximum size of a JSON request body.
 const MAX_JSON_BYTES: usize = 4 << 20;
 
 async fn read<T: DeserializeOwned>(body: RequestBody) -> Result<T, Failure> {
@@ -271,7 +274,8 @@ async fn read<T: DeserializeOwned>(body: RequestBody) -> Result<T, Failure> {
 impl HttpService for NodeApi {
     type Body = Answer;
 
-    /// Each process asks every second, and each object is several requests.
+    /// Requests are logged at debug level, because each process polls every second and each object
+    /// takes several requests.
     const LOG_LEVEL: Level = Level::DEBUG;
     const SPLICES: bool = true;
 

@@ -1,4 +1,5 @@
-//! The messages of the [spool](holdfast_types::spool). `docs/internals/protocol.md` states the requests.
+//! The messages of the [spool](holdfast_types::spool). `docs/internals/protocol.md` specifies the
+//! requests.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use holdfast_types::BlobId;
 use holdfast_types::spool::{Extent, Wait};
 use serde::{Deserialize, Serialize};
 
-/// A claim passes to another reader after so long without a renewal.
+/// A claim passes to another reader after this long without a renewal.
 pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a lookup waits for a pending block.
@@ -20,26 +21,27 @@ pub(crate) const PENDING: u8 = 2;
 /// The body of a lookup, and the first part of an upload.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Lookup {
-    /// A random number that names the claim on any blocks that this lookup is granted.
+    /// A random id for the claim on any blocks that this lookup is granted.
     pub(crate) claim: u64,
     pub(crate) blocks: Vec<Extent>,
     pub(crate) wait: Wait,
 }
 
-/// A process sends this to a node four times a second, unless it is empty.
+/// A process's update of its claims. It is sent to a node four times a second, unless it is empty.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Renewal {
-    /// Its claims.
+    /// The claims that the process still holds.
     pub(crate) held: Vec<u64>,
-    /// Claims that it has given up.
+    /// The claims that the process has given up.
     pub(crate) ended: Vec<u64>,
-    /// Blobs that the region has now.
+    /// Blobs that the region now has its own copy of.
     pub(crate) released: Vec<BlobId>,
     /// Blobs of which a block did not match its checksum.
     pub(crate) damaged: Vec<BlobId>,
 }
 
-/// The number in a block's checksum, so that no block of another blob or offset passes for it.
+/// Returns the block number for a spooled block's checksum, so that a block of another blob or
+/// offset never verifies in its place.
 pub(crate) fn block_number(blob: BlobId, offset: u64) -> u64 {
     let id = u128::from_le_bytes(*blob.as_bytes());
     mix((id >> 64) as u64 ^ mix(id as u64)) ^ offset

@@ -10,9 +10,9 @@ use crate::message::Failure;
 pub(crate) struct WantedFragment(String, String, u64);
 
 impl WantedFragment {
-    /// The most fragments of one request.
+    /// Maximum fragments per request.
     pub(crate) const MAX_COUNT: usize = 1000;
-    /// The most bytes of their blobs together.
+    /// Maximum total size of their blobs, in bytes.
     pub(crate) const MAX_BYTES: u64 = 16 << 20;
 
     pub(crate) fn of(header: &FragmentHeader) -> Self {

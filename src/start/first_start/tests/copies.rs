@@ -1,17 +1,17 @@
-//! Data folders that were copied, moved or linked to.
+//! Tests data folders that were copied, moved or reached through a link.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use super::*;
 
-/// Copies a folder as people do.
+/// Copies a folder with `cp -a`.
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(copied.unwrap().success());
 }
 
-/// Makes the metadata what a release leaves that records no data folder.
+/// Clears the recorded data folder, as in metadata from a release that did not record it.
 async fn forget_data_folder(root: &Path) {
     let store = Store::open_at(root).await;
     let forgotten = store.metadata.put_setting("data_folder", "").await;
@@ -19,7 +19,7 @@ async fn forget_data_folder(root: &Path) {
     store.close().await;
 }
 
-/// Starts the store in `root`, and stops it; the folders of its drives.
+/// Starts and stops the store in `root`. Returns the folders of its drives.
 async fn served(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let store = Store::open_at(root).await;
     let started = store.start(&Asked::default()).await;
@@ -67,7 +67,7 @@ async fn a_start_of_a_copy_that_is_cut_between_its_steps_is_still_one_of_a_copy(
     let (original, copied) = (folder.path().join("data"), folder.path().join("copy"));
     copy(&original, &copied);
     served(&copied).await.unwrap();
-    // The drives' new paths are recorded, and the folder is not.
+    // Simulate a crash after the drives' new paths were recorded, but before the data folder was.
     let store = Store::open_at(&copied).await;
     let old = fs::canonicalize(&original).unwrap();
     let put = store
@@ -84,7 +84,7 @@ async fn a_copy_without_one_of_its_drives_is_refused_while_the_original_is_there
     let folder = TempDir::new().unwrap();
     finished(&folder).await;
     let (original, copied) = (folder.path().join("data"), folder.path().join("copy"));
-    // A drive outside the data folder, as `drive add` makes them.
+    // A drive outside the data folder, as `drive add` creates it.
     let outside = fs::canonicalize(folder.path()).unwrap().join("disk");
     let last = drives_in(&original, &ALL).pop().unwrap();
     fs::rename(&last, &outside).unwrap();
@@ -117,11 +117,11 @@ async fn a_copy_without_one_of_its_drives_is_refused_while_the_original_is_there
         "the original is whole"
     );
 
-    // What the message advises: the drive is copied too.
+    // Follow the error message's advice and copy the drive too.
     copy(&outside, &copied.join("drives/03"));
     assert_eq!(served(&copied).await.unwrap(), drives_in(&copied, &ALL));
 
-    // Or the original itself is moved.
+    // Moving the original works too.
     let moved = folder.path().join("moved");
     fs::rename(&original, &moved).unwrap();
     let mut all = drives_in(&moved, &ALL[..2]);
@@ -166,7 +166,7 @@ async fn a_moved_folder_takes_its_drives_along_and_expects_the_missing_one_there
     let (old, new) = (folder.path().join("data"), folder.path().join("new"));
     fs::remove_dir_all(old.join("drives/02")).unwrap();
     fs::rename(&old, &new).unwrap();
-    // Another store where it was is none of its business.
+    // A different store at the old location must not affect the moved store.
     finished(&folder).await;
     for _start in 0..2 {
         assert_eq!(served(&new).await.unwrap(), drives_in(&new, &ALL));

@@ -1,7 +1,7 @@
-//! Pieces of a request's body that go to the socket in one write.
+//! Batches pieces of a request body into one socket write.
 //!
-//! Each write wakes the node, so a fast upload collects a few blocks first. No upload waits for this memory: when it is
-//! used up, blocks are sent one by one.
+//! Each write wakes the node, so a fast upload collects a few blocks first. An upload never waits
+//! for batch memory: when that is exhausted, blocks are sent one by one.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -13,12 +13,13 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 const FULL_BYTES: usize = 512 << 10;
 
-/// The batches of this process that may hold more than one block: up to 32 MiB.
+/// Limits how many batches of this process may hold more than one block, to at most 32 MiB in
+/// total.
 static LONG_BATCHES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(64)));
 
 #[derive(Default)]
 pub(super) struct Batch {
-    /// None is empty.
+    /// The pieces to send, none of which is empty.
     pieces: VecDeque<Bytes>,
     permit: Option<SemaphorePermit<'static>>,
 }
@@ -30,7 +31,7 @@ impl Batch {
         }
     }
 
-    /// Reserves memory for another block. `false` if the batch has to be sent now.
+    /// Reserves memory for another block. Returns `false` if the batch has to be sent now.
     pub(super) fn try_grow(&mut self) -> bool {
         if self.remaining() >= FULL_BYTES {
             return false;

@@ -15,7 +15,7 @@ use super::sent::Sent;
 use super::{AskError, RemoteStore};
 use crate::message::{PROTOCOL, io_error};
 
-/// An operator waits for this.
+/// Short, because an operator is waiting for the response.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(5);
 /// Well below Prometheus' 10 s for a scrape.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);

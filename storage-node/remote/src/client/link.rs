@@ -1,4 +1,4 @@
-//! One node: its address, a pool of connections to it, and how it described itself last.
+//! The link to one node: its address, its connection pools, and its latest status.
 
 mod marks;
 mod pools;
@@ -36,7 +36,7 @@ use crate::message::{
 };
 use crate::server::EPOCH;
 
-/// A node gave no answer, or none to go on with.
+/// A node gave no response, or an unusable one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("node {node} at {address} {why}")]
 pub struct Unreached {
@@ -45,29 +45,30 @@ pub struct Unreached {
     why: String,
 }
 
-/// See the module.
+/// The connections to one node and its observed state.
 pub(super) struct Link {
     member: Member,
     peers: PeerIdentity,
-    /// The connections, and the generation of proofs under which they were made.
+    /// The connections, and the generation of the credentials with which they were opened.
     pool: Mutex<Option<(u64, Arc<Pools>)>>,
     seen: Mutex<Seen>,
     /// The epoch of this process's database, which every request names.
     epoch: Mutex<Option<HeaderValue>>,
-    /// Looks without an answer: whoever waits for the node learns that it has fallen silent.
+    /// The count of failed polls. Requests that wait for the node watch it, and fail when the node
+    /// stops responding.
     silence: watch::Sender<Silence>,
 }
 
-/// Looks that had no answer, one after the other.
+/// A series of consecutive failed polls.
 #[derive(Debug, Clone, Copy, Default)]
 struct Silence {
-    /// Tells this row of them from others.
+    /// Distinguishes this series from earlier ones.
     row: u64,
     looks: u32,
 }
 
 impl Silence {
-    /// Whether the node has fallen silent since it was `before`.
+    /// Whether enough polls have failed since `before` for the node to count as offline.
     fn is_away_since(self, before: Self) -> bool {
         let heard_then = if self.row == before.row {
             before.looks
@@ -78,23 +79,23 @@ impl Silence {
     }
 }
 
-/// What came of the last looks.
+/// The results of the recent polls.
 #[derive(Debug, Default)]
 struct Seen {
     view: Option<Arc<NodeView>>,
     clock: Option<NodeClock>,
     round_trips: RoundTrips,
-    /// Looks without an answer since the last one that had one, and why.
+    /// Number of failed polls since the last successful one, and the last error.
     failed: u32,
     why: String,
 }
 
-/// A node's own clock, as it told it.
+/// A reading of a node's own clock.
 #[derive(Debug, Clone, Copy)]
 struct NodeClock {
     session: u64,
     running_ms: u64,
-    /// It said so between these two.
+    /// The reading was taken between `asked` and `heard`.
     asked: Instant,
     heard: Instant,
 }
@@ -109,7 +110,7 @@ impl NodeClock {
         }
     }
 
-    /// What it shows when so much has passed since it was asked.
+    /// Returns the node's clock value `passed` after the reading, as a header.
     fn after(self, passed: Duration) -> HeaderValue {
         let ms = self.running_ms.saturating_add(passed.as_millis() as u64);
         let text = HeaderValue::from_str(&format!("{}/{ms}", self.session));
@@ -129,7 +130,7 @@ impl Link {
         }
     }
 
-    /// The connections to the node. After a change of certificates new ones are made.
+    /// Returns the connection pools. They are replaced after a change of certificates.
     fn pools(&self) -> Result<Arc<Pools>, Unreached> {
         let generation = self.peers.generation();
         let mut pool = self.pool.lock();
@@ -162,7 +163,7 @@ impl Link {
         self.member == *member
     }
 
-    /// Asks the node how it is.
+    /// Polls the node's status.
     pub(super) async fn look(&self) {
         let pools = self.pools().inspect(|it| it.reads.close_idle(IDLE_TIMEOUT));
         let received_bytes = || pools.as_ref().map_or(0, |it| it.reads.received_bytes());
@@ -192,7 +193,8 @@ impl Link {
                     was_silent
                 });
             }
-            // A full link delays the response, but a node whose blocks still arrive is not offline.
+            // A saturated link delays the response, but a node whose blocks still arrive is not
+            // offline.
             Err(_) if asked.elapsed() >= LOOK_DEADLINE && received_bytes() > received_before => {
                 seen.failed = seen.failed.max(1);
             }
@@ -205,9 +207,9 @@ impl Link {
         }
     }
 
-    /// Says of a delete that begins now when it was sent and until when it is wanted, by the node's own clock.
-    /// That is known but for the time that the node's answer took: the delete is said to have been sent at the
-    /// latest moment that it may be, and is wanted from the earliest on.
+    /// Adds a delete's send time and expiry time to its headers, on the node's own clock. That
+    /// clock is known only to within the round trip of the last poll. The send time therefore uses
+    /// the latest possible value, and the expiry is counted from the earliest.
     pub(super) async fn date(&self, headers: &mut HeaderMap) -> Result<(), Unreached> {
         let known = self.seen.lock().clock;
         let clock = match known {
@@ -223,7 +225,7 @@ impl Link {
         Ok(())
     }
 
-    /// How it described itself last; why it is taken for away, if it is.
+    /// Returns the node's latest status, or the reason why it counts as offline.
     pub(super) fn view(&self) -> Result<Arc<NodeView>, String> {
         let seen = self.seen.lock();
         match &seen.view {
@@ -236,18 +238,18 @@ impl Link {
         }
     }
 
-    /// Whether the last look had an answer: what it says of its drives is new.
+    /// Whether the last poll succeeded, so that the state of the node's drives is current.
     pub(super) fn has_answered(&self) -> bool {
         self.seen.lock().failed == 0
     }
 
-    /// Whether the last poll was answered by this start of a node.
+    /// Whether the last poll was answered by the node process with this session id.
     pub(super) fn reaches_session(&self, session: u64) -> bool {
         let seen = self.seen.lock();
         seen.failed == 0 && seen.view.as_ref().is_some_and(|it| it.session == session)
     }
 
-    /// `None` while it is taken for away.
+    /// Returns the round-trip measurements, or `None` while the node counts as offline.
     pub(super) fn round_trip(&self) -> Option<RoundTrip> {
         let seen = self.seen.lock();
         let shortest = seen.round_trips.shortest()?;
@@ -259,7 +261,7 @@ impl Link {
         })
     }
 
-    /// The node's last description of itself, even if it is offline now.
+    /// Returns the node's latest status, even if it is offline now.
     pub(super) fn last_view(&self) -> Option<Arc<NodeView>> {
         self.seen.lock().view.clone()
     }
@@ -282,14 +284,14 @@ impl Link {
         }
     }
 
-    /// `GET /v1/WHAT`, which is JSON.
+    /// Sends `GET /v1/WHAT` and parses the JSON response.
     pub(super) async fn read_json<T: DeserializeOwned>(&self, what: &str) -> Result<T, Unreached> {
         let path = format!("/v{PROTOCOL}/{what}");
         let answer = self.ask(Method::GET, &path, |_| {}, Sent::nothing()).await;
         self.json(answer).await
     }
 
-    /// `POST /v1/WHAT` with JSON, answered by JSON.
+    /// Sends `POST /v1/WHAT` with a JSON body and parses the JSON response.
     pub(super) async fn tell<T: DeserializeOwned>(
         &self,
         what: &str,
@@ -302,7 +304,7 @@ impl Link {
         self.json(answer).await
     }
 
-    /// A page of a drive's fragments.
+    /// Lists a page of a drive's fragments.
     pub(super) async fn listed(
         &self,
         path: &str,
@@ -347,7 +349,7 @@ impl Link {
         read.map_err(|error| self.unreached(format!("sent an invalid response: {error}")))
     }
 
-    /// Asks for something that is done soon.
+    /// Sends a request with the standard timeout.
     pub(super) async fn ask(
         &self,
         method: Method,
@@ -360,7 +362,7 @@ impl Link {
         asked.await.map_err(late)?
     }
 
-    /// Asks for something that takes as long as the caller gives it.
+    /// Sends a request without a timeout. The caller decides how long to wait.
     pub(super) async fn ask_long(
         &self,
         method: Method,
@@ -384,7 +386,8 @@ impl Link {
         Err(failure(status, &body.map_err(AskError::Unreached)?))
     }
 
-    /// Precedes a read that may be one of many. If the node is far, connections are opened for the later ones.
+    /// Call before a read that may be the first of many. If the node is far, this opens connections
+    /// for the later reads.
     pub(super) fn expect_more_reads(&self) {
         let is_far = self.seen.lock().round_trips.is_far();
         if is_far && let Ok(pools) = self.pools() {
@@ -392,7 +395,8 @@ impl Link {
         }
     }
 
-    /// A GET whose body is read without a copy. `None` if it has to be repeated with [`Link::ask`].
+    /// Sends a GET whose body is read without a copy. Returns `None` if it has to be repeated with
+    /// [`Link::ask`].
     pub(super) async fn get_direct(
         &self,
         path: &str,
@@ -474,7 +478,7 @@ fn failure(status: StatusCode, body: &[u8]) -> AskError {
     AskError::Failed(failure.unwrap_or_else(|_| Failure::invalid(format!("answers {status}"))))
 }
 
-/// The innermost reason: what is around it says only that there was an error.
+/// Describes the innermost cause of an error. The outer errors add no information.
 fn said_by(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
@@ -483,14 +487,14 @@ fn said_by(error: &dyn std::error::Error) -> String {
     format!("is unreachable: {innermost}")
 }
 
-/// Looks without an answer after which a node is taken for away, and requests that wait for it end: one
-/// may be lost by chance.
+/// Number of failed polls after which a node counts as offline and its pending requests fail. A
+/// single poll may be lost by chance.
 const FAILURES: u32 = 2;
-/// For the answer to a look.
+/// Timeout for a poll.
 const LOOK_DEADLINE: Duration = Duration::from_secs(2);
-/// For the head of an answer. A disk that was asleep needs ten seconds to turn.
+/// Timeout for the head of a response. A sleeping disk needs ten seconds to spin up.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// What two clocks of whole milliseconds may lose.
+/// The maximum rounding error of two clocks with millisecond resolution.
 const ROUNDED: Duration = Duration::from_millis(2);
-/// Of an answer that is JSON.
+/// Maximum size of a JSON response.
 const MAX_JSON_BYTES: usize = 16 << 20;

@@ -1,8 +1,9 @@
-//! Reads and writes on the drives of a node in this same process, without the network.
+//! Reads and writes the drives of a node in the same process, without the network.
 //!
-//! The node is still polled over the network, which authenticates both sides. Its drives are used directly only while
-//! the last poll of the member's address returned the node's random session. So a cloned, removed or revoked machine
-//! loses its own drives as it loses all others. Each read and write passes the node's checks of epoch and fence.
+//! The node is still polled over the network, which authenticates both sides. Its drives are used
+//! directly only while the last poll of the member's address returned the node's random session id.
+//! A cloned, removed or revoked machine therefore loses access to its own drives, as it does to all
+//! others. Each read and write passes the node's epoch and fence checks.
 
 use std::sync::{Arc, Weak};
 
@@ -18,12 +19,13 @@ use super::{RemoteStore, name_generation};
 use crate::server::NodeApi;
 
 impl RemoteStore {
-    /// Names the node that runs in this process.
+    /// Sets the node that runs in this process.
     pub fn set_own_node(&self, node: Weak<NodeApi>) {
         *self.shared.own_node.write() = node;
     }
 
-    /// The node's store, if `link` leads to this process. Fails if the node refuses the request.
+    /// Returns the node's store, if `link` leads to this process. Fails if the node rejects the
+    /// request.
     pub(super) async fn own_store(
         &self,
         link: &Link,

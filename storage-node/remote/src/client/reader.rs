@@ -19,10 +19,10 @@ use super::sent::Sent;
 use crate::frame::{CHECKSUM_LEN, FrameError, Frames, checksum};
 use crate::message::{BAD_BLOCKS, STORED, describe, fragment_path, io_error};
 
-/// A shorter fragment is not worth the handshakes of spare connections.
+/// For a shorter fragment, opening spare connections is not worth the handshakes.
 const LONG_FRAGMENT_BYTES: u64 = 1 << 20;
 
-/// `None` for a damaged block.
+/// The blocks of a read, with `None` for each damaged block.
 type Blocks = Vec<Option<Bytes>>;
 
 pub(super) async fn read(
@@ -66,7 +66,7 @@ pub(super) async fn read(
     take_blocks(response, first, lens.collect(), drive).await
 }
 
-/// Stored checksums followed by their blocks. `None` if any block does not match.
+/// Reads the stored checksums followed by their blocks. Returns `None` if any block does not match.
 async fn take_stored(
     mut body: DirectBody,
     header: &FragmentHeader,
@@ -86,7 +86,7 @@ async fn take_stored(
     Ok(Some(blocks))
 }
 
-/// Blocks that the node has verified, each after its checksum for the wire.
+/// Reads blocks that the node has verified, each preceded by its wire checksum.
 async fn take_verified(
     response: Response<DirectBody>,
     header: &FragmentHeader,
@@ -116,7 +116,7 @@ async fn take(body: &mut DirectBody, len: u32) -> io::Result<Bytes> {
     Ok(block.freeze())
 }
 
-/// [`take_verified`] through hyper, for blocks that have these lengths and are numbered from `first`.
+/// Like [`take_verified`] for a hyper response, with blocks of these lengths numbered from `first`.
 pub(super) async fn take_blocks(
     response: Response<Incoming>,
     first: u64,

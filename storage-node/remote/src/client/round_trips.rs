@@ -1,4 +1,5 @@
-//! How far away nodes and regions are, measured by the status request that each node gets every second.
+//! Measures the round-trip time to nodes and regions from the status request that each node gets
+//! every second.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -6,24 +7,25 @@ use std::time::Duration;
 use holdfast_types::Region;
 
 const SAMPLES: usize = 16;
-/// After reading this much since the last request, the process's own load may explain a delay.
+/// If this much was read since the last request, the process's own load may explain a delay.
 const BUSY_BYTES: u64 = 1 << 20;
 const BUSY_REQUESTS_PER_SAMPLE: u32 = 32;
-/// From this distance on, connections are opened in advance.
+/// From this round-trip time on, connections are opened in advance.
 const FAR: Duration = Duration::from_millis(10);
 
 /// The latest round trips to one node.
 #[derive(Debug, Default)]
 pub(super) struct RoundTrips {
     samples: VecDeque<Duration>,
-    /// The number of requests whose shortest is the newest sample.
+    /// Number of requests merged into the newest sample, which is their minimum.
     merged: u32,
     received_bytes: u64,
 }
 
 impl RoundTrips {
-    /// `received_bytes` counts all reads from the node. Samples age slowly under load. Otherwise an overloaded gateway
-    /// would take its own nodes for far ones, and throttle its reads.
+    /// Records a round trip. `received_bytes` is the total read from the node. Samples are replaced
+    /// more slowly under load. Otherwise an overloaded gateway would mistake nearby nodes for far
+    /// ones and throttle its reads.
     pub(super) fn record(&mut self, took: Duration, received_bytes: u64) {
         let is_busy = received_bytes >= self.received_bytes + BUSY_BYTES;
         self.received_bytes = received_bytes;
@@ -40,18 +42,20 @@ impl RoundTrips {
         }
     }
 
-    /// Handshakes and load only ever add time, so the shortest is the distance.
+    /// Returns the minimum sample. Handshakes and load only add time, so it best reflects the
+    /// distance.
     pub(super) fn shortest(&self) -> Option<Duration> {
         self.samples.iter().min().copied()
     }
 
-    /// The first sample includes a handshake, so it proves no distance.
+    /// Whether the node is far. The first sample includes a handshake, so it is not enough on its
+    /// own.
     pub(super) fn is_far(&self) -> bool {
         self.samples.len() > 1 && self.shortest() >= Some(FAR)
     }
 }
 
-/// The median for each region, of the drives whose nodes answer.
+/// Returns the median round-trip time of each region, over the drives whose nodes respond.
 pub(super) fn by_region<'r>(
     drives: impl Iterator<Item = (&'r Region, Option<Duration>)>,
 ) -> BTreeMap<Region, Option<Duration>> {

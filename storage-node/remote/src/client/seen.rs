@@ -1,8 +1,9 @@
-//! Joins the drives that the metadata records with what the nodes report.
+//! Combines the drives that the metadata records with the state that the nodes report.
 //!
-//! The record alone decides which node, region and class a drive has, so all processes agree. A copy of a disk
-//! carries the same identity and older contents: another node that shows a recorded drive is reported and never
-//! used for it. Only an operator changes the record.
+//! The record alone decides a drive's node, region and class, so all processes agree. A copy of a
+//! disk has the same identity but older contents. If another node presents a recorded drive, that
+//! is therefore reported as a conflict, and the node is never used for the drive. Only an operator
+//! changes the record.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -16,28 +17,28 @@ use super::zones::Zones;
 use super::{Members, Place, round_trips};
 use crate::message::NodeView;
 
-/// The drives, and who has each.
+/// The state of all drives as of one poll, and the node of each.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// Whose nodes were asked.
+    /// The members whose nodes were polled.
     pub(super) members: Arc<Members>,
     pub(super) drives: Arc<Vec<Drive>>,
     pub(super) places: HashMap<DriveId, Place>,
     /// Each region that has drives, and the round trip to its nodes.
     pub(super) regions: BTreeMap<Region, Option<Duration>>,
-    /// Drives whose node does not answer this process, or can't be used.
+    /// Drives whose node does not respond to this process, or can't be used.
     pub(super) on_offline_nodes: HashSet<DriveId>,
     pub(super) conflicts: Vec<DriveConflict>,
-    /// The results of [`Self::drives_in`].
+    /// Cached results of [`Self::drives_in`].
     pub(super) by_region: Mutex<BTreeMap<Region, Arc<Vec<Drive>>>>,
 }
 
-/// A node shows a drive that is recorded on another node.
+/// A node reports a drive that is recorded on another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveConflict {
-    /// The drive on its recorded node, which keeps it.
+    /// The drive on its recorded node, which remains its owner.
     pub recorded: Drive,
-    /// The drive as the other node shows it.
+    /// The drive as the other node reports it.
     pub shown: Drive,
 }
 
@@ -63,7 +64,7 @@ impl std::fmt::Display for DriveConflict {
 }
 
 impl Seen {
-    /// The drives of `members` as their nodes described them last.
+    /// Builds the state of the drives of `members` from their nodes' latest status.
     pub(super) fn of(members: &Members, links: &[Arc<Link>], zones: &Zones) -> Self {
         let views = links.iter().map(|link| {
             let known = (link, usable_view(link, members), link.last_view());
@@ -134,8 +135,9 @@ impl Seen {
     }
 }
 
-/// The node's last description of itself, or why it counts as offline. A node that names another region than its
-/// drives are recorded in counts as offline: its fragments may no longer be where the reports on regions say.
+/// Returns the node's latest status, or the reason why it counts as offline. A node also counts as
+/// offline if its region differs from the one recorded for its drives, because its fragments may no
+/// longer be in the region that reports assume.
 pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView>, String> {
     let view = link.view()?;
     let is_misplaced = |recorded: &&Drive| {
@@ -153,14 +155,16 @@ pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView
     }
 }
 
-/// This cluster's id, if the node has disks of several clusters and waits to learn which one it belongs to.
+/// Returns this cluster's id, if the node has disks of several clusters and is waiting to learn
+/// which one it belongs to.
 pub(super) fn awaited_cluster(view: &NodeView, members: &Members) -> Option<ClusterId> {
     let mut unopened = view.unopened.iter().filter(|_| view.cluster.is_none());
     let own = unopened.find(|disk| members.drives.iter().any(|it| it.id == disk.drive))?;
     Some(own.cluster)
 }
 
-/// What to add to the reason of a missing drive when its folder can't be read or holds another disk.
+/// Returns a suffix for a missing drive's reason, if its folder can't be read or holds another
+/// disk.
 fn why_unopened(view: &NodeView, recorded: &Drive) -> Option<String> {
     if let Some(error) = view.unreadable_folders.get(&recorded.path) {
         return Some(format!(": {error}"));

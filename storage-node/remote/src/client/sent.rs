@@ -9,18 +9,19 @@ use tokio::sync::mpsc;
 
 use super::batch::Batch;
 
-/// See the module.
+/// A request body, either buffered or streamed.
 pub(super) enum Sent {
-    /// It is there.
+    /// A body that is entirely in memory.
     Whole(Bytes),
-    /// It is being made.
+    /// A body that is streamed as it is produced.
     Made {
         batches: mpsc::Receiver<Batch>,
         left: u64,
     },
 }
 
-/// The writer was dropped before the end: the node must not take what it has for the whole.
+/// The writer was dropped before the end. The request fails, so that the node can't mistake the
+/// partial body for a complete one.
 #[derive(Debug, thiserror::Error)]
 #[error("the write was aborted")]
 pub(super) struct GivenUp;
@@ -30,7 +31,7 @@ impl Sent {
         Self::Whole(Bytes::new())
     }
 
-    /// `len` bytes that come in batches.
+    /// Creates a streamed body of `len` bytes.
     pub(super) const fn made(batches: mpsc::Receiver<Batch>, len: u64) -> Self {
         Self::Made { batches, left: len }
     }

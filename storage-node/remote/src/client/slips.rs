@@ -17,7 +17,8 @@ use super::{AskError, RemoteStore};
 use crate::frame::checksum;
 use crate::message::{Failure, MAX_SLIP_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path};
 
-/// The slips of one drive. Its calls block, as those of a disk do: they are for threads that may.
+/// The backup manifests on one drive. Its calls block like disk calls, so they must run on blocking
+/// threads.
 #[derive(Clone)]
 struct NodeShelf {
     store: RemoteStore,
@@ -25,10 +26,10 @@ struct NodeShelf {
     runtime: Handle,
 }
 
-/// A slip that was fetched.
+/// A manifest that was fetched.
 struct Fetched(Bytes);
 
-/// A slip that is sent when it gets its name.
+/// A manifest being written. It is sent when it is published.
 struct Written {
     shelf: NodeShelf,
     bytes: BytesMut,
@@ -41,8 +42,8 @@ impl RemoteStore {
         Arc::new(NodeJournal(self.clone()))
     }
 
-    /// Where the drives of all nodes keep slips. To be asked for within a runtime, and used on threads that
-    /// may block.
+    /// Returns the backup manifest stores of all nodes' drives. Must be called within a runtime,
+    /// and the stores must be used on blocking threads.
     #[must_use]
     pub fn slips(&self) -> Vec<Arc<dyn Shelf>> {
         let seen = Arc::clone(&self.shared.seen.read());
@@ -56,7 +57,7 @@ impl RemoteStore {
 }
 
 impl NodeShelf {
-    /// Asks the drive's node about all slips, or about one of them.
+    /// Sends the drive's node a request for one manifest, or for all of them if `name` is empty.
     fn ask(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
         let path = slips_path(self.drive, name);
         self.runtime
@@ -121,7 +122,8 @@ async fn ask(
     path: &str,
     body: Bytes,
 ) -> io::Result<Bytes> {
-    // Many files are read in turn, so none waits for a node that is known to be offline.
+    // Fail at once for a drive that is known to be offline, because many files are read in
+    // sequence.
     let seen = Arc::clone(&store.shared.seen.read());
     if let Some(away) = seen
         .drives
@@ -206,7 +208,7 @@ impl ShelfFile for Written {
         Ok(())
     }
 
-    /// Nothing of it is anywhere before it has its name.
+    /// There is nothing to sync, because nothing is sent before the file is published.
     fn sync(&mut self) -> io::Result<()> {
         Ok(())
     }

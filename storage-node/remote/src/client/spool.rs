@@ -1,7 +1,9 @@
-//! The [spool](holdfast_types::spool) on the storage nodes of this process's region.
+//! The client for the [spool](holdfast_types::spool), which caches other regions' blocks on the
+//! storage nodes of this process's region.
 //!
-//! Rendezvous hashing gives each chunk a node, so all processes agree while they see the same nodes. A node that is silent,
-//! failing or of an older release is left alone for a while, and its chunks are read from their source.
+//! Rendezvous hashing assigns each chunk to a node, so all processes agree as long as they see the
+//! same nodes. A node that is unresponsive, failing or of an older release is skipped for a while,
+//! and its chunks are read from their source.
 
 use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;
@@ -35,13 +37,15 @@ const _: () = assert!(4 * RENEW_EVERY.as_millis() <= CLAIM_TIMEOUT.as_millis());
 /// How long a node may deliver nothing to this process, unless the request waits for another reader.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
-/// For one request to a node that keeps delivering. Many readers of one chunk share that node's network.
+/// Timeout for one request to a node that keeps delivering. Many readers of one chunk share that
+/// node's bandwidth.
 const DEADLINE: Duration = Duration::from_secs(15);
 
-/// How long a node is left alone after a failure.
+/// How long a node is skipped after a failure.
 const COOLDOWN: Duration = Duration::from_secs(10);
 
-/// The blocks that this process may hold for their upload, outside the memory budget. Further ones are not stored.
+/// Bytes of blocks that this process may hold for upload to the spool, outside the memory budget.
+/// Blocks beyond this are not spooled.
 static UPLOAD_BYTES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(64 << 20)));
 
 /// The client of all spools in a region.
@@ -148,8 +152,9 @@ impl Spool for RemoteSpool {
 }
 
 impl SpoolNode {
-    /// Leaves the node alone if the request fails, or if the node is silent. A busy node is waited for: without it, each
-    /// of its readers would cross the link.
+    /// Runs a request, and skips the node for a while if it fails or the node delivers nothing. A
+    /// node that is merely busy is waited for, because otherwise each of its readers would read
+    /// across the link.
     async fn unless_failing<T>(
         &self,
         silence: Duration,
@@ -298,7 +303,7 @@ struct RemoteClaim {
     node: Arc<SpoolNode>,
     blob: BlobId,
     id: u64,
-    /// Whether the node may have granted it, and not heard of its end.
+    /// Whether the node may have granted the claim and not yet been told of its end.
     is_held: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Nodes with real drives and real sockets.
+//! Tests with nodes that have real drives and real sockets.
 
 mod network;
 mod recorded;
@@ -187,7 +187,8 @@ async fn the_drives_of_a_region_are_one_list_until_the_next_check() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_waits_for_a_node_that_has_fallen_silent() {
-    // It takes connections and says nothing, as one behind a network that loses everything.
+    // The listener accepts connections but never responds, like a node behind a network that drops
+    // all packets.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let member = Member {
         name: "n1".to_owned(),
@@ -226,7 +227,7 @@ async fn a_moved_drive_is_used_once_it_is_recorded_on_its_new_node() {
     let before = first.member.clone();
     first.stop().await;
     second.stop().await;
-    // The disk is pulled out of one machine and put into the place of another's.
+    // Move the disk from one machine into the place of a disk of the other machine.
     let place = Path::new(&moved.path).file_name().unwrap();
     std::fs::remove_dir_all(other.path().join(place)).unwrap();
     std::fs::rename(&moved.path, other.path().join(place)).unwrap();
@@ -239,7 +240,7 @@ async fn a_moved_drive_is_used_once_it_is_recorded_on_its_new_node() {
     };
     store.set_members(members.clone());
     store.look().await;
-    // It could as well be an old copy.
+    // The moved disk is not used yet, because it could be an old copy.
     assert!(sample.read(&store, moved.id).await.is_err());
     let [conflict] = &store.conflicts()[..] else {
         panic!("{:?}", store.conflicts());
@@ -257,7 +258,7 @@ async fn a_moved_drive_is_used_once_it_is_recorded_on_its_new_node() {
     let now = now.iter().find(|drive| drive.id == moved.id).unwrap();
     assert_eq!((&*now.node, now.state), ("n2", DriveState::Draining));
     assert_eq!(sample.read(&store, moved.id).await.unwrap(), sample.whole());
-    // One look without an answer may be chance.
+    // Poll again, because a single failed poll does not mark a node offline.
     store.look().await;
     let drives = store.drives().into_iter();
     let away = drives.filter(|drive| !drive.state.readable());
@@ -305,7 +306,7 @@ async fn new_members_are_seen_when_somebody_wants_to_know() {
 async fn a_disk_of_another_cluster_keeps_none_in_other_folders_from_being_opened() {
     let machines = [1, 2, 3].map(|_| TempDir::new().unwrap());
     let [ours, theirs] = [1, 2].map(|_| ClusterId::generate());
-    // Two disks that were made elsewhere.
+    // Format two disks on other machines.
     for (machine, cluster) in machines.iter().zip([theirs, ours]) {
         let node = Served::start("n9", machine.path(), "127.0.0.1:0").await;
         joined(&[&node], cluster).await;
@@ -328,7 +329,7 @@ async fn a_disk_of_another_cluster_keeps_none_in_other_folders_from_being_opened
     timeout(Duration::from_secs(30), opened).await.unwrap();
     node.stop().await;
 
-    // Nor do they when the node starts again.
+    // The node also opens its own drives after a restart.
     let node = Served::with_folders("n1", here, &folders, "127.0.0.1:0").await;
     let view = node.node.view();
     assert_eq!((view.cluster, view.drives.len()), (Some(ours), 2));
@@ -378,7 +379,7 @@ async fn another_drive_takes_the_folder_of_one_that_was_wiped() {
         };
         removed.unwrap();
     }
-    // The node has not noticed yet.
+    // The node has not yet noticed that the drive was wiped.
     let taken = store.take_folders(&node.member, cluster, vec![wiped.path.clone()]);
     let taken = taken.await.unwrap();
     assert_eq!(taken.len(), 1);
@@ -413,7 +414,7 @@ async fn a_delete_under_a_lease_that_is_over_does_nothing() {
     let id = &sample.header.id;
     sample.put(&*under(3), drive).await.unwrap();
     assert_eq!(under(3).delete(drive, id).await.unwrap(), Deleted::Removed);
-    // Another process takes over and puts it there again; the one before it wakes up.
+    // Another process takes over and writes the fragment again. Then the previous holder wakes up.
     sample.put(&*under(4), drive).await.unwrap();
     let late = under(3).delete(drive, id).await.unwrap_err().to_string();
     assert!(late.contains("generation 3 has ended"), "{late}");
@@ -422,7 +423,7 @@ async fn a_delete_under_a_lease_that_is_over_does_nothing() {
     let address = node.member.address.to_string();
     node.stop().await;
     let node = Served::start("n1", folder.path(), &address).await;
-    // The store must have seen the new start, and the node what its drives remember.
+    // Wait until the store has seen the restart and the node has read its drives' fences.
     store.look().await;
     while node.node.view().highest_generation != 4 {
         store.look().await;

@@ -1,6 +1,7 @@
-//! A fragment on its way to a node, as the body of one request.
+//! Writes a fragment to a node as the body of one request.
 //!
-//! A long one is streamed. A short one is sent at its commit, in one piece: that wakes the node once instead of three times.
+//! A long fragment is streamed. A short one is sent in one piece at its commit, which wakes the
+//! node once instead of three times.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,18 +23,19 @@ use super::zones::Zone;
 use crate::frame::{COMMIT, checksum, write_len};
 use crate::message::{describe, fragment_path, io_error};
 
-/// Batches that wait for the network: one is sent, one is ready.
+/// Number of batches queued for the network, in addition to the one being sent.
 const QUEUE: usize = 1;
 
-/// The first blocks are sent at once, so that a refusal arrives while the put can still choose another drive.
+/// The first blocks are sent unbatched, so that a rejection arrives while the put can still choose
+/// another drive.
 const UNBATCHED_BLOCKS: u64 = 4;
-/// A block that follows the last one within this time waits for the next.
+/// A block that follows the previous one within this time is held back and batched with the next.
 const FAST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The longest fragment that is sent in one piece.
 const SHORT_BYTES: u64 = 32 << 10;
 
-/// Begins to write a fragment. Dropped, the writer breaks the request off, and the node keeps nothing.
+/// Starts writing a fragment. Dropping the writer aborts the request, and the node keeps nothing.
 pub(super) fn create(
     place: Place,
     drive: DriveId,
@@ -94,7 +96,7 @@ async fn put(
     answered(answer, drive, &header.id).map(drop)
 }
 
-/// Refuses a block that is not the fragment's block `number`.
+/// Checks that the fragment has a block `number`, and that `block` has the right length for it.
 fn check_block(header: &FragmentHeader, number: u64, block: &Bytes) -> Result<(), StoreError> {
     if number == header.blocks() {
         return Err(StoreError::Contract("too many blocks were written"));
@@ -147,14 +149,14 @@ impl RemoteWriter {
         }
     }
 
-    /// Sends the batch; gives the node's answer if that comes first, which is then an error.
+    /// Sends the batch. If the node responds first, returns that response as an error.
     async fn send(&mut self) -> Result<(), StoreError> {
         let answer = tokio::select! {
             biased;
             answer = &mut self.answer => answer,
             sent = self.batches.send(std::mem::take(&mut self.batch)) => match sent {
                 Ok(()) => return Ok(()),
-                // The request has ended: its answer says why.
+                // The request has ended, and its result gives the reason.
                 Err(_) => (&mut self.answer).await,
             }
         };

@@ -1,4 +1,5 @@
-//! The zones of the nodes: which one this process is in, and how many bytes went to and from each.
+//! Tracks the nodes' zones: which one this process is in, and the bytes transferred to and from
+//! each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,18 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_types::ZoneTraffic;
 use parking_lot::Mutex;
 
-/// See the module.
+/// The traffic counters of all zones.
 #[derive(Debug)]
 pub(super) struct Zones {
-    /// That of this process, if it was told.
+    /// This process's zone, if it is configured.
     own: Option<String>,
     all: Mutex<BTreeMap<String, Arc<Zone>>>,
 }
 
-/// One of them.
+/// The traffic counters of one zone.
 #[derive(Debug)]
 pub(super) struct Zone {
-    /// Whether this process is in it.
+    /// Whether this process is in the zone.
     pub(super) is_near: bool,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
@@ -32,7 +33,8 @@ impl Zones {
         }
     }
 
-    /// The zone called so. It counts on from where it was.
+    /// Returns the zone with this name, creating it if necessary. An existing zone keeps its
+    /// counters.
     pub(super) fn get(&self, name: &str) -> Arc<Zone> {
         let mut all = self.all.lock();
         if let Some(zone) = all.get(name) {

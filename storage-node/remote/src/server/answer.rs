@@ -1,4 +1,4 @@
-//! An answer's body: a few pieces of known length.
+//! The response body of the node protocol.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::message::Failure;
 
-/// See the module.
+/// A response body that consists of a few pieces of known length.
 #[derive(Debug, Default)]
 pub struct Answer(VecDeque<Bytes>);
 
@@ -35,7 +35,7 @@ impl Answer {
         response
     }
 
-    /// 204: it is done.
+    /// Returns an empty 204 response.
     pub(super) fn done() -> Response<Self> {
         let mut response = Response::new(Self::default());
         *response.status_mut() = StatusCode::NO_CONTENT;

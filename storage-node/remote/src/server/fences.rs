@@ -1,15 +1,17 @@
-//! Deletes that come too late.
+//! Rejects deletes that arrive too late.
 //!
-//! The workers that move fragments share one lease, whose generation rises with each taking
-//! (`replication/src/moves.rs`). A holder that was frozen may wake up and delete a fragment that its
-//! successor has just put there. So what they write and delete names the generation: a drive remembers
-//! the highest under which anything was written, and refuses deletes of a lower one. That costs a small
-//! file a drive and taking, not a field in each fragment, because one holder at a time moves anything.
+//! The workers that move fragments share one lease, whose generation rises each time it is acquired
+//! (`replication/src/moves.rs`). A frozen holder could wake up and delete a fragment that its
+//! successor has just written. Their writes and deletes therefore carry the generation. A drive
+//! records the highest generation under which anything was written, and rejects deletes with a
+//! lower one. Only one holder at a time moves fragments, so this costs one small file per drive and
+//! generation instead of a field in each fragment.
 //!
-//! What is sent may also arrive late: a network that comes back delivers what its sender has long given
-//! up, and tried again. So each delete says until when it is wanted, by the clock of the node itself. And it
-//! says when it was sent: one that is older than the fragment that it finds was meant for what lay there
-//! before. That is known to a round trip, which nobody needs to give a fragment up and bring it back.
+//! A request can also be delayed: a network that recovers may deliver a request that its sender has
+//! long since abandoned and retried. Each delete therefore carries an expiry time on the node's own
+//! clock. It also carries its send time. A delete that is older than the fragment that it finds was
+//! meant for an earlier fragment, and is rejected. The send time is accurate to one round trip, and
+//! no worker can delete a fragment and write it back within that time.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
@@ -25,27 +27,27 @@ use tokio::time::Instant;
 
 use crate::message::{DELETE_WANTED_FOR, Failure, GENERATION, SENT, WANTED_UNTIL};
 
-/// See the module.
+/// The fences of a node's drives, and the node's clock.
 pub(crate) struct Fences {
-    /// Tells this start of the node from others.
+    /// Distinguishes this start of the node from others.
     session: u64,
     began: Instant,
     drives: Mutex<BTreeMap<DriveId, Fence>>,
     written: Mutex<Written>,
 }
 
-/// Fragments that were moved here lately, and when their writing began. Others have ids that are new, so that no
-/// delete can be older.
+/// Fragments that were recently moved here, and when each write began. Other fragments have new
+/// ids, so no delete can be older than they are.
 #[derive(Default)]
 struct Written {
     at_ms: HashMap<(DriveId, FragmentId), u64>,
-    /// The same, the oldest first.
+    /// The same entries, oldest first.
     order: VecDeque<(u64, (DriveId, FragmentId))>,
 }
 
 impl Written {
     fn note(&mut self, fragment: (DriveId, FragmentId), now_ms: u64) {
-        // What is older than that is refused as late.
+        // A delete that is older than this is rejected as expired anyway.
         let kept_for = 2 * DELETE_WANTED_FOR.as_millis() as u64;
         while let Some((at_ms, oldest)) = self.order.pop_front_if(|it| it.0 + kept_for < now_ms) {
             if self.at_ms.get(&oldest) == Some(&at_ms) {
@@ -57,11 +59,11 @@ impl Written {
     }
 }
 
-/// The highest generation under which a drive was written to, once it was read from it; held while a
-/// delete goes on.
+/// The highest generation under which a drive was written, once it has been loaded from the drive.
+/// A running delete holds the read lock.
 type Fence = Arc<RwLock<Option<u64>>>;
 
-/// A delete that may go on. Nobody writes under a newer lease before it has ended.
+/// The guard of an admitted delete. No write under a newer lease starts until it is dropped.
 pub(super) type MayDelete = OwnedRwLockReadGuard<Option<u64>>;
 
 impl Fences {
@@ -74,20 +76,20 @@ impl Fences {
         }
     }
 
-    /// This start of the node, and for how long it has run.
+    /// Returns the session id and the milliseconds since the node started.
     pub(super) fn clock(&self) -> (u64, u64) {
         let ran = self.began.elapsed().as_millis();
         (self.session, ran.try_into().unwrap_or(u64::MAX))
     }
 
-    /// The highest generation that any drive has seen, as far as is known. Waits for no disk.
+    /// Returns the highest generation known for any drive. Never waits for a disk.
     pub(super) fn highest(&self) -> u64 {
         let drives = self.drives.lock();
         let known = drives.values().filter_map(|it| *it.try_read().ok()?);
         known.max().unwrap_or_default()
     }
 
-    /// Reads what a drive has seen.
+    /// Returns a drive's fence, loading it from the drive on first use.
     pub(super) async fn learn(&self, shelf: Arc<dyn Shelf>) -> Result<Fence, Failure> {
         let fence = {
             let mut drives = self.drives.lock();
@@ -105,7 +107,7 @@ impl Fences {
         Ok(fence)
     }
 
-    /// Lets a write or a delete through, or says why not.
+    /// Admits a write or a delete, or returns the reason for rejecting it.
     pub(super) async fn admit(
         &self,
         store: &Arc<LocalStore>,
@@ -121,14 +123,14 @@ impl Fences {
         };
         let mut shelves = store.shelves(ShelfFolder::Fence).into_iter();
         let Some(shelf) = shelves.find(|shelf| shelf.drive() == drive) else {
-            // The store says what is wrong with the drive.
+            // The drive is unavailable. The store reports the reason.
             return Ok(None);
         };
         let fence = self.learn(Arc::clone(&shelf)).await?;
         match head.method {
             Method::DELETE => {
                 let highest = fence.read_owned().await;
-                // Under the lock: a write that begins waits until this delete has ended.
+                // Check under the lock, so that a new write waits until this delete has ended.
                 self.refuse_older(drive, fragment, head)?;
                 if let Some(highest) = *highest
                     && generation < highest
@@ -141,7 +143,8 @@ impl Fences {
                 Ok(Some(highest))
             }
             Method::PUT => {
-                // Waits for deletes under way: they are of an older lease, or for what was here before.
+                // Wait for running deletes. They belong to an older lease or target an earlier
+                // fragment.
                 let mut highest = fence.write().await;
                 if *highest < Some(generation) {
                     let kept = tokio::task::spawn_blocking(move || keep(&*shelf, generation));
@@ -167,7 +170,7 @@ impl Fences {
         }
     }
 
-    /// Refuses a delete that was sent before the fragment was written that it would remove.
+    /// Rejects a delete that was sent before the fragment that it would remove was written.
     fn refuse_older(
         &self,
         drive: DriveId,
@@ -187,7 +190,8 @@ impl Fences {
     }
 }
 
-/// A moment of a node's clock: which start of it, and how many milliseconds later.
+/// Parses a time on a node's clock from a header: the session id and the milliseconds since its
+/// start.
 fn moment(head: &Parts, name: &str) -> Result<Option<(u64, u64)>, Failure> {
     let Some(value) = head.headers.get(name) else {
         return Ok(None);
@@ -200,7 +204,7 @@ fn moment(head: &Parts, name: &str) -> Result<Option<(u64, u64)>, Failure> {
     }
 }
 
-/// Makes it durable that a drive was written to under `generation`: an empty file says so by its name.
+/// Durably records that a drive was written under `generation`, in the name of an empty file.
 fn keep(shelf: &dyn Shelf, generation: u64) -> io::Result<()> {
     match shelf.create()?.publish(&name_of(generation)) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),

@@ -1,7 +1,8 @@
 //! The scrubs' findings that no worker has recorded yet.
 //!
-//! A node has no database, so a worker fetches its findings in batches and records them as debts. A scrub waits when
-//! the batch is full, and before it saves its position: a finding that is lost with the node is found again.
+//! A node has no database, so a worker fetches its findings in batches and records them as debts. A
+//! scrub waits for the worker when the batch is full, and also before it saves its position. A
+//! finding that is lost in a crash of the node is therefore found again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,18 +14,18 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-/// A bad fragment.
+/// A missing or damaged fragment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BadFragment {
     /// The drive.
     pub drive: DriveId,
     /// The fragment.
     pub fragment: FragmentId,
-    /// Whether it was listed and is not there. Else it is there and damaged.
+    /// Whether the fragment was listed but is absent. Otherwise it is present and damaged.
     pub is_missing: bool,
 }
 
-/// See the module.
+/// The findings that are waiting for a worker.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     waiting: Mutex<BTreeSet<BadFragment>>,

@@ -1,4 +1,4 @@
-//! The configured folders of a node: whose drives are in them, and how a new one becomes a drive.
+//! Identifies the drives in a node's configured folders, and formats new folders as drives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ impl DriveFolder {
     }
 }
 
-/// The drive in a folder; `None` where there is a new folder, or a disk that is not mounted.
+/// Returns the drive in a folder, or `None` if the folder is new or its disk is not mounted.
 pub(super) async fn find(folder: &Path) -> Result<Option<DriveFolder>, NodeError> {
     let path = folder.to_owned();
     let asked = path.clone();
@@ -39,8 +39,8 @@ pub(super) async fn find(folder: &Path) -> Result<Option<DriveFolder>, NodeError
     }
 }
 
-/// The cluster of a node that starts with these drives: that of most, because a disk from elsewhere must not
-/// keep the others from being served. `None` if no cluster has more drives than each other one.
+/// Returns the cluster of a node that starts with these drives: the one with the most drives, so
+/// that a foreign disk does not keep the others from being served. Returns `None` on a tie.
 pub(super) fn cluster_of(drives: &[DriveFolder]) -> Option<ClusterId> {
     let mut counts: BTreeMap<ClusterId, usize> = BTreeMap::new();
     for drive in drives {
@@ -52,8 +52,8 @@ pub(super) fn cluster_of(drives: &[DriveFolder]) -> Option<ClusterId> {
     largest.next().is_none().then_some(*cluster)
 }
 
-/// Makes a drive of a new folder, which keeps the path that the configuration gives it, links and all.
-/// `others` are the other drives of the node.
+/// Formats a new folder as a drive. The drive keeps the configured path, without resolving symbolic
+/// links. `others` are the node's other drives.
 pub(super) async fn make_drive(
     folder: &Path,
     cluster: ClusterId,

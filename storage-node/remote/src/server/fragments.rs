@@ -1,4 +1,4 @@
-//! Writes and reads of fragments, as the store of the node answers them.
+//! Handles requests that write and read fragments in the node's store.
 
 use std::fmt;
 
@@ -72,7 +72,7 @@ where
     }
 }
 
-/// The answer to a delete.
+/// Returns the response to a delete.
 pub(super) fn deleted(deleted: Deleted) -> Response<Answer> {
     let deleted = match deleted {
         Deleted::Removed => "removed",
@@ -174,7 +174,7 @@ async fn verify(
     Ok(response)
 }
 
-/// Answers with the first block of each fragment, numbered by its place in the request.
+/// Responds with the first block of each fragment, numbered by its position in the request.
 pub(super) async fn read_many(
     store: &dyn FragmentStore,
     drive: DriveId,
@@ -226,7 +226,7 @@ async fn list(
     Ok(Answer::json(&ids))
 }
 
-/// What they say needs no decoding: ids and numbers.
+/// Returns a query parameter. The values are ids and numbers, which need no decoding.
 fn parameter<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
     let pairs = head.uri.query().unwrap_or_default().split('&');
     let mut pairs = pairs.filter_map(|pair| pair.split_once('='));

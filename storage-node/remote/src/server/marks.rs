@@ -1,4 +1,5 @@
-//! The marks of a node's drives, and the refusal of processes whose database is in an older or foreign epoch.
+//! Serves the marks of a node's drives, and rejects processes whose database is in an older or
+//! foreign epoch.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::message::Failure;
 /// The header with the epoch of the sender's database.
 pub(crate) const EPOCH: &str = "holdfast-epoch";
 
-/// Asks a node to replace a drive's mark.
+/// A request to replace a drive's mark.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AdvanceMark {
     pub(crate) from: Option<Mark>,
@@ -50,7 +51,8 @@ impl Marks {
         let own = *self.epoch.lock();
         match own {
             Some(own) if !named.may_use(own) && !mutant::active(Mutant::AdmitAnyEpoch) => {
-                // As a state of the drive: the sender must not conclude that fragments are lost.
+                // Report this as a drive state, so that the sender does not conclude that fragments
+                // are lost.
                 Err(Failure::Unavailable {
                     state: DriveState::NotResponding,
                     reason: format!(
@@ -109,7 +111,8 @@ impl Marks {
         durable
     }
 
-    /// Reads all marks the first time. A drive that comes later is read with the first request for its mark.
+    /// Reads all marks on first use. A drive that is added later is read at the first request for
+    /// its mark.
     async fn load(&self, store: &Arc<LocalStore>) -> &LocalMarks {
         let load = || async {
             let marks = LocalMarks::new(Arc::clone(store));

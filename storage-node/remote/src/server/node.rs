@@ -1,8 +1,8 @@
-//! A storage node: the drives in its configured folders, opened as they come.
+//! A storage node, which opens the drives in its configured folders as they appear.
 //!
-//! Which folders are drives of which cluster their identity files say; the node keeps nothing else. A
-//! folder without one could become a drive, and is made one only when the cluster asks for it by its
-//! path: it may be a mount point whose disk is not there.
+//! The folders' identity files record which folders are drives of which cluster. The node has no
+//! other configuration state. A folder without an identity file is formatted only when the cluster
+//! requests it by its path, because it may be the mount point of an absent disk.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -26,24 +26,24 @@ use super::readiness::Readiness;
 use super::spool::Spool;
 use crate::message::{Failure, NodeView, PROTOCOL, UnopenedDrive};
 
-/// What a node is told when it starts.
+/// The configuration of a node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
     /// The program's version.
     pub version: &'static str,
-    /// The region that it is in.
+    /// The node's region.
     pub region: Region,
-    /// The folders that are drives, or may become some.
+    /// The folders that are drives, or may become drives.
     pub folders: Vec<PathBuf>,
-    /// Whether several of them may be on one disk.
+    /// Whether several drives may share one disk.
     pub may_share_disk: bool,
     /// Whether an empty folder replaces the drive that was there. Safe only where a folder is never an unmounted disk.
     pub replaces_empty_drives: bool,
-    /// The node's name and zone, and how its drives are kept.
+    /// The node's name and zone, and the settings of its drives.
     pub store: StoreConfig,
 }
 
-/// Why a node can't start, or can't do as it was asked.
+/// Why a node can't start or can't fulfil a request.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// One process can't serve two clusters.
@@ -51,15 +51,15 @@ pub enum NodeError {
     OtherCluster {
         /// The folder.
         folder: PathBuf,
-        /// Whose it is.
+        /// The cluster that the folder belongs to.
         found: ClusterId,
-        /// Whose the others are.
+        /// The cluster that the node's other drives belong to.
         cluster: ClusterId,
     },
-    /// It is not one of the configured folders, or is a drive already.
+    /// The folder is not configured, or is already a drive.
     #[error("{0} is not an unused drive folder of this node")]
     NotOffered(String),
-    /// See the source.
+    /// The store could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The folder can't be a drive.
@@ -67,7 +67,7 @@ pub enum NodeError {
     NotMade(String),
 }
 
-/// See the module.
+/// A running storage node and its drives.
 pub struct Node {
     config: NodeConfig,
     opened: RwLock<Option<Opened>>,
@@ -76,13 +76,13 @@ pub struct Node {
     pub(super) spool: Spool,
     pub(super) readiness: Readiness,
     file_systems: FileSystems,
-    /// What was said of each folder last, so that it is said once.
+    /// The last message logged for each folder, so that it is not repeated.
     told: Mutex<BTreeMap<PathBuf, String>>,
     /// See [`NodeView::unopened`].
     unopened: Mutex<Vec<UnopenedDrive>>,
     /// See [`NodeView::unreadable_folders`].
     unreadable_folders: Mutex<BTreeMap<String, String>>,
-    /// One change of the set of drives at a time.
+    /// Serializes changes to the set of drives.
     changing: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -96,13 +96,13 @@ struct Opened {
 }
 
 impl Node {
-    /// Opens the drives that there are, and looks after them from now on.
+    /// Opens the existing drives and starts monitoring them.
     ///
     /// # Errors
-    /// See [`NodeError`]; never because of what a drive is like.
+    /// See [`NodeError`]. A drive's condition never causes an error.
     #[boxed]
     pub async fn start(mut config: NodeConfig) -> Result<Arc<Self>, NodeError> {
-        // Without slashes at the end and the like: a folder has one name.
+        // Normalize the paths, such as trailing slashes, so that each folder has one name.
         for folder in &mut config.folders {
             *folder = folder.components().collect();
         }
@@ -131,7 +131,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Stops looking after the drives. They are closed with their last user.
+    /// Stops monitoring the drives. They are closed when their last user is dropped.
     #[boxed]
     pub async fn stop(&self) {
         self.stop.cancel();
@@ -144,7 +144,7 @@ impl Node {
         }
     }
 
-    /// How it is.
+    /// Returns the node's current status.
     #[must_use]
     pub fn view(&self) -> NodeView {
         let opened = self.opened();
@@ -181,13 +181,13 @@ impl Node {
         }
     }
 
-    /// Its drives as they are now.
+    /// Returns the current state of the node's drives.
     fn drives(&self) -> Vec<Drive> {
         let store = self.store();
         store.map_or_else(Vec::new, |store| store.drives())
     }
 
-    /// Its drives, for metrics.
+    /// Returns the node's store, for metrics.
     #[must_use]
     pub fn store(&self) -> Option<Arc<LocalStore>> {
         self.opened().map(|it| it.store)
@@ -203,8 +203,8 @@ impl Node {
         }
     }
 
-    /// Makes drives of new folders, and of those whose drive is not there any more. Asked again, it gives
-    /// the drives that it made.
+    /// Formats new folders, and folders whose drive has disappeared, as drives. Repeating the call
+    /// returns the same drives.
     pub(super) async fn take_folders(
         &self,
         cluster: ClusterId,
@@ -248,7 +248,7 @@ impl Node {
             .collect())
     }
 
-    /// Opens a drive that was just made.
+    /// Opens a drive that was just formatted.
     async fn take_in(&self, cluster: ClusterId, found: FoundDrive) -> Result<(), NodeError> {
         let store = self.open_store(cluster).await?;
         let drive = self.described(&found);
@@ -267,7 +267,7 @@ impl Node {
         }
     }
 
-    /// The store of this node, which is opened with its first drive.
+    /// Returns the node's store, opening it if this is the first drive.
     async fn open_store(&self, cluster: ClusterId) -> Result<Arc<LocalStore>, NodeError> {
         if let Some(opened) = self.opened() {
             return Ok(opened.store);
@@ -289,14 +289,14 @@ impl Node {
         let mut shelves = store.shelves(ShelfFolder::Fence).into_iter();
         if let Some(shelf) = shelves.find(|shelf| shelf.drive() == found.id) {
             let fences = Arc::clone(&self.fences);
-            // One that can't be read now is read with its first delete.
+            // A fence that can't be read now is read at the drive's first delete.
             self.tasks
                 .spawn(async move { fences.learn(shelf).await.is_ok() });
         }
     }
 
-    /// Opens the drives of configured folders that are not open yet: at the start all, later those whose
-    /// disks were mounted since. Those of another cluster are left alone.
+    /// Opens the drives in configured folders that are not open yet: all of them at startup, and
+    /// later those whose disks were mounted since. Drives of another cluster are left closed.
     async fn open_new(&self) -> Result<(), NodeError> {
         let (mut found, mut unreadable) = (Vec::new(), BTreeMap::new());
         let open: HashSet<PathBuf> = self.drives().into_iter().map(|it| it.path.into()).collect();
@@ -410,7 +410,7 @@ impl Node {
         }
     }
 
-    /// Reads all of a drive, over and over, until the node stops.
+    /// Scrubs a drive continuously until the node stops.
     fn scrub(&self, store: &Arc<LocalStore>, drive: DriveId) {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let Some(mut scrub) = store.scrub(drive, &clock) else {
@@ -420,7 +420,7 @@ impl Node {
         self.tasks.spawn(async move {
             stop.run_until_cancelled_owned(async move {
                 loop {
-                    // What was not taken is found again by the next step.
+                    // If no worker took the findings, the next step finds them again.
                     let _again = scrub.step(&*findings).await;
                     tokio::time::sleep(scrub.pause()).await;
                 }
@@ -456,7 +456,7 @@ pub(super) fn not_made(error: impl ToString) -> NodeError {
 
 const UNDECIDED: &str = "this node has disks of several clusters: its own are opened when a gateway or \
                          worker connects";
-/// How often drives are looked at: a pulled drive is a state within a second.
+/// Interval between drive checks, so a removed drive is detected within a second.
 const EVERY: Duration = Duration::from_secs(1);
-/// A look may hang with a drive.
+/// Shutdown timeout, because a check can hang on a hung drive.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);

@@ -1,6 +1,7 @@
-//! Whether this node is whole, for `GET /health?whole`.
+//! Tracks whether this node is intact, for `GET /health?whole`.
 //!
-//! Only a worker can tell, because the node has no database. It sends its assessment while the node is being probed.
+//! Only a worker can determine that, because the node has no database. The worker sends its
+//! assessment while the node is being probed.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use tokio::time::Instant;
 
 use crate::message::Assessment;
 
-/// How long a probe, an assessment or a poll counts. Another worker takes over within 50 s.
+/// How long a probe or an assessment stays valid. Another worker takes over within 50 s.
 const VALID_FOR: Duration = Duration::from_secs(60);
 
-/// An assessment counts fragments, so it changes all the time during a repair.
+/// Limits logging, because an assessment counts fragments and thus changes constantly during a
+/// repair.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -42,7 +44,7 @@ impl Readiness {
         is_recent(self.0.lock().probed_at)
     }
 
-    /// Ignores an assessment of an earlier start of the node.
+    /// Records an assessment, unless it is for an earlier start of the node.
     pub(super) fn record(&self, assessment: Assessment, session: u64) {
         if assessment.session != session {
             return;

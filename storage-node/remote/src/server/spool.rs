@@ -1,7 +1,9 @@
-//! A node's part of its region's [spool](holdfast_types::spool).
+//! A node's part of its region's [spool](holdfast_types::spool), which caches blocks read from
+//! other regions.
 //!
-//! Each chunk is a sparse file in a drive's `staging/`, which is never synced and is removed when the drive is next
-//! opened. The [`index`] is in memory. The node verifies nothing: the checksums pass from one reader to the others.
+//! Each chunk is a sparse file in a drive's `staging/`, which is never synced and is removed when
+//! the drive is next opened. The [`index`] is in memory. The node verifies nothing: it passes the
+//! checksums from the uploading reader to the other readers.
 
 mod index;
 
@@ -28,7 +30,7 @@ use crate::frame::{CHECKSUM_LEN, Frames};
 use crate::message::{Failure, SpoolUsage};
 use crate::spool::{CLAIMED, HERE, LONGEST_WAIT, Lookup, PENDING, Renewal};
 
-/// File operations at once. A drive that hangs takes no more threads than this.
+/// Maximum concurrent file operations. A hung drive can block at most this many threads.
 const THREADS: usize = 32;
 const FILE_DEADLINE: Duration = Duration::from_secs(2);
 
@@ -66,7 +68,8 @@ impl Spool {
         }
     }
 
-    /// A pending block is counted by the later lookup that gets or claims it.
+    /// Counts hits and misses. A pending block is counted by the later lookup that gets or claims
+    /// it.
     fn count(&self, blocks: &[Extent], states: &[u8]) {
         for (block, state) in blocks.iter().zip(states) {
             let counter = match *state {
@@ -78,7 +81,8 @@ impl Spool {
         }
     }
 
-    /// Follows the drives' space, and removes what has expired. To be called every second.
+    /// Adjusts the size limit to the drives' space, and removes expired chunks. Should be called
+    /// every second.
     pub(super) fn maintain(&self, drives: &[Drive]) {
         self.index.lock().maintain(drives, Instant::now());
         self.remove_files();
@@ -143,7 +147,7 @@ impl Spool {
             let path = file.clone();
             match self.on_thread(move || read(&path, &stored)).await? {
                 Ok(read) => pieces = read,
-                // It was evicted meanwhile, or is damaged. The reader asks again.
+                // The chunk was evicted meanwhile, or is damaged. The reader retries.
                 Err(_) => {
                     self.index.lock().forget(blob, lookup.blocks[0], &file);
                     is_read = false;
@@ -162,7 +166,8 @@ impl Spool {
         ))
     }
 
-    /// The body is the length of a [`Lookup`], that as JSON, and each block after its checksum.
+    /// Stores uploaded blocks. The body has the length of a [`Lookup`], the lookup as JSON, and
+    /// then each block preceded by its checksum.
     pub(super) async fn store(
         &self,
         blob: BlobId,
@@ -221,7 +226,7 @@ impl Spool {
     }
 }
 
-/// A request names blocks of one chunk, which don't overlap.
+/// Checks that a request names non-overlapping blocks of one chunk, in order.
 fn check(blocks: &[Extent]) -> Result<(), Failure> {
     let is_block = |it: &Extent| {
         (1..=Layout::MAX_BLOCK_LEN).contains(&it.len) && it.chunk() == blocks[0].chunk()
@@ -243,7 +248,7 @@ fn unavailable(reason: impl ToString) -> Failure {
     }
 }
 
-/// Each block after its checksum.
+/// Reads the blocks, and returns each preceded by its checksum.
 fn read(path: &Path, blocks: &[(Extent, Checksum)]) -> io::Result<Vec<Bytes>> {
     let (file, mut pieces) = (File::open(path)?, Vec::new());
     for (extent, checksum) in blocks {

@@ -30,7 +30,7 @@ impl RemoteStore {
 }
 
 impl NodeMarks {
-    /// Groups items by the node of their drive. Leaves out those whose drive no node has.
+    /// Groups items by the node of their drive. Omits items whose drive is on no known node.
     fn by_node<T>(&self, items: Vec<T>, drive: fn(&T) -> DriveId) -> Vec<(Arc<Link>, Vec<T>)> {
         let mut nodes = BTreeMap::new();
         for item in items {
@@ -43,7 +43,8 @@ impl NodeMarks {
     }
 }
 
-/// The results for the drives that succeeded: none if the node does not respond.
+/// Sends a batch to one node. Returns the results for the drives that succeeded, which are none if
+/// the node does not respond.
 async fn send_batch<T: DeserializeOwned>(
     link: Arc<Link>,
     action: &str,

@@ -10,9 +10,10 @@ use crate::client::sent::Sent;
 
 pub(super) type Pool = Client<QueuedConnector, Sent>;
 
-/// See the module.
+/// The connection pools for one node.
 pub(super) struct Pools {
-    /// Behind a burst of new connections a healthy node would seem silent.
+    /// A separate pool for polls, because a healthy node would seem unresponsive behind a burst of
+    /// new connections.
     health: Pool,
     pub(super) reads: Arc<DirectPool>,
     others: Pool,

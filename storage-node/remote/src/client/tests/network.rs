@@ -1,5 +1,6 @@
-//! Networks that do worse than to be cut: what stands between a process and a node tears requests apart,
-//! loses their answers, sends them again, and delivers some long after their sender has given up.
+//! Tests network faults beyond a clean disconnect. A proxy between a process and a node truncates
+//! requests, loses their responses, repeats them, and delivers some long after their sender has
+//! given up.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,23 +15,23 @@ use tokio::net::TcpStream;
 
 use super::*;
 
-/// What becomes of a request for a fragment.
+/// The fault that the proxy applies to a fragment request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     Passes,
-    /// It is held up, and so is its answer.
+    /// The request and its response are delayed.
     Slow,
-    /// Its answer is lost, and it is sent again.
+    /// The response is lost, and the request is sent again.
     Twice,
-    /// Its answer is lost, and the connection is reset.
+    /// The response is lost, and the connection is reset.
     Unanswered,
-    /// Half of it arrives.
+    /// Only half of the request arrives.
     Torn,
-    /// Half of its answer does.
+    /// Only half of the response arrives.
     HalfAnswered,
-    /// The node hears that nothing more comes while it answers.
+    /// The sending side of the connection is closed while the node responds.
     HalfClosed,
-    /// The connection is reset, and the request arrives when all others have.
+    /// The connection is reset, and the request is delivered after all others.
     Late,
 }
 
@@ -45,10 +46,10 @@ const WAYS: [Way; 8] = [
     Way::Late,
 ];
 
-/// What stands between.
+/// The fault-injecting proxy.
 struct Proxy {
     node: String,
-    /// What the next request meets.
+    /// The fault for the next request.
     next: Mutex<Option<Way>>,
     late: Mutex<VecDeque<Vec<u8>>>,
 }
@@ -72,7 +73,7 @@ impl Proxy {
         (proxy, address)
     }
 
-    /// Passes requests on until either side ends.
+    /// Forwards requests until either side closes the connection.
     async fn pass(&self, mut client: TcpStream) -> io::Result<()> {
         loop {
             let request = read_request(&mut client).await?;
@@ -128,17 +129,17 @@ impl Proxy {
         }
     }
 
-    /// The node's whole answer.
+    /// Sends a request to the node and returns its entire response.
     async fn ask(&self, request: &[u8]) -> io::Result<Vec<u8>> {
         let mut node = TcpStream::connect(&self.node).await?;
-        // It may answer before it has read all.
+        // The node may respond before it has read the entire request.
         let _sent = node.write_all(request).await;
         let mut answer = Vec::new();
         node.read_to_end(&mut answer).await?;
         Ok(answer)
     }
 
-    /// Delivers what was held back.
+    /// Delivers the requests that were held back.
     async fn deliver_late(&self) {
         loop {
             let Some(request) = self.late.lock().unwrap().pop_front() else {
@@ -149,7 +150,7 @@ impl Proxy {
     }
 }
 
-/// A whole request, after which the node is to close the connection.
+/// Reads an entire request, and marks it so that the node closes the connection afterwards.
 async fn read_request(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut read = Vec::new();
     loop {
@@ -179,7 +180,7 @@ struct Lab {
     drive: DriveId,
     direct: RemoteStore,
     through: RemoteStore,
-    /// The longest look at the node.
+    /// The duration of the longest poll of the node.
     look: Mutex<Duration>,
 }
 
@@ -210,7 +211,7 @@ impl Lab {
         *self.proxy.next.lock().unwrap() = Some(way);
     }
 
-    /// Whether the fragment is there; then all of it is.
+    /// Returns whether the fragment exists. If it does, asserts that it is complete.
     async fn has(&self, sample: &Sample) -> bool {
         match self.direct.stat(self.drive, &sample.header.id).await {
             Ok(_) => {
@@ -223,7 +224,8 @@ impl Lab {
         }
     }
 
-    /// Waits until the node's clock is past what a request of before may say that it was sent at.
+    /// Waits until the node's clock has passed the latest send time that an earlier request can
+    /// carry.
     async fn pass_a_look(&self) {
         let longest = *self.look.lock().unwrap();
         tokio::time::sleep(longest + Duration::from_millis(5)).await;
@@ -239,7 +241,7 @@ async fn a_delete_that_comes_late_spares_what_was_brought_back() {
     sample.put(&*store, lab.drive).await.unwrap();
     lab.next(Way::Late);
     assert!(store.delete(lab.drive, id).await.is_err());
-    // Its sender tries again at once, and later moves the fragment back.
+    // The sender retries immediately, and later moves the fragment back.
     assert_eq!(store.delete(lab.drive, id).await.unwrap(), Deleted::Removed);
     lab.pass_a_look().await;
     sample.put(&*store, lab.drive).await.unwrap();
@@ -267,11 +269,11 @@ async fn a_write_whose_connection_is_half_closed_is_whole_or_can_be_made_again()
     lab.node.stop().await;
 }
 
-/// What is known of a fragment.
+/// The expected state of a fragment.
 struct Known {
     sample: Sample,
     is_there: bool,
-    /// A delete that was sent since it was written may still arrive.
+    /// Whether a delete that was sent since the last write may still arrive.
     may_go: bool,
 }
 
@@ -303,7 +305,7 @@ async fn requests_that_are_torn_lost_late_or_repeated_do_what_was_asked_or_nothi
         let said = format!("step {step} of seed {seed}: {which} {way:?}");
         let what = random.random_range(0..3);
         if way == Way::HalfClosed && what < 2 {
-            // The node may go on with it and say nothing: see the test above.
+            // The node may finish such a request without responding: see the test above.
             way = Way::Passes;
         }
         match what {
@@ -337,7 +339,7 @@ async fn requests_that_are_torn_lost_late_or_repeated_do_what_was_asked_or_nothi
         if step % 20 == 19 {
             lab.proxy.deliver_late().await;
             for one in &mut all {
-                // A write that comes late brings a fragment back, which is garbage that is found.
+                // A late write can recreate a fragment. That is only garbage, which is found later.
                 let was_there = std::mem::replace(&mut one.is_there, lab.has(&one.sample).await);
                 assert!(one.is_there || !was_there || one.may_go, "{said}");
                 one.may_go = false;

@@ -1,5 +1,5 @@
-//! What version 1 of the protocol says, byte for byte. While a cluster is upgraded, gateways and workers
-//! of the release before talk to nodes of this one: an exchange that is recorded here stays as it is.
+//! Recorded exchanges of protocol version 1, byte for byte. They must never change, because during
+//! an upgrade gateways and workers of the previous release talk to nodes of this one.
 
 use holdfast_types::{ClusterId, FragmentStore as _};
 use tempfile::TempDir;
@@ -9,11 +9,11 @@ use tokio::net::TcpStream;
 use super::{Served, joined};
 
 const FRAGMENT: &str = "0198c0ffee0070008000000000000001.local.1.0";
-/// The checksum of block 0, `hello`, and that.
+/// The checksum of block 0, followed by the block `hello`.
 const HELLO: &[u8] = b"\x74\x4d\x66\xcc\x15\x70\xde\x62hello";
 
-/// What is asked of `DRIVE` and `FRAGMENT`, with which body, and the answer: its status, its headers that
-/// belong to the protocol, and its body.
+/// A request for `DRIVE` and `FRAGMENT`, its body, the response's status and protocol headers, and
+/// the response's body.
 type Exchange = (&'static str, &'static [u8], &'static str, &'static [u8]);
 
 const EXCHANGES: [Exchange; 11] = [
@@ -75,7 +75,7 @@ const EXCHANGES: [Exchange; 11] = [
     ("GET /health", b"", "200", b"ok\n"),
 ];
 
-/// What a node says of itself, at least.
+/// The fields that a node's status must have.
 const NODE: [&str; 12] = [
     "protocol",
     "version",
@@ -90,7 +90,7 @@ const NODE: [&str; 12] = [
     "running_ms",
     "highest_generation",
 ];
-/// What it says of a drive, at least.
+/// The fields that a drive's status must have.
 const DRIVE: [&str; 9] = [
     "id",
     "region",
@@ -103,7 +103,7 @@ const DRIVE: [&str; 9] = [
     "free_bytes",
 ];
 
-/// The status and the protocol's own headers, and the body.
+/// Sends a request. Returns the response's status and protocol headers, and its body.
 async fn ask(address: &str, request: &str, body: &[u8]) -> (String, Vec<u8>) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let (line, headers) = request.split_once('\n').unwrap_or((request, ""));

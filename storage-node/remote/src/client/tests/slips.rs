@@ -1,4 +1,5 @@
-//! Slips on the drives of nodes: taken, listed, given and removed, and nothing else can be named.
+//! Tests that backup manifests on the nodes' drives can be stored, listed, read and removed, and
+//! that no other file can be named.
 
 use holdfast_types::Shelf;
 

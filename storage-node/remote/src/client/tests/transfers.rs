@@ -1,4 +1,4 @@
-//! Which way blocks take, and how many requests, connections and copies they need.
+//! Tests which path blocks take, and how many requests, connections and copies they need.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
@@ -19,9 +19,9 @@ struct Recorder {
     api: Arc<NodeApi>,
     requests: Mutex<Vec<&'static str>>,
     clients: Mutex<BTreeSet<SocketAddr>>,
-    /// As if either side were of a release that does not know the header.
+    /// Drops the `holdfast-stored` header, as if either side ran a release that does not know it.
     drops_stored: AtomicBool,
-    /// As a proxy might.
+    /// Sends responses with chunked encoding, as a proxy might.
     sends_chunks: AtomicBool,
     refuses_polls: AtomicBool,
     delays_polls: AtomicBool,
@@ -65,7 +65,7 @@ impl HttpService for Recorder {
     }
 }
 
-/// A node with one fragment of three pipes' length.
+/// A node with one fragment that is as long as three pipes.
 struct Lab {
     folder: TempDir,
     node: Served,

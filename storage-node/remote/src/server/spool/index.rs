@@ -1,4 +1,5 @@
-//! Which blocks a node's spool has, who has claimed which, and what is evicted. No I/O.
+//! The index of a node's spool: the stored blocks, the claims on missing blocks, and eviction. Does
+//! no I/O.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 use crate::frame::CHECKSUM_LEN;
 use crate::spool::{CLAIM_TIMEOUT, Lookup, Renewal};
 
-/// The spool takes a fiftieth of the drives that have a twentieth free.
+/// The spool uses a fiftieth of each drive that has at least a twentieth free.
 const SHARE: u64 = 50;
 const LEAST_FREE: u64 = 20;
 
@@ -22,7 +23,8 @@ const MAX_CHUNKS: usize = 100_000;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The idle time of a blob that the region has. Downloads look for that copy every two seconds, but slow ones find it later.
+/// The idle timeout for a blob that the region now has a copy of. Downloads check for that copy
+/// every two seconds, but slow ones find it later.
 const RELEASE_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) type Checksum = [u8; CHECKSUM_LEN];
@@ -37,12 +39,13 @@ pub(super) enum Found {
 
 pub(super) struct Index {
     chunks: BTreeMap<(BlobId, u64), Chunk>,
-    /// When each claim ends.
+    /// The expiry time of each claim.
     claims: HashMap<u64, Instant>,
     folders: Vec<PathBuf>,
     bytes: u64,
     limit_bytes: u64,
-    /// Begins at random, so that no file of an earlier process is taken over.
+    /// The next file number. It starts at a random value, so that no file of an earlier process is
+    /// reused.
     next_file: u64,
     unused_files: Vec<PathBuf>,
 }
@@ -51,7 +54,7 @@ struct Chunk {
     file: PathBuf,
     stored: Vec<(Extent, Checksum)>,
     claimed: Vec<(Extent, u64)>,
-    /// Each read postpones it.
+    /// The expiry time, which each read postpones.
     expires: Instant,
     is_released: bool,
 }
@@ -127,14 +130,15 @@ impl Index {
         }
     }
 
-    /// When the claim on a block ends, if it has one.
+    /// Returns when the claim on a block expires, if it has one.
     pub(super) fn claimed_until(&self, blob: BlobId, block: Extent) -> Option<Instant> {
         let chunk = self.chunks.get(&(blob, block.chunk()))?;
         let (_, claim) = chunk.claimed.iter().find(|it| it.0 == block)?;
         self.claims.get(claim).copied()
     }
 
-    /// Grants the blocks that are neither stored nor claimed. `None` if no drive has space.
+    /// Looks up blocks, and grants the caller a claim on those that are neither stored nor claimed.
+    /// Returns `None` if no drive has space.
     pub(super) fn look_up(
         &mut self,
         blob: BlobId,
@@ -160,7 +164,8 @@ impl Index {
         Some((file, lookup.blocks.iter().map(find).collect()))
     }
 
-    /// The file of a block's chunk, which counts as used now. `None` if no drive has space.
+    /// Returns the file of a block's chunk, and marks the chunk as used. Returns `None` if no drive
+    /// has space.
     pub(super) fn file_of(&mut self, blob: BlobId, block: Extent, now: Instant) -> Option<PathBuf> {
         let folder = self
             .folders
@@ -214,7 +219,7 @@ impl Index {
         }
     }
 
-    /// Evicts a tenth more than it must, so that the sort is rare.
+    /// Evicts down to nine tenths of the limits, so that the sort is rarely needed.
     fn evict(&mut self) {
         if self.bytes <= self.limit_bytes && self.chunks.len() <= MAX_CHUNKS {
             return;
@@ -261,7 +266,7 @@ mod tests {
     };
     const SUM: Checksum = [7; CHECKSUM_LEN];
 
-    /// Its spool holds two blocks.
+    /// Returns a drive whose spool holds two blocks.
     fn drive(free_bytes: u64) -> [Drive; 1] {
         [Drive {
             id: DriveId::from_bytes([1; 16]),
