@@ -39,7 +39,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ),
     ("iam", "identity metadata model net sealing types"),
     ("metadata", "identity model sealing types"),
-    // An edit in the metadata or the gateway rebuilds nothing from here on.
+    // The crates from here on are not rebuilt after a change to the metadata or gateway crates.
     (
         "admin-cli",
         "admin-api identity minio model net s3-client types",

@@ -1,7 +1,7 @@
-//! A drive's identity file: which drive of which cluster this folder is, in which format.
+//! A drive's identity file, which records its drive id, cluster and format version.
 //!
-//! It is written once, by an explicit [`format_drive`], and is the last thing that is: a folder
-//! without it is no drive, and is never written to. It is text, so that an operator can read it:
+//! The file is written once, as the last step of an explicit [`format_drive`]. A folder without it
+//! is not a drive and is never written to. It is text, so that an operator can read it:
 //!
 //! ```text
 //! holdfast-drive
@@ -33,11 +33,11 @@ use crate::staged::{PublishError, STAGING, Staged, Tree};
 pub(crate) const IDENTITY: &str = "holdfast-drive";
 /// The format that this program writes.
 const VERSION: u32 = 1;
-/// An identity file is under 200 bytes; whatever is longer is not one.
+/// Longer files are rejected. A valid identity file is under 200 bytes.
 const MAX_LEN: usize = 4096;
 const MAGIC: &str = "holdfast-drive";
 
-/// Who a drive is.
+/// The ids recorded in a drive's identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DriveIdentity {
     /// The cluster it belongs to.
@@ -55,8 +55,7 @@ pub enum IdentityError {
         /// The folder.
         place: String,
     },
-    /// There is a folder and no identity file: the drive was wiped, never formatted, or is not
-    /// mounted.
+    /// The folder has no identity file: the drive was wiped, never formatted, or is not mounted.
     #[error(
         "{place} has no `holdfast-drive` file: the drive is not mounted, was wiped or never formatted"
     )]
@@ -64,7 +63,7 @@ pub enum IdentityError {
         /// The folder.
         place: String,
     },
-    /// Written by a newer Holdfast: upgrade this one.
+    /// A newer release wrote the identity file, so Holdfast must be upgraded.
     #[error("{place} has format version {version}; this program reads up to {VERSION}")]
     Newer {
         /// The folder.
@@ -72,12 +71,12 @@ pub enum IdentityError {
         /// The version that was found.
         version: u32,
     },
-    /// It is damaged.
+    /// The identity file is damaged.
     #[error("{place} has a damaged identity file: {what}")]
     Damaged {
         /// The folder.
         place: String,
-        /// What does not hold.
+        /// The check that failed.
         what: &'static str,
     },
     /// The disk failed.
@@ -85,7 +84,7 @@ pub enum IdentityError {
     Io {
         /// The folder.
         place: String,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
@@ -93,20 +92,20 @@ pub enum IdentityError {
 /// Why a folder was not formatted.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    /// It is a drive already.
+    /// The folder is already a drive.
     #[error("{} is already drive {} of cluster {}", path.display(), identity.drive, identity.cluster)]
     AlreadyFormatted {
         /// The folder.
         path: PathBuf,
-        /// Who it is.
+        /// Its existing identity.
         identity: DriveIdentity,
     },
-    /// It has an identity that can't be read, or other files: a person must look.
+    /// The folder has an unreadable identity file or other files, which an operator must inspect.
     #[error("{} is not empty: found `{found}`", path.display())]
     NotEmpty {
         /// The folder.
         path: PathBuf,
-        /// Something that is there.
+        /// The name of one existing entry.
         found: String,
     },
     /// The folder belongs to another user.
@@ -129,13 +128,13 @@ pub enum FormatError {
     Io {
         /// The folder.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
-/// Makes the folder at `path` drive `drive` of `cluster`, durably. The folder is made if it is not
-/// there; an empty one, or one whose formatting was interrupted, is taken; any other is refused.
+/// Durably formats the folder at `path` as drive `drive` of `cluster`, creating the folder if
+/// necessary. An existing folder must be empty or left from an interrupted format.
 ///
 /// # Errors
 /// `AlreadyFormatted`, `NotEmpty`, `NotWritable`, `Io`.
@@ -154,7 +153,7 @@ pub fn format_drive(path: &Path, cluster: ClusterId, drive: DriveId) -> Result<(
     format_disk(&RealDisk::new(path), DriveIdentity { cluster, drive })
 }
 
-/// The same for the folder of any disk, which must be there.
+/// Like `format_drive`, but for any `Disk`. Its folder must exist.
 ///
 /// # Errors
 /// `AlreadyFormatted`, `NotEmpty`, `Io`.
@@ -179,8 +178,8 @@ pub fn check_formattable(path: &Path) -> Result<(), FormatError> {
     refuse_unless_empty(&*volume, path)
 }
 
-/// Reads who the drive at `path` is. One that gives no answer is given up after a while (`Io`, with
-/// `TimedOut`).
+/// Reads the identity of the drive at `path`. Fails with `Io` of kind `TimedOut` if the disk does
+/// not respond.
 ///
 /// # Errors
 /// See [`IdentityError`].
@@ -248,7 +247,7 @@ fn refuse_unless_empty(volume: &dyn Volume, path: &Path) -> Result<(), FormatErr
                     Err(_) => not_empty(name),
                 });
             }
-            // Fragments without an identity were somebody's data: never formatted over.
+            // Never format over fragments, even if the identity file is missing.
             FRAGMENTS | SEGMENTS => {
                 if let Some(found) = volume.list(&name).map_err(io)?.first() {
                     return Err(not_empty(format!("{name}/{found}")));
@@ -329,7 +328,8 @@ enum Bad {
 
 fn decode(bytes: &[u8]) -> Result<DriveIdentity, Bad> {
     let text = std::str::from_utf8(bytes).map_err(|_| Bad::Damaged("it is not text"))?;
-    // The checksum comes last in every version, so that a damaged number is never "newer".
+    // The checksum is last in every version and is checked first, so that a damaged version number
+    // is never reported as a newer format.
     let (body, checksum) = text
         .rsplit_once("checksum ")
         .ok_or(Bad::Damaged("it has no checksum"))?;
@@ -400,7 +400,7 @@ mod tests {
         }
     }
 
-    /// What version 1 writes must stay what it is: drives of it are out there.
+    /// The version 1 encoding must not change, because such drives exist in deployed stores.
     #[test]
     fn version_1_is_frozen() {
         let cluster = ClusterId::from_bytes([0xAB; 16]);

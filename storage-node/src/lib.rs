@@ -1,13 +1,13 @@
-//! Fragments on drives: format, store, states, never a bad byte.
+//! Stores fragments durably on local drives and verifies them on every read.
 //!
-//! [`LocalStore`] keeps fragments on the drives of this machine. A fragment that was acknowledged
-//! survives a power cut; a block that is not as it was written is never returned; a bad drive is a
-//! state with a name, never a panic. What a fragment is a part of, nobody here knows.
+//! [`LocalStore`] manages the drives of this machine. An acknowledged fragment survives a power
+//! cut, and a corrupt block is never returned. A drive failure changes the drive's state and never
+//! causes a panic. This crate knows nothing about the objects that fragments belong to.
 //!
-//! The disk is a seam ([`disk`]): everything runs on the operating system's and on a simulated one
-//! that does the worst. [`folders`] says which folders are drives and which may become one. [`memory`]
-//! is a store for other crates' tests, [`conformance`] is what all stores must pass. The formats are
-//! described in `docs/internals/formats.md`.
+//! All I/O goes through the [`disk`] traits, so the same code runs on a real disk and on a
+//! simulated one with fault injection. [`folders`] finds existing drives and validates new ones.
+//! [`memory`] is a store for other crates' tests, and [`conformance`] is the suite that all stores
+//! must pass. The formats are described in `docs/internals/formats.md`.
 
 #[cfg(feature = "testing")]
 pub mod conformance;

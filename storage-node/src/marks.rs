@@ -1,7 +1,8 @@
-//! The marks of the drives of this machine.
+//! Stores the marks of local drives. A mark is a number that the drive and the database both
+//! record, to detect that either was rolled back.
 //!
-//! A mark is the name of an empty file in `fence/`. It advances by a rename, so a crash leaves the old mark or the
-//! new one. If there are several, the highest counter counts.
+//! A mark is the name of an empty file in `fence/`. It advances by a rename, so a crash leaves the
+//! old mark or the new one. If there are several, the one with the highest counter applies.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -20,12 +21,13 @@ use crate::{LocalStore, ShelfFolder, fan_out};
 /// A [`MarkStore`] over local drives.
 pub struct LocalMarks {
     store: Arc<LocalStore>,
-    /// One operation per drive: a disk that hangs then blocks one thread, and no listing meets a change.
+    /// Serializes the operations on each drive, so that a hung disk blocks only one thread and a
+    /// listing never races with a change.
     locks: Mutex<HashMap<DriveId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl LocalMarks {
-    /// The marks of the drives that `store` has, now or later.
+    /// Creates a mark store for the current and future drives of `store`.
     #[must_use]
     pub fn new(store: Arc<LocalStore>) -> Self {
         Self {
@@ -41,7 +43,7 @@ impl LocalMarks {
         Ok((DriveShelf::new(local, ShelfFolder::Fence), lock))
     }
 
-    /// [`Self::on_disk`] for several drives. Those that no other operation is using share a thread.
+    /// Runs [`Self::on_disk`] for several drives. The drives that are not busy share a thread.
     async fn on_disks<T, W>(&self, all: Vec<(DriveId, W)>) -> BTreeMap<DriveId, io::Result<T>>
     where
         T: Send + 'static,
@@ -142,5 +144,5 @@ fn parse(name: &str) -> Option<Mark> {
     })
 }
 
-/// The marks of other drives wait this long for a slow one.
+/// How long an operation on several drives waits for a slow one.
 const DEADLINE: Duration = Duration::from_secs(2);

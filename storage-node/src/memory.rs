@@ -1,8 +1,8 @@
-//! A fragment store in memory, for the tests of other crates: the simplest program with the same
-//! behaviour, with drives that can be made to fail, stall, rot or go away.
+//! An in-memory fragment store for the tests of other crates. Its drives can be made to fail, hang,
+//! corrupt blocks or go offline.
 //!
-//! It passes the conformance suite. It also says what was asked of it: which blocks were read, which
-//! writers are open and which blocks they have not let go of.
+//! It passes the conformance suite. It also records how it was used: which blocks were read, which
+//! writers are open and how many blocks they hold.
 
 mod fault;
 
@@ -25,20 +25,20 @@ use crate::drive::blocks::{check_block, check_range};
 pub use fault::MemoryFault;
 use fault::{Call, Effect};
 
-/// Blocks that a drive was asked for, whether it gave them or not.
+/// A recorded read request, whether it succeeded or not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryRead {
     /// The drive.
     pub drive: DriveId,
-    /// Which fragment of its blob.
+    /// The fragment's index within its blob.
     pub index: FragmentIndex,
     /// The first block.
     pub first: u64,
-    /// How many.
+    /// The number of blocks.
     pub count: u64,
 }
 
-/// Drives in memory. Clones are handles of the same store.
+/// A fragment store with in-memory drives. Clones share the same store.
 #[derive(Clone)]
 pub struct MemoryStore {
     shared: Arc<Shared>,
@@ -56,9 +56,9 @@ struct Shared {
 struct Inner {
     /// In the order in which they were added.
     drives: Vec<MemoryDrive>,
-    /// Drives that can't be reached, though nobody has noticed yet.
+    /// Drives that are unreachable, although their state does not show it.
     away: Vec<DriveId>,
-    /// Who is away from which read on, counted from the change before.
+    /// Scheduled values of `away`, each with the number of reads since the previous change.
     changes: VecDeque<(usize, Vec<DriveId>)>,
     reads: Vec<MemoryRead>,
     /// The zone of the process that reads and writes.
@@ -81,7 +81,7 @@ struct Fragment {
 }
 
 impl MemoryStore {
-    /// A store with these drives, all of them empty.
+    /// Creates a store with these drives, all empty.
     #[must_use]
     pub fn new(drives: Vec<Drive>) -> Self {
         let inner = Inner {
@@ -97,7 +97,8 @@ impl MemoryStore {
         }
     }
 
-    /// A store with `count` online drives of 1 TiB in `zones` zones, one node a zone.
+    /// Creates a store with `count` online drives of 1 TiB in `zones` zones, with one node per
+    /// zone.
     ///
     /// # Panics
     /// If `zones` is 0.
@@ -119,8 +120,8 @@ impl MemoryStore {
         Self::new((0..count).map(drive).collect())
     }
 
-    /// The same store, which panics where its user breaks the contract or asks for a fragment by a
-    /// header that is not its own: among failing drives an error would be taken for one of them.
+    /// Makes the store panic if a caller breaks the contract or reads a fragment with the wrong
+    /// header. In a test with failing drives, an error would be mistaken for a drive failure.
     #[must_use]
     pub fn strict(self) -> Self {
         Self {
@@ -148,12 +149,12 @@ impl MemoryStore {
         });
     }
 
-    /// Sets the room that a drive says it has.
+    /// Sets the free space that a drive reports.
     pub fn set_free_bytes(&self, drive: DriveId, free_bytes: u64) {
         self.with(drive, |drive| drive.drive.free_bytes = free_bytes);
     }
 
-    /// Says in which zone the process is that reads and writes.
+    /// Sets the zone of the process that reads and writes.
     pub fn set_near(&self, zone: &str) {
         self.lock().near = Some(zone.to_owned());
     }
@@ -168,29 +169,31 @@ impl MemoryStore {
         self.lock().drives.push(MemoryDrive::new(drive));
     }
 
-    /// Has a drive do something wrong from now on, beside what it does wrong already.
+    /// Injects a fault into a drive, in addition to its existing faults.
     pub fn fault(&self, drive: DriveId, fault: MemoryFault) {
         self.with(drive, |drive| drive.faults.push(fault));
     }
 
-    /// Takes the faults of all drives back. What is rotten or away stays so.
+    /// Removes the injected faults of all drives. Corrupted blocks and unreachable drives are
+    /// unaffected.
     pub fn heal(&self) {
         for drive in &mut self.lock().drives {
             drive.faults.clear();
         }
     }
 
-    /// From now on these drives, and no others, can't be reached; their states do not show it.
+    /// Makes exactly these drives unreachable, without changing their reported states.
     pub fn away(&self, drives: &[DriveId]) {
         self.lock().away = drives.to_vec();
     }
 
-    /// The same once `reads` more reads were asked for.
+    /// Like `away`, but takes effect after `reads` more reads.
     pub fn away_after(&self, reads: usize, drives: &[DriveId]) {
         self.lock().changes.push_back((reads, drives.to_vec()));
     }
 
-    /// Rots a block: it no longer matches its checksum. `false` if it is not there.
+    /// Corrupts a block, so that it fails its checksum. Returns `false` if the block does not
+    /// exist.
     pub fn corrupt_block(&self, drive: DriveId, id: &FragmentId, block: u64) -> bool {
         self.with(drive, |drive| match drive.fragments.get_mut(id) {
             Some(fragment) if block < fragment.header.blocks() => {
@@ -201,12 +204,12 @@ impl MemoryStore {
         })
     }
 
-    /// Takes a fragment away, as if it had never been written. `false` if it is not there.
+    /// Removes a fragment, as if it had never been written. Returns `false` if it does not exist.
     pub fn lose(&self, drive: DriveId, id: &FragmentId) -> bool {
         self.with(drive, |drive| drive.fragments.remove(id).is_some())
     }
 
-    /// Takes all fragments of a drive away.
+    /// Removes all fragments of a drive.
     pub fn wipe(&self, drive: DriveId) {
         self.with(drive, |drive| drive.fragments.clear());
     }
@@ -217,20 +220,20 @@ impl MemoryStore {
         self.with(drive, |drive| drive.fragments.contains_key(id))
     }
 
-    /// A block as it lies on a drive; `None` if it or its fragment is rotten or not there.
+    /// Returns a stored block, or `None` if it is corrupt or missing.
     #[must_use]
     pub fn block(&self, drive: DriveId, id: &FragmentId, block: u64) -> Option<Bytes> {
         self.with(drive, |drive| drive.fragments.get(id)?.block(block))
     }
 
-    /// How many fragments there are on all drives.
+    /// Returns the number of fragments on all drives.
     #[must_use]
     pub fn fragment_count(&self) -> usize {
         let inner = self.lock();
         inner.drives.iter().map(|it| it.fragments.len()).sum()
     }
 
-    /// Whether these bytes lie in a block of any drive.
+    /// Returns whether any stored block contains these bytes.
     #[must_use]
     pub fn holds(&self, bytes: &[u8]) -> bool {
         let inner = self.lock();
@@ -239,25 +242,25 @@ impl MemoryStore {
         blocks.any(|block| block.windows(bytes.len()).any(|window| window == bytes))
     }
 
-    /// What was read since the last time.
+    /// Returns the reads since the previous call.
     pub fn take_reads(&self) -> Vec<MemoryRead> {
         std::mem::take(&mut self.lock().reads)
     }
 
-    /// Bytes of all blocks that a drive has given.
+    /// Returns the total bytes of the blocks read from a drive.
     #[must_use]
     pub fn bytes_read(&self, drive: DriveId) -> usize {
         self.lock().bytes_read.get(&drive).copied().unwrap_or(0)
     }
 
-    /// Fragments that are being written.
+    /// Returns the number of fragments that are being written.
     #[must_use]
     pub fn open_writers(&self) -> usize {
         let inner = self.lock();
         inner.drives.iter().map(|it| it.pending.len()).sum()
     }
 
-    /// What is being written, and where.
+    /// Returns the fragments that are being written, with their drives.
     #[must_use]
     pub fn writing(&self) -> Vec<(DriveId, FragmentId)> {
         let inner = self.lock();
@@ -269,13 +272,13 @@ impl MemoryStore {
         inner.drives.iter().flat_map(on).collect()
     }
 
-    /// Blocks that drives were given and have not yet taken.
+    /// Returns the number of blocks in `write_block` calls that have not returned.
     #[must_use]
     pub fn held_blocks(&self) -> usize {
         self.shared.held_blocks.load(Ordering::SeqCst)
     }
 
-    /// What a call meets before it is begun: a drive that is away, and what it does wrong.
+    /// Applies a drive's unreachability and injected faults before a call starts.
     async fn reach(&self, id: DriveId, call: Call) -> Result<(), StoreError> {
         let faults = {
             let mut inner = self.lock();
@@ -322,7 +325,7 @@ impl MemoryStore {
         }
     }
 
-    /// Refuses wrong use, or panics over it: see [`Self::strict`].
+    /// Returns the error for a contract violation, or panics in [`Self::strict`] mode.
     fn refuse<T>(&self, error: StoreError) -> Result<T, StoreError> {
         assert!(!self.is_strict, "{error}");
         Err(error)
@@ -334,7 +337,7 @@ impl Inner {
         self.drives.iter_mut().find(|drive| drive.drive.id == id)
     }
 
-    /// Counts a read, before which drives may go or return.
+    /// Records a read and applies any scheduled change of `away`.
     fn count(&mut self, read: MemoryRead) {
         self.reads.push(read);
         match self.changes.front_mut() {
@@ -387,7 +390,7 @@ struct MemoryWriter {
     blocks: Vec<Bytes>,
 }
 
-/// A block that is being written.
+/// A guard that counts a block as being written.
 struct Held<'a>(&'a AtomicUsize);
 
 impl<'a> Held<'a> {
@@ -413,7 +416,7 @@ impl FragmentWriter for MemoryWriter {
         let _held = Held::new(&self.store.shared.held_blocks);
         self.store.reach(self.drive, Call::Write(number)).await?;
         self.store.open(self.drive, online, |_| Ok(()))?;
-        // A copy, as a drive would have: what is held is only what is still being written.
+        // Copy the block as a real drive would, so that the caller's buffer is released.
         self.blocks.push(Bytes::copy_from_slice(&block));
         Ok(())
     }
@@ -562,7 +565,7 @@ impl FragmentStore for MemoryStore {
         inner.drives.iter().map(|it| it.drive.clone()).collect()
     }
 
-    /// A drive that does not respond stands for an offline node.
+    /// An unresponsive drive simulates an offline node.
     fn is_on_offline_node(&self, drive: DriveId) -> bool {
         let is_silent = |it: &Drive| it.id == drive && it.state == DriveState::NotResponding;
         self.drives().iter().any(is_silent)

@@ -1,10 +1,10 @@
-//! A limit on looks at drives that no open store watches: a start reads who each folder is, and what
-//! it has of the metadata, before there is a store.
+//! A timeout for accesses to drives that no open store monitors. At startup, each folder's identity
+//! and metadata journal are read before a store exists.
 //!
-//! A disk that hangs gives no error and holds up whoever asks it. So a look runs on a thread of its
-//! own, and its caller goes on without it when the limit is over. A place that gave no answer in time
-//! is not asked again before it has: it costs one thread for each look that was under way, and its
-//! limit once.
+//! A hung disk blocks its caller without an error. Each access therefore runs on its own thread,
+//! and the caller stops waiting after the timeout. Further accesses to that path fail at once until
+//! the blocked calls return. A hung disk thus costs one thread for each access that was running,
+//! and one timeout.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,27 +16,27 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// How long a look may take: a disk that was asleep needs ten seconds to turn.
+/// The timeout of one access. A sleeping disk needs ten seconds to spin up.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Places that gave no answer in time and still have not, with the number of looks that wait.
+/// The paths with timed-out accesses that are still blocked, and the number of those accesses.
 static SILENT: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
 fn silent() -> MutexGuard<'static, BTreeMap<String, usize>> {
     SILENT.lock()
 }
 
-/// Whether a look at `place` is overdue.
+/// Returns whether an access to `place` has timed out and is still blocked.
 #[must_use]
 pub(crate) fn is_silent(place: &str) -> bool {
     silent().contains_key(place)
 }
 
-/// Runs `look`, which asks the disk at `place` for something, and gives what it gives.
+/// Runs `look`, which accesses the disk at `place`, with a timeout and returns its result.
 ///
 /// # Errors
-/// `TimedOut` if the disk gives no answer; it may still do what it was asked for. Else what the
-/// operating system says of the thread.
+/// `TimedOut` if the disk does not respond, although the access may still complete later. Another
+/// error if the thread can't be started or panics.
 pub(crate) fn within_limit<T: Send + 'static>(
     place: &str,
     look: impl FnOnce() -> T + Send + 'static,
@@ -59,12 +59,13 @@ fn within<T: Send + 'static>(
     let thread = std::thread::Builder::new().name("look-at-drive".to_owned());
     thread.spawn(move || {
         let found = catch_unwind(AssertUnwindSafe(look));
-        // Under the lock, so that the answer comes either in time or after the place was noted.
+        // Hold the lock, so that the result is either delivered in time or arrives after the
+        // timeout was recorded.
         let mut silent = silent();
         if given_up.load(Ordering::SeqCst) {
             answered(&mut silent, &asked);
         }
-        // A panic was shown when it happened. Nobody may want the answer any more.
+        // A panic was already logged, and the caller may have stopped waiting.
         let _ = found.map(|found| done.send(found));
     })?;
     match answer.recv_timeout(limit) {

@@ -1,13 +1,14 @@
-//! Reads every block of every fragment of a drive, over and over, each within a stated period.
+//! The scrub repeatedly reads every block of a drive and verifies its checksum, once per configured
+//! period.
 //!
-//! A [`Scrub`] walks one drive in the order of the fragments' ids (which is the order of their age).
-//! Its pace follows from what is left and the time that is left, so that a cycle takes
-//! [`CYCLE_SHARE`] of the period and the rest is there for a drive that was away. It never works for
-//! more than its share of the time (a quarter unless told otherwise), reads a megabyte at most at
-//! once, and waits in the same line as every reader. Where it is stands in a small file on the drive (`cursor`).
+//! A [`Scrub`] walks one drive in fragment id order, which is the order of age. Its rate follows
+//! from the remaining bytes and time, so that a cycle takes [`CYCLE_SHARE`] of the period. The rest
+//! of the period is slack for a drive that was offline. The scrub works for at most its share of
+//! the time (a quarter by default), reads at most a megabyte at once, and queues with all other
+//! readers. Its position is saved in a small file on the drive (see `cursor`).
 //!
-//! What is bad is told to a [`ScrubReport`], and told again until it is taken. The saved position never
-//! passes a fragment whose damage is not recorded durably.
+//! Damage is reported to a [`ScrubReport`], with retries until it is accepted. The saved position
+//! never passes a fragment whose damage is not recorded durably.
 
 pub(crate) mod cursor;
 
@@ -30,25 +31,25 @@ use cursor::{Cursor, MAX_MARKS, Mark, Pass, Stored};
 /// What is wrong with a fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Finding {
-    /// It was listed, and is not there.
+    /// The fragment is in the index but does not exist.
     Missing,
-    /// Its header or a block is not as it was written, or can't be read.
+    /// Its header or a block is corrupt or unreadable.
     Corrupt,
 }
 
-/// A finding could not be noted: it is told again later.
+/// A finding could not be recorded. The scrub reports it again later.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("can't record a damaged fragment: {0}")]
 pub struct NotTaken(pub String);
 
-/// Notes what a scrub found.
+/// Records the findings of a scrub.
 #[async_trait]
 pub trait ScrubReport: Send + Sync {
-    /// Notes a bad fragment. The same one may be told again, and one that was removed meanwhile
-    /// may be told as missing.
+    /// Records a bad fragment. A fragment may be reported more than once, and one that was deleted
+    /// concurrently may be reported as missing.
     ///
     /// # Errors
-    /// [`NotTaken`] if it has to be told again.
+    /// [`NotTaken`] if the finding must be reported again.
     async fn bad(
         &self,
         drive: DriveId,
@@ -65,19 +66,20 @@ pub trait ScrubReport: Send + Sync {
     }
 }
 
-/// How far a drive's scrub is.
+/// The progress of a drive's scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubProgress {
-    /// Whole cycles that were done.
+    /// Number of completed cycles.
     pub cycles: u64,
-    /// Fragments of the drive that this cycle has verified.
+    /// Number of fragments that this cycle has verified.
     pub verified: u64,
-    /// Fragments that the drive has.
+    /// Number of fragments on the drive.
     pub fragments: u64,
     /// Fragments that this cycle found missing or corrupt.
     pub bad: u64,
-    /// Every fragment that is on the drive was verified or written since. 0: not known yet.
+    /// The time since which every fragment on the drive has been verified or written, or 0 if
+    /// unknown.
     pub verified_since_ms: u64,
     /// Whether this cycle is done and the next is not due.
     pub is_resting: bool,
@@ -90,7 +92,7 @@ pub enum ScrubStep {
     More,
     /// The cycle is done; the next is not due.
     Done,
-    /// The drive is away: it goes on where it was when the drive is back.
+    /// The drive is unavailable. The scrub resumes at the same position when it returns.
     Away,
 }
 
@@ -100,7 +102,7 @@ pub struct Scrub {
     clock: Arc<dyn Clock>,
     known: Option<Known>,
     page: VecDeque<FragmentId>,
-    /// The last that was taken off a page.
+    /// The last fragment taken from a page.
     listed: Option<FragmentId>,
     /// The fragment that is being read, and its next block.
     reading: Option<(FragmentId, u64)>,
@@ -108,12 +110,12 @@ pub struct Scrub {
     saved: Instant,
     due: Instant,
     is_away: bool,
-    /// Whether this cycle is limited only by the share of the time, because an operator waits for it.
+    /// Whether an operator requested this cycle. If so, only the time share limits its rate.
     is_urgent: bool,
     share_percent: u8,
 }
 
-/// Where the scrub is, once it was read from the drive.
+/// The scrub's position, once it has been loaded from the drive.
 struct Known {
     cursor: Cursor,
     stored: Stored,
@@ -137,11 +139,12 @@ impl Scrub {
         }
     }
 
-    /// A drive that is scrubbed for a quarter of its time serves others about as before.
+    /// The default share of the time. At a quarter, the scrub hardly slows other users of the
+    /// drive.
     pub const USUAL_SHARE_PERCENT: u8 = 25;
 
-    /// Has it work this share of the time at most, 1 to 100 percent. A share that is too small for
-    /// the period makes the cycles longer than that.
+    /// Limits the scrub to this share of the time, from 1 to 100 percent. If the share is too
+    /// small, cycles take longer than the period.
     pub fn set_share(&mut self, percent: u8) {
         self.share_percent = percent.clamp(1, 100);
     }
@@ -152,13 +155,13 @@ impl Scrub {
         self.drive.id()
     }
 
-    /// Where the drive is, for people.
+    /// Returns the drive's path, for display.
     #[must_use]
     pub fn place(&self) -> String {
         self.drive.place()
     }
 
-    /// How far it is.
+    /// Returns the scrub's progress.
     #[must_use]
     pub fn progress(&self) -> ScrubProgress {
         self.drive.scrub_progress()
@@ -176,17 +179,18 @@ impl Scrub {
         self.due.saturating_duration_since(Instant::now())
     }
 
-    /// Reads one piece of one fragment. Cancelled half-way it loses nothing but that piece.
+    /// Verifies one piece of one fragment. Cancellation loses only the work on that piece.
     ///
     /// # Errors
-    /// [`NotTaken`]; the same piece is read again by the next step.
+    /// [`NotTaken`]. The next step reads the same piece again.
     #[boxed]
     pub async fn step(&mut self, report: &dyn ScrubReport) -> Result<ScrubStep, NotTaken> {
         let began = Instant::now();
         match self.try_step(report).await {
             Ok(Moved::Done) => {
                 self.is_away = false;
-                // At a multiple of the period, so that one timer wakes the resting scrubs of all drives.
+                // Wake at a multiple of the interval, so that one timer serves the idle scrubs of
+                // all drives.
                 let past_ms = self.clock.now_ms() % LOOK_AGAIN.as_millis() as u64;
                 self.due = Instant::now() + LOOK_AGAIN - Duration::from_millis(past_ms);
                 Ok(ScrubStep::Done)
@@ -288,7 +292,7 @@ impl Scrub {
         Ok(())
     }
 
-    /// How long a cycle shall take.
+    /// Returns the target duration of a cycle.
     fn cycle_ms(&self) -> u64 {
         let (share, of) = CYCLE_SHARE;
         (self.drive.scrub_period_ms() / of * share).max(1)
@@ -297,14 +301,14 @@ impl Scrub {
     fn is_resting(&self, now_ms: u64) -> bool {
         self.known.as_ref().is_some_and(|known| {
             let age_ms = now_ms.saturating_sub(known.cursor.now.began_ms);
-            // A clock that was put back must not stop it for longer than a cycle.
+            // A clock that was set back must not pause the scrub for longer than a cycle.
             let is_ahead = known.cursor.now.began_ms > now_ms.saturating_add(self.cycle_ms());
             known.cursor.is_done && age_ms < self.cycle_ms() && !is_ahead
         })
     }
 
-    /// Begins the requested cycle. A cycle that is well under way is finished first: otherwise regular requests would
-    /// keep the scrub from ever reaching the newest fragments.
+    /// Starts the requested cycle. A cycle that did not just begin is finished first, because
+    /// regular requests would otherwise keep the scrub from reaching the newest fragments.
     fn follow_request(&mut self, now_ms: u64) {
         self.is_urgent = true;
         if let Some(Known { cursor, .. }) = &self.known
@@ -334,7 +338,7 @@ impl Scrub {
         }
     }
 
-    /// The fragment to go on with and its next block.
+    /// Returns the fragment and block to verify next.
     async fn next_fragment(&mut self) -> Result<Option<(FragmentId, u64)>, StoreError> {
         if let Some(reading) = self.reading.clone() {
             return Ok(Some(reading));
@@ -342,8 +346,9 @@ impl Scrub {
         let Some(Known { cursor, .. }) = &self.known else {
             return Ok(None);
         };
-        // What was written since the cycle began is the next one's: else a drive that is written
-        // as fast as it is scrubbed would never be through. A time to come says nothing.
+        // Leave fragments written during this cycle to the next one. Otherwise a drive that is
+        // written as fast as it is scrubbed would never finish. Timestamps in the future do not
+        // count as new.
         let is_new = cursor.now.began_ms + 1..=self.clock.now_ms();
         let mut after = self.listed.take().or_else(|| cursor.after.clone());
         loop {
@@ -356,7 +361,7 @@ impl Scrub {
                 {
                     continue;
                 }
-                // Kept until it is done with: a step that fails comes back to it.
+                // Keep the fragment until it is verified, so that a failed step retries it.
                 self.reading = Some((fragment.clone(), 0));
                 self.listed = after;
                 return Ok(Some((fragment, 0)));
@@ -413,7 +418,8 @@ impl Scrub {
         Ok(())
     }
 
-    /// A drive that takes no writes is scrubbed all the same, and from the start after a restart.
+    /// Saves the position. A read-only drive is still scrubbed, but its progress is lost at a
+    /// restart.
     async fn save(&mut self) {
         self.saved = Instant::now();
         let Some(known) = &mut self.known else {
@@ -449,7 +455,7 @@ impl Scrub {
         });
     }
 
-    /// How long reading so many bytes should take, to be done in time and not much sooner.
+    /// Returns how long reading `bytes` should take for the cycle to finish on schedule.
     fn pace(&self, bytes: u64) -> Duration {
         let Some(Known { cursor, .. }) = self.known.as_ref().filter(|_| !self.is_urgent) else {
             return Duration::ZERO;
@@ -500,8 +506,8 @@ impl From<NotTaken> for Stop {
     }
 }
 
-/// Remembers about [`MAX_MARKS`] points of a cycle, evenly: when there are too many, every other
-/// is forgotten.
+/// Records up to about [`MAX_MARKS`] evenly spaced points of a cycle. When there are too many,
+/// every second one is dropped.
 fn mark(marks: &mut Vec<Mark>, at_ms: u64, up_to: &FragmentId, verified: u64, total: u64) {
     let every = (total / (MAX_MARKS as u64 / 2)).max(1);
     if !verified.is_multiple_of(every) {
@@ -520,8 +526,8 @@ fn mark(marks: &mut Vec<Mark>, at_ms: u64, up_to: &FragmentId, verified: u64, to
     });
 }
 
-/// Since when every fragment was verified or written: what the cycle comes to next is what was not
-/// for the longest time.
+/// Returns the time since which every fragment has been verified or written. The `next` fragment of
+/// the cycle is the one that has gone unverified longest.
 fn verified_since(cursor: &Cursor, next: Option<&FragmentId>, now_ms: u64) -> u64 {
     if cursor.is_done {
         return cursor.now.began_ms;
@@ -529,7 +535,7 @@ fn verified_since(cursor: &Cursor, next: Option<&FragmentId>, now_ms: u64) -> u6
     let Some(next) = next else {
         return cursor.now.began_ms;
     };
-    // A fragment can't be older than its blob; ids rise with time.
+    // A fragment can't be older than its blob, and ids increase with time.
     let made_ms = next.blob.made_ms().unwrap_or(0);
     let before_ms = cursor.before.as_ref().map_or(0, |before| {
         before
@@ -545,27 +551,27 @@ fn verified_since(cursor: &Cursor, next: Option<&FragmentId>, now_ms: u64) -> u6
         .clamp(1, now_ms.max(1))
 }
 
-/// A cycle is planned to take so much (three parts of four) of the period.
+/// The fraction of the period that a cycle is planned to take.
 const CYCLE_SHARE: (u64, u64) = (3, 4);
-/// Slower than this it never reads (while there is something to read): a drive that holds little
-/// is done with soon.
+/// The minimum scrub rate, so that a nearly empty drive finishes soon.
 const LEAST_BYTES_PER_SECOND: u64 = 1 << 20;
-/// The length of fragments before the first was read.
+/// The assumed mean fragment length until one has been read.
 const UNKNOWN_FRAGMENT_BYTES: u64 = 1 << 20;
-/// A request restarts a cycle that is younger than this. Each worker of a cluster passes the same request on.
+/// A request restarts a cycle that is younger than this. Each worker of a cluster forwards the same
+/// request.
 const RESTART_WITHIN_MS: u64 = 60_000;
 /// Ids that are listed at once.
 const PAGE: usize = 500;
-/// How often its place is noted: so much is read again after a crash.
+/// How often the position is saved. At most this much work is repeated after a crash.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
-/// How soon it looks whether the drive is back, or the next cycle due.
+/// The interval for checking whether the drive has returned or the next cycle is due.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A fragment of a blob that was made at `made_ms`.
+    /// Returns a fragment of a blob that was created at `made_ms`.
     fn fragment(made_ms: u64) -> FragmentId {
         let mut bytes = [0; 16];
         bytes[..6].copy_from_slice(&made_ms.to_be_bytes()[2..]);
@@ -625,7 +631,7 @@ mod tests {
     fn marks_stay_few_and_in_order() {
         for total in [1, 10, 1000, 100_000] {
             let mut marks = Vec::new();
-            // A drive that fills while it is scrubbed has far more than was planned for.
+            // A drive that fills during the scrub has far more fragments than planned.
             for verified in 1..=5 * total {
                 mark(&mut marks, verified, &fragment(verified), verified, total);
             }

@@ -1,12 +1,14 @@
-//! A few files on a drive that are kept for others, in a folder for each purpose.
+//! A file store on each drive for other components, such as the metadata journal, with one folder
+//! per purpose.
 //!
-//! What is in them, nobody here knows. They come to be like every file on a drive (staged, synced,
-//! renamed, folder synced) and may then be added to; failures have the consequences that they have
-//! for fragments. They may use the reserve of a full drive: without them nothing could be removed.
+//! The contents are opaque to this crate. The files are created like all files on a drive (staged,
+//! synced, renamed, folder synced) and may then be appended to. Failures affect the drive's state
+//! as they do for fragments. The files may use a full drive's reserve, because nothing could be
+//! deleted without them.
 //!
-//! A [`DriveShelf`] belongs to a drive of an open store. [`ReadShelf`] reads the folder of a drive that
-//! nobody has open, before there is a store. Both read with a limit (`limited`): a disk that hangs
-//! gives an error.
+//! A [`DriveShelf`] belongs to a drive of an open store. [`ReadShelf`] reads a drive that is not
+//! open, before a store exists. Both read with a timeout (see `limited`), so a hung disk causes an
+//! error.
 
 mod files;
 mod limited;
@@ -28,14 +30,14 @@ use crate::zero_fill::ZeroFill;
 pub use files::ShelfFiles;
 use limited::{LimitedRead, ask};
 
-/// What files are kept for.
+/// The folders of a drive's file store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShelfFolder {
     /// `metadata/`: the metadata's journal.
     Metadata,
-    /// `backups/`: where the bytes of backups are.
+    /// `backups/`: the manifests that locate metadata backups.
     Backups,
-    /// `fence/`: under which lease the drive of a storage node was written to last.
+    /// `fence/`: the drive's mark, and the lease under which a storage node last wrote to it.
     Fence,
     /// `journal/`: the journal of a PostgreSQL database.
     Journal,
@@ -66,7 +68,7 @@ pub struct ReadShelf {
     folder: ShelfFolder,
 }
 
-/// An open file, read without a limit.
+/// An open file that is read without a timeout.
 struct OpenFile {
     file: Arc<dyn DiskFile>,
     whose: Option<Arc<Core>>,
@@ -85,7 +87,7 @@ struct NewFile {
 enum State {
     Staged(Staged),
     Published(Arc<dyn DiskFile>, ZeroFill),
-    /// A write or a sync failed: nobody knows what is in it.
+    /// A write or sync failed, so the contents are unknown.
     Broken,
 }
 
@@ -94,13 +96,13 @@ impl DriveShelf {
         Self { drive, folder }
     }
 
-    /// [`Shelf::list`] for a caller with a time limit of its own, which saves a thread.
+    /// Like [`Shelf::list`], but for a caller with its own timeout, which saves a thread.
     pub(crate) fn list_without_limit(&self) -> io::Result<Vec<String>> {
         let core = self.drive.core_to_read().map_err(unavailable)?;
         list(&*core.tree().volume, self.folder).map_err(|failure| core.fail_io(failure))
     }
 
-    /// Durably gives a file a name that no other has.
+    /// Durably renames a file. Fails if the new name exists.
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let core = self.drive.core_to_keep().map_err(unavailable)?;
         let (from, to) = (path(self.folder, from)?, path(self.folder, to)?);
@@ -118,7 +120,7 @@ impl Shelf for DriveShelf {
         self.drive.id()
     }
 
-    /// A drive that is only full takes them.
+    /// A full drive still accepts these files.
     fn is_writable(&self) -> bool {
         self.drive.core_to_keep().is_ok()
     }
@@ -172,7 +174,7 @@ impl Shelf for DriveShelf {
 }
 
 impl ReadShelf {
-    /// Looks at the drive in the folder at `path`, but not for ever: see [`read_identity`].
+    /// Opens the drive at `path` for reading, with the same timeout as [`read_identity`].
     ///
     /// # Errors
     /// See [`IdentityError`].
@@ -185,7 +187,7 @@ impl ReadShelf {
             .unwrap_or_else(|source| Err(IdentityError::Io { place, source }))
     }
 
-    /// The same on any disk.
+    /// Like `at`, but for any `Disk` and without a timeout.
     ///
     /// # Errors
     /// See [`IdentityError`].
@@ -201,17 +203,17 @@ impl ReadShelf {
         })
     }
 
-    /// Whose it is.
+    /// Returns the drive's identity.
     #[must_use]
     pub const fn identity(&self) -> DriveIdentity {
         self.identity
     }
 
-    /// The shelves of all drives in the folders of `folder`, and the folders that gave no answer. What
-    /// can't say which drive it is has none.
+    /// Opens each drive in the subfolders of `folder`. Also returns the subfolders that did not
+    /// respond. Skips those without a readable identity.
     ///
     /// # Errors
-    /// `folder` can't be listed; if it is not there, there are no drives.
+    /// If `folder` can't be listed. A missing folder has no drives and is not an error.
     pub fn below(folder: &Path, kept: ShelfFolder) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
@@ -221,7 +223,7 @@ impl ReadShelf {
         let paths = entries
             .map(|entry| Ok(entry?.path()))
             .collect::<io::Result<Vec<PathBuf>>>()?;
-        // All at once: several that hang are waited for once.
+        // Open all drives in parallel, so that several hung disks cost only one timeout.
         let looked = std::thread::scope(|scope| {
             let looks: Vec<_> = paths
                 .iter()
@@ -355,7 +357,8 @@ impl ShelfFile for NewFile {
 }
 
 impl NewFile {
-    /// One step on a drive that is in its place; a step that fails is the last.
+    /// Runs one operation after checking that the drive is still at its path. A failure makes the
+    /// file unusable.
     fn step(
         &mut self,
         core: &Core,
@@ -371,8 +374,8 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        // Closing a file may hang with the disk, and so may removing one that was not published: not
-        // on a thread that serves others.
+        // Closing a file or removing an unpublished one may hang with the disk, so keep it off the
+        // async worker threads.
         let state = std::mem::replace(&mut self.state, State::Broken);
         let may_hang = match state {
             State::Staged(_) => self.core.is_waited_for(),
@@ -392,7 +395,7 @@ fn list(volume: &dyn Volume, folder: ShelfFolder) -> Result<Vec<String>, Failure
     }
 }
 
-/// Where the file `name` is: no name leads out of the folder.
+/// Returns the path of the file `name`. Rejects names that could escape the folder.
 fn path(folder: ShelfFolder, name: &str) -> io::Result<String> {
     if name.is_empty() || name.starts_with('.') || name.contains(['/', '\0']) {
         return Err(io::Error::new(
@@ -411,7 +414,7 @@ fn broken(path: &str) -> Failure {
     }
 }
 
-/// Nothing is written to a drive that nobody has opened.
+/// Returns the error for a write to a drive that is not open.
 fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "the drive is open read-only")
 }
@@ -424,7 +427,7 @@ fn unavailable(error: StoreError) -> io::Error {
     io::Error::other(error)
 }
 
-/// What shelves need of a drive that is open.
+/// Helpers that give the file store `io::Error` results.
 impl Core {
     fn fail_io(&self, failure: Failure) -> io::Error {
         self.note_failure(&failure);

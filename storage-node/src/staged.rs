@@ -1,7 +1,9 @@
-//! The one way in which a file comes to be on a drive: staged, synced, renamed, its folder synced.
+//! Creates files atomically: each file on a drive is staged, synced and renamed, and then its
+//! folder is synced.
 //!
-//! [`Staged::publish`] does all of it and consumes the file, so that no step can be left out; a
-//! file that is not published is removed. What a crash leaves in `staging/` is swept at open.
+//! [`Staged::publish`] performs these steps and consumes the file, so that none can be skipped. An
+//! unpublished file is removed on drop. Files that a crash leaves in `staging/` are removed when
+//! the drive is opened.
 
 use std::collections::HashSet;
 use std::io;
@@ -18,10 +20,10 @@ use crate::disk::{Cache, DiskFile, Volume};
 use crate::drive::is_the_disks_fault;
 use crate::failure::{Context, Failure, Op};
 
-/// Where files are written before they have a name.
+/// The folder in which files are written before they are published.
 pub const STAGING: &str = "staging";
 
-/// A drive's folder and what is known of it.
+/// A drive's directory tree, and the set of folders known to be durable.
 pub(crate) struct Tree {
     pub(crate) volume: Arc<dyn Volume>,
     pub(crate) counters: Arc<Counters>,
@@ -31,9 +33,10 @@ pub(crate) struct Tree {
 /// Why a file was not published.
 #[derive(Debug)]
 pub(crate) enum PublishError {
-    /// There is a file of that name.
+    /// The target name already exists.
     Exists,
-    /// The disk failed; before the rename the file was removed, after it, it may or may not stay.
+    /// The disk failed. Before the rename, the file is removed. After it, the file may or may not
+    /// remain.
     Failed(Failure),
 }
 
@@ -44,7 +47,7 @@ impl From<Failure> for PublishError {
 }
 
 impl PublishError {
-    /// For a `name` that no other file should have.
+    /// Converts the error to a `Failure`, for a `name` that should have been unused.
     pub(crate) fn into_failure(self, name: &str) -> Failure {
         match self {
             Self::Failed(failure) => failure,
@@ -66,19 +69,20 @@ impl Tree {
         }
     }
 
-    /// A folder's names; a folder that is not there (and could not be made) is empty.
+    /// Lists a folder. A missing folder counts as empty, because a read-only drive may lack it.
     pub(crate) fn list(&self, folder: &str) -> Result<Vec<String>, Failure> {
         match self.volume.list(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            // A file among the folders is nothing of ours.
+            // Ignore a foreign file where a folder is expected.
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(Vec::new()),
             other => other.during(Op::List, folder),
         }
     }
 
-    /// Makes sure that `folder` (one level below a durable one) is there, and durably so.
+    /// Durably creates `folder` if necessary. Its parent must be durable.
     pub(crate) fn ensure_folder(&self, folder: &str) -> Result<(), Failure> {
-        // Held over the sync: a second caller must not take the folder for durable before it is.
+        // Hold the lock during the sync, so that a second caller does not treat the folder as
+        // durable too early.
         let mut durable = self.durable_folders.lock();
         if folder.is_empty() || durable.contains(folder) {
             return Ok(());
@@ -154,7 +158,7 @@ impl Tree {
     }
 }
 
-/// A file that has no name yet.
+/// A file in the staging folder that is not published yet.
 pub(crate) struct Staged {
     tree: Arc<Tree>,
     file: Arc<dyn DiskFile>,
@@ -163,10 +167,10 @@ pub(crate) struct Staged {
 }
 
 impl Staged {
-    /// Begins a file; `hint` is a part of its temporary name, for people.
+    /// Creates a staged file. `hint` is a descriptive part of its temporary name.
     pub(crate) fn create(tree: &Arc<Tree>, hint: &str) -> Result<Self, Failure> {
-        // Counted over the whole process: a writer from before the drive was opened anew must not
-        // remove a file that was begun since.
+        // The counter is process-wide, so that a writer from before the drive was reopened cannot
+        // remove a newer file of the same name.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = format!("{STAGING}/{hint}.{number}");
@@ -213,12 +217,12 @@ impl Staged {
         self.file.write_back(range);
     }
 
-    /// Makes durable what was written so far.
+    /// Makes the bytes written so far durable.
     pub(crate) fn sync(&self) -> Result<(), Failure> {
         self.tree.sync_file(&*self.file, &self.path)
     }
 
-    /// Makes the file durable under `folder`/`name`, which nothing had before.
+    /// Makes the file durable as `folder`/`name`, which must not exist.
     pub(crate) fn publish(
         mut self,
         folder: &str,
@@ -245,7 +249,8 @@ impl Staged {
         self.published = true;
         if let Err(failure) = self.tree.sync_folder(folder) {
             if !is_the_disks_fault(&failure) {
-                // The disk was asked for nothing: the file must not keep its name from the next try.
+                // The sync never reached the disk. Remove the file, so that a retry can use its
+                // name.
                 let _ = self.tree.volume.unlink(&target);
             }
             return Err(failure.into());
@@ -253,7 +258,7 @@ impl Staged {
         Ok(Arc::clone(&self.file))
     }
 
-    /// What a rename over two file systems comes down to: for [`Mutant::RenameAcross`] alone.
+    /// Copies and unlinks, like a move across file systems. Only for [`Mutant::RenameAcross`].
     fn copy_to(&self, target: &str) -> io::Result<()> {
         let mut bytes = vec![0; usize::try_from(self.file.len_bytes()?).unwrap_or(usize::MAX)];
         let len = self.file.read_at(&mut bytes, 0)?;
@@ -267,7 +272,7 @@ impl Staged {
 impl Drop for Staged {
     fn drop(&mut self) {
         if !self.published {
-            // If it fails, the file is swept when the drive is opened next.
+            // If this fails, the file is removed when the drive is next opened.
             let _ = self.tree.volume.unlink(&self.path);
         }
     }

@@ -27,50 +27,52 @@ use crate::format::segment;
 use crate::scrub::{Scrub, ScrubProgress};
 use crate::shelf::{DriveShelf, ShelfFolder};
 
-/// How often time is counted.
+/// How often the clock of the disk timeouts advances.
 const PASS_EVERY: Duration = Duration::from_secs(1);
-/// What a process or machine that stood still counts of it: it was not the disks that took so long.
+/// The maximum advance per tick, so that a pause of the process or machine is not blamed on the
+/// disks.
 const LONGEST_PASS: Duration = Duration::from_secs(2);
-/// How long a refresh waits for one drive; one that hangs goes on by itself.
+/// How long a refresh waits for one drive. The refresh of a hung drive continues in the background.
 const REFRESH_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A drive of this machine and where it is.
+/// The id and location of a local drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DriveConfig {
-    /// Who it must be.
+    /// The id that its identity file must have.
     pub id: DriveId,
     /// Its folder.
     pub path: PathBuf,
-    /// The region, zone and node that it is in.
+    /// The drive's region.
     pub region: Region,
-    /// See `region`.
+    /// The drive's zone.
     pub zone: String,
-    /// See `region`.
+    /// The drive's node.
     pub node: String,
 }
 
-/// How drives are kept.
+/// The settings of a local store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StoreConfig {
     /// The name of the machine that has the drives.
     pub node: String,
-    /// The name of what fails as one with it: a rack, a room, a data centre.
+    /// The machine's failure domain, such as a rack, a room or a data centre.
     pub zone: String,
-    /// The region that the drives are in; that of the store if none is named.
+    /// The region of the drives. Defaults to the store's region.
     pub region: Option<Region>,
-    /// Bytes of each file system that writes leave free: removals and compaction need some room,
-    /// and file systems that are full to the brim are slow.
+    /// Bytes that writes leave free on each file system. Deletes and compaction need some space,
+    /// and completely full file systems are slow.
     pub reserve_bytes: u64,
-    /// Bytes after which a segment is sealed and the next one begun.
+    /// The size in bytes at which a segment is sealed and a new one started.
     pub segment_bytes: u64,
-    /// Fragments of up to this length are packed into segments, which saves a file and its syncs. Above the default,
-    /// segments are of version 2, which release 0.4.0 does not open.
+    /// Fragments of up to this length are packed into segments, which saves a file and its syncs. A
+    /// value above the default needs segment version 2, which release 0.4.0 cannot open.
     pub packed_bytes: u64,
-    /// Within so many seconds every block of every fragment is read and compared with its checksum.
+    /// The period within which the scrub verifies the checksum of every block.
     pub scrub_period_seconds: u64,
-    /// Whether large fragments are written, and read by this process's background work, past the page cache.
+    /// Whether to bypass the page cache for writes of large fragments and for this process's
+    /// background reads.
     pub direct_io: bool,
     /// How many changes a drive's index collects in memory before they are written to the drive. Only tests change it.
     #[serde(skip)]
@@ -78,13 +80,15 @@ pub struct StoreConfig {
 }
 
 impl StoreConfig {
-    /// The name of a node, and of a zone, that was given no other.
+    /// The default name of a node and of a zone.
     pub const LOCAL: &str = "local";
-    /// The least and most.
+    /// The minimum and maximum of `packed_bytes`.
     pub const PACKED_BYTES: (u64, u64) = (segment::SHORT_UP_TO, segment::LONG_UP_TO);
-    /// 14 days: at a thousandth of the data rotting in a year a longer period begins to cost nines.
+    /// 14 days. If 0.1% of the data is corrupted per year, a longer period starts to reduce
+    /// durability.
     pub const DEFAULT_SCRUB_PERIOD_SECONDS: u64 = 14 * 24 * 3600;
-    /// The least and most: below a second nothing else would be done, above a year nothing at all.
+    /// The minimum and maximum scrub period. A shorter one would monopolize the drive, and a longer
+    /// one would be useless.
     pub const SCRUB_PERIOD_SECONDS: (u64, u64) = (1, 366 * 24 * 3600);
 }
 
@@ -104,56 +108,57 @@ impl Default for StoreConfig {
     }
 }
 
-/// Why a store can't be opened. (A bad drive is no reason: it is a state.)
+/// Why a store can't be opened. A bad drive is not an error, and shows in the drive's state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// Two of the configured drives have one id.
+    /// Two configured drives have the same id.
     #[error("drive {0} is configured twice")]
     Twice(DriveId),
-    /// The configuration can't be.
+    /// `segment_bytes` is out of range.
     #[error("segment_bytes must be {min} to {max}, not {found}")]
     SegmentBytes {
-        /// The least allowed.
+        /// The minimum.
         min: u64,
-        /// The most allowed.
+        /// The maximum.
         max: u64,
-        /// What was asked for.
+        /// The configured value.
         found: u64,
     },
-    /// See `SegmentBytes`.
+    /// `packed_bytes` is out of range.
     #[error("packed_bytes must be {min} to {max}, not {0}", min = StoreConfig::PACKED_BYTES.0, max = StoreConfig::PACKED_BYTES.1)]
     PackedBytes(u64),
-    /// See `SegmentBytes`.
+    /// `scrub_period_seconds` is out of range.
     #[error("scrub_period_seconds must be {min} to {max}, not {found}")]
     ScrubPeriod {
-        /// The least allowed.
+        /// The minimum.
         min: u64,
-        /// The most allowed.
+        /// The maximum.
         max: u64,
-        /// What was asked for.
+        /// The configured value.
         found: u64,
     },
 }
 
-/// Why a drive was not taken into an open store.
+/// Why a drive was not added to an open store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddError {
-    /// It is one of the store's already.
+    /// The drive already belongs to the store.
     #[error("drive {0} already belongs to this store")]
     Twice(DriveId),
-    /// It can't be used now.
+    /// The drive is not online.
     #[error("drive {drive} is {state}: {reason}")]
     Unusable {
         /// The drive.
         drive: DriveId,
         /// Its state.
         state: DriveState,
-        /// Why.
+        /// The reason for that state.
         reason: String,
     },
 }
 
-/// The least and most bytes of a segment: room for one record; offsets and lengths of 32 bits.
+/// The minimum and maximum segment size. A segment must fit one record, and offsets and lengths
+/// have 32 bits.
 const SEGMENT_BYTES: (u64, u64) = (4096, 1 << 30);
 
 /// The drives of this machine.
@@ -169,10 +174,10 @@ pub struct LocalStore {
 }
 
 impl LocalStore {
-    /// Opens the drives, each in its state, all at once.
+    /// Opens all drives in parallel.
     ///
     /// # Errors
-    /// See [`OpenError`]; never because of what a drive is like.
+    /// See [`OpenError`]. A missing or faulty drive never causes an error.
     #[boxed]
     pub async fn open(
         cluster: ClusterId,
@@ -186,7 +191,7 @@ impl LocalStore {
         Self::open_on(cluster, drives.into_iter().map(on_disk).collect(), config).await
     }
 
-    /// The same on any disks.
+    /// Like `open`, but on the given `Disk` implementations.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -202,7 +207,7 @@ impl LocalStore {
         })
     }
 
-    /// The store before any drive was looked at.
+    /// Validates the settings and builds the store without opening any drive.
     fn unopened(
         cluster: ClusterId,
         disks: Vec<(DriveConfig, Arc<dyn Disk>)>,
@@ -264,8 +269,8 @@ impl LocalStore {
         ))
     }
 
-    /// Looks at each drive: notices one that vanished or was swapped, opens one that is back,
-    /// measures the room. To be called every second or so.
+    /// Detects drives that disappeared or were swapped, reopens those that returned, and measures
+    /// free space. Call it about once a second.
     #[boxed]
     pub async fn refresh(&self) {
         let job = |drive: Arc<LocalDrive>| move || drive.refresh();
@@ -273,16 +278,16 @@ impl LocalStore {
         crate::fan_out::run(jobs, REFRESH_PATIENCE).await;
     }
 
-    /// Counts `time` as passed: a drive whose disk leaves a call without an answer for half a minute
-    /// of it, or longer by what it has to write, is [`DriveState::NotResponding`] until it answers.
-    /// To be called every second or so, by one caller.
+    /// Advances the clock of the disk timeouts by `time`. A drive is [`DriveState::NotResponding`]
+    /// while a disk call is older than 30 seconds, plus an allowance for unsynced bytes. One caller
+    /// should call this about once a second.
     pub fn pass(&self, time: Duration) {
         for drive in self.all() {
             drive.pass(time);
         }
     }
 
-    /// Counts the time by itself until the store is closed, a second at a time.
+    /// Spawns a task that calls `pass` every second until the store is dropped.
     pub fn count_time(self: &Arc<Self>) {
         let store = Arc::downgrade(self);
         tokio::spawn(async move {
@@ -297,15 +302,15 @@ impl LocalStore {
         });
     }
 
-    /// What each drive has done since the store was opened.
+    /// Returns each drive's counters since the store was opened.
     #[must_use]
     pub fn stats(&self) -> Vec<(DriveId, DriveStats)> {
         let drives = self.all().into_iter();
         drives.map(|drive| (drive.id(), drive.stats())).collect()
     }
 
-    /// The scrubs of the drives, one each, to be stepped for as long as the process runs. Only one
-    /// set of them must be in use.
+    /// Returns one scrub per drive, for the caller to step as long as the process runs. Only one
+    /// set may be in use at a time.
     #[must_use]
     pub fn scrubs(&self, clock: &Arc<dyn Clock>) -> Vec<Scrub> {
         let drives = self.all().into_iter();
@@ -321,24 +326,25 @@ impl LocalStore {
         Some(Scrub::new(drive, Arc::clone(clock)))
     }
 
-    /// Has each drive's scrub read all fragments now, as fast as its share of the time allows.
+    /// Requests an immediate scrub cycle on each drive, limited only by the scrub's share of the
+    /// time.
     pub fn request_scrub(&self) {
         for drive in self.all() {
             drive.is_scrub_requested.store(true, Ordering::SeqCst);
         }
     }
 
-    /// Takes one more drive into the store, if it is well. Its folder must have been formatted.
+    /// Adds a formatted drive to the store if it is online.
     ///
     /// # Errors
-    /// [`AddError`]; the store is then as it was.
+    /// [`AddError`]. The store is then unchanged.
     #[boxed]
     pub async fn add(&self, drive: DriveConfig) -> Result<(), AddError> {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&drive.path));
         self.add_on(drive, disk).await
     }
 
-    /// The same on any disk.
+    /// Like `add`, but on the given `Disk` implementation.
     ///
     /// # Errors
     /// [`AddError`].
@@ -351,7 +357,7 @@ impl LocalStore {
         let drive = self.new_drive(drive, disk);
         let opened = Arc::clone(&drive);
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
-        // One that hangs is not taken in: it stays "not opened yet".
+        // A hung drive stays in the state "not opened yet" and is rejected.
         let _in_time = tokio::time::timeout(REFRESH_PATIENCE, opening).await;
         let seen = drive.describe();
         if seen.state != DriveState::Online {
@@ -375,8 +381,8 @@ impl LocalStore {
         Ok(())
     }
 
-    /// Takes in a drive that the store has had before, in whatever state it is; `false` if it is one of the
-    /// store's already.
+    /// Adds a drive that belonged to the store before, regardless of its state. Returns `false` if
+    /// it is already in the store.
     #[boxed]
     pub async fn take_back(&self, drive: DriveConfig) -> bool {
         let id = drive.id;
@@ -387,15 +393,15 @@ impl LocalStore {
         let drive = self.new_drive(drive, disk);
         let opened = Arc::clone(&drive);
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
-        // One that hangs goes on by itself.
+        // If the drive hangs, it continues to open in the background.
         let _in_time = tokio::time::timeout(REFRESH_PATIENCE, opening).await;
         let mut drives = self.drives.write();
         drives.entry(id).or_insert(drive);
         true
     }
 
-    /// Parts with a drive: whatever is under way on it fails, and its folder is free. Whether it
-    /// was one of the store's. Nothing on it is touched.
+    /// Removes a drive from the store without changing its contents. Running operations on it fail,
+    /// and its folder is released. Returns whether it was in the store.
     #[boxed]
     pub async fn remove(&self, id: DriveId) -> bool {
         let removed = self.drives.write().remove(&id);
@@ -415,22 +421,23 @@ impl LocalStore {
         *known = Arc::default();
     }
 
-    /// Has a drive take nothing new, or take it again. Whether it is one of the store's.
+    /// Sets whether a drive is draining, and so rejects new fragments. Returns whether it is in the
+    /// store.
     pub fn set_draining(&self, id: DriveId, is_draining: bool) -> bool {
         self.drive(id)
             .map(|drive| drive.set_draining(is_draining))
             .is_ok()
     }
 
-    /// Looks for a drive in another folder from now on: it is opened there by the next refresh if
-    /// its identity is right. Refused while it is open where it is.
+    /// Changes a drive's path. The next refresh opens it there if the identity matches. Returns
+    /// `false` if the drive is unknown or open at its current path.
     pub fn move_to(&self, id: DriveId, path: &Path) -> bool {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(path));
         self.drive(id)
             .is_ok_and(|drive| drive.move_to(path.to_owned(), disk))
     }
 
-    /// The files in one folder of each drive.
+    /// Returns the file store for `folder` on each drive.
     #[must_use]
     pub fn shelves(&self, folder: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
         let drives = self.all().into_iter();
@@ -439,7 +446,7 @@ impl LocalStore {
             .collect()
     }
 
-    /// Each drive's counters, and how far its scrub is.
+    /// Returns each drive's counters and scrub progress.
     #[must_use]
     pub fn stats_and_scrubs(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
         let drives = self.all().into_iter();
@@ -456,13 +463,14 @@ impl LocalStore {
         (header.len() > self.config.packed_bytes).then(|| lens.sum())
     }
 
-    /// Puts blocks into pipes, so many bytes into each, and returns their stored checksums. The blocks are **not
-    /// verified**: their receiver must use [`crate::BlockChecksum`].
+    /// Splices blocks into pipes, the given number of bytes into each, and returns their stored
+    /// checksums. The blocks are **not verified**: the receiver must use [`crate::BlockChecksum`].
     ///
-    /// `None` if the fragment has no file or a block can't be read. [`FragmentStore::read`] then finds and records the cause.
+    /// Returns `None` if the fragment has no file or a block can't be read. [`FragmentStore::read`]
+    /// then finds and records the cause.
     ///
     /// # Errors
-    /// As [`FragmentStore::read`].
+    /// As for [`FragmentStore::read`].
     #[boxed]
     pub async fn splice(
         &self,
@@ -543,7 +551,7 @@ impl FragmentStore for LocalStore {
         headers: &[FragmentHeader],
     ) -> Result<Vec<Option<bytes::Bytes>>, StoreError> {
         let drive = self.drive(drive)?;
-        // Reads that are started together share their hand-over to the drive's thread.
+        // Reads that start together share one handoff to a blocking thread.
         let reads = headers.iter().map(|it| drive.read(it, 0, 1, Cache::Use));
         let reads = futures::future::join_all(reads).await.into_iter();
         Ok(reads.map(|read| read.ok()?.blocks.pop()?).collect())
@@ -603,7 +611,7 @@ impl FragmentStore for LocalStore {
     }
 }
 
-/// Closes a drive. That waits for what it is at, which may hang: then it goes on by itself.
+/// Closes a drive after its running operations. If they hang, closing continues in the background.
 async fn close(drive: Arc<LocalDrive>) {
     let closing = tokio::task::spawn_blocking(move || drive.close());
     let _in_time = tokio::time::timeout(REFRESH_PATIENCE, closing).await;

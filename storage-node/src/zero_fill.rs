@@ -15,7 +15,8 @@ use crate::drive::Core;
 
 /// A hard disk writes this in the time of two seeks.
 const MAX_AHEAD_BYTES: u64 = 2 << 20;
-/// A shorter log gets no zeros, and a longer one no more than its length. So an idle store takes little space.
+/// A shorter log gets no zeros, and a longer one gets at most its own length, so an idle store
+/// takes little space.
 const MIN_LOG_BYTES: u64 = 256 << 10;
 /// Writing a longer append twice would cost about as much as the seeks that it saves.
 const MAX_APPEND_BYTES: u64 = 1 << 20;
@@ -27,9 +28,10 @@ pub(crate) struct ZeroFill {
 }
 
 impl ZeroFill {
-    /// Call after the pages `appended` were written, and before their sync. The zeros end at `limit` at the latest.
+    /// Extends the zeros after the range `appended`, up to `limit` at most. Call it after that
+    /// range is written and before its sync.
     ///
-    /// Errors: as any write to the file, except that a full disk only gets no zeros.
+    /// Errors: as for any write to the file, except that a full disk just gets no zeros.
     pub(crate) fn extend(
         &mut self,
         core: &Core,

@@ -1,8 +1,8 @@
-//! A real power cut: ext4 on a loop device is shut down under a process that writes, then mounted
-//! again (its journal is replayed), and everything that was acknowledged must be there.
+//! Tests a power cut on a real file system. ext4 on a loop device is shut down while a process
+//! writes, then remounted, which replays its journal. Every acknowledged write must have survived.
 //!
-//! `FS_IOC_SHUTDOWN` without a log flush is, for what was not synced, what a power cut is. It needs
-//! root and loop devices; without them the test says that it did nothing, or fails if
+//! For unsynced data, `FS_IOC_SHUTDOWN` without a log flush is equivalent to a power cut. The test
+//! needs root and loop devices. Without them it reports that it was skipped, or fails if
 //! `HOLDFAST_POWER_CUT=require`. `HOLDFAST_POWER_CUT_ROUNDS` sets the number of cuts.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -22,10 +22,10 @@ use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig, format_drive};
 use holdfast_types::{BlobId, ClusterId, DriveId, DriveState, FragmentStore, StoreError};
 
 const ROUNDS: u64 = 10;
-/// Rounds after which a fresh file system is made: the old one fills up.
+/// The file system is recreated after this many rounds, because it fills up.
 const ROUNDS_ON_ONE: u64 = 10;
 const IMAGE_BYTES: u64 = 768 << 20;
-/// Writers at once; each has numbers of its own.
+/// Number of concurrent writers. Each uses its own fragment numbers.
 const WRITERS: u64 = 6;
 const CHILD: &str = "HOLDFAST_POWER_CUT_CHILD";
 
@@ -73,8 +73,8 @@ async fn open(mount: &Path) -> LocalStore {
     LocalStore::open(cluster(), drives, config).await.unwrap()
 }
 
-/// Not a test by itself: the process that writes until the power goes. It says on its output what
-/// it is about to do (`?`) and what was acknowledged (`!`).
+/// Not a test, but the child process that writes until the power is cut. It prints each operation
+/// before it starts (`?`) and after it is acknowledged (`!`).
 #[test]
 fn the_process_that_writes() {
     let Ok(told) = std::env::var(CHILD) else {
@@ -96,7 +96,7 @@ async fn write(store: &LocalStore, first: u64) {
             return;
         }
         say('!', "put", number);
-        // Every other one is removed a little later.
+        // Every second fragment is deleted a little later.
         if let Some(old) = number
             .checked_sub(4 * WRITERS)
             .filter(|old| *old >= first && old % 2 == 0)
@@ -115,13 +115,13 @@ async fn write(store: &LocalStore, first: u64) {
 }
 
 fn say(mark: char, what: &str, number: u64) {
-    // One write a line: it is in the pipe before anything else happens.
+    // Write each line in one call, so that it is in the pipe before the operation continues.
     let line = format!("\n{mark} {what} {number}\n");
     std::io::stdout().write_all(line.as_bytes()).unwrap();
     std::io::stdout().flush().unwrap();
 }
 
-/// The last word on each fragment: `(what, acknowledged)`.
+/// The last reported operation on each fragment: `(operation, acknowledged)`.
 type Told = BTreeMap<u64, (String, bool)>;
 
 fn listen(line: &str, told: &mut Told) {
@@ -174,7 +174,7 @@ impl Mounted {
         Ok(())
     }
 
-    /// Gets everything ready, then calls `now`, then cuts at once.
+    /// Prepares the shutdown, calls `now`, and then cuts the power immediately.
     fn cut_power<T>(&self, now: impl FnOnce() -> T) -> Result<T, String> {
         let failed = |error: std::io::Error| format!("python3: {error}");
         let mut helper = Command::new("python3")
@@ -199,7 +199,7 @@ impl Mounted {
     }
 
     fn unmount(&mut self) -> Result<(), String> {
-        // What was using it may need a moment to end.
+        // The process that used the mount may need a moment to exit.
         for _ in 0..50 {
             if command("umount", &[text(&self.point())]).is_ok() {
                 self.mounted = false;
@@ -238,7 +238,7 @@ fn command(program: &str, arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// A file system that can be shut down, or why this machine has none.
+/// Creates a file system that can be shut down, or returns why this machine can't.
 fn prepare() -> Result<Mounted, String> {
     let mut made = Mounted::make()?;
     made.mount()?;
@@ -281,7 +281,7 @@ fn what_was_acknowledged_survives_real_power_cuts() {
     ));
 }
 
-/// Cuts the power under a process that writes; gives how much was acknowledged.
+/// Cuts the power while a process writes. Returns the number of acknowledged operations.
 fn write_and_cut(disk: &mut Mounted, round: u64, told: &mut Told) -> u64 {
     let first = round * 1_000_000;
     let mut child = Command::new(std::env::current_exe().unwrap())
@@ -310,9 +310,9 @@ fn write_and_cut(disk: &mut Mounted, round: u64, told: &mut Told) -> u64 {
     child.kill().unwrap();
     child.wait().unwrap();
     listener.join().unwrap();
-    // A real cut stops the process with the disk. Here it lives on for a moment, in which ext4 may
-    // answer a sync that was under way as if its aborted journal had been written: what was heard
-    // after the cut is no acknowledgement.
+    // A real power cut also stops the process. Here it survives briefly, and ext4 may report
+    // success for a running sync although its journal was aborted. So ignore acknowledgements after
+    // the cut.
     let mut acknowledged = 0;
     for (number, (what, sure)) in std::mem::take(&mut *heard.lock().unwrap()) {
         let sure = sure && before.get(&number) == Some(&(what.clone(), true));
@@ -351,7 +351,7 @@ async fn check(mount: &Path, told: &mut Told, round: u64) {
                 sample.header.blob_len
             );
         }
-        // What is there now stays as it is.
+        // The observed state must not change in later rounds.
         *what = if found { "put" } else { "del" }.to_owned();
         *sure = true;
     }
@@ -371,7 +371,7 @@ fn skip(why: &str) {
     ));
 }
 
-/// Past the test runner, which shows the output of failed tests only.
+/// Prints a message directly, because the test runner shows only the output of failed tests.
 fn shout(text: &str) {
     let _ = std::io::stderr().write_all(format!("\n{text}\n").as_bytes());
 }

@@ -1,8 +1,8 @@
-//! End-to-end stories over the real binary.
+//! End-to-end test scenarios ("stories") that run the real binary.
 //!
-//! One test binary with a module for each story, because linking is what costs. `tests/run` runs
-//! each story in a process of its own, and `tests/parts.toml` assigns the stories to parts.
-//! `cargo test` runs only the few stories without `#[ignore]`.
+//! All stories are modules of one test binary, because linking is expensive. `tests/run` runs each
+//! story in its own process, and `tests/parts.toml` assigns the stories to parts. `cargo test` runs
+//! only the few stories without `#[ignore]`.
 
 use holdfast_test_support as support;
 

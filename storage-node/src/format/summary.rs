@@ -1,7 +1,7 @@
-//! The summary at the end of a full segment of version 2: a copy of each record's head.
+//! The summary at the end of a full version 2 segment: a copy of each record's head.
 //!
-//! With it a drive is opened without reading its payloads. It is written when all records are durable, and is never
-//! needed: a segment without one that verifies is scanned.
+//! It lets a drive be opened without reading the payloads. It is written once all records are
+//! durable, and is optional: a segment without a valid summary is scanned.
 //!
 //! ```text
 //! from a page boundary   the heads, end to end, in the order of the records; zeros
@@ -17,13 +17,14 @@ use super::u64_at;
 use crate::checksum;
 use crate::disk::PAGE;
 
-/// Bytes of what ends a summary.
+/// The length of a summary's trailer in bytes.
 pub(crate) const TRAILER_LEN: usize = 40;
-/// The most bytes of heads. A segment of tiny records would be half summary, and gets none.
+/// Maximum total length of the heads. A segment of tiny records gets no summary, which would take
+/// half of it.
 pub(crate) const MAX_HEADS_BYTES: usize = 4 << 20;
 const MAGIC: &[u8; 8] = b"HFSUMMRY";
 
-/// The pages that are appended at `offset`.
+/// Encodes the summary as whole pages, to be appended at `offset`.
 pub(crate) fn encode(heads: Vec<u8>, generation: u64, offset: u64) -> Vec<u8> {
     let (heads_len, mut bytes) = (heads.len(), heads);
     bytes.resize(padded_len(heads_len) - TRAILER_LEN, 0);
@@ -40,8 +41,8 @@ const fn padded_len(heads_len: usize) -> usize {
     (heads_len + TRAILER_LEN).next_multiple_of(PAGE)
 }
 
-/// How long the summary is, if `trailer` ends one of this segment at `file_len`. No client knows the generation, so no
-/// payload passes for a trailer.
+/// Returns the summary's length if `trailer` is valid for this segment and `file_len`. Clients do
+/// not know the generation, so a payload cannot forge a trailer.
 pub(crate) fn len(trailer: &[u8; TRAILER_LEN], generation: u64, file_len: u64) -> Option<usize> {
     let heads_len = usize::try_from(u64_at(trailer, 24)).ok();
     let len = padded_len(heads_len.filter(|len| *len <= MAX_HEADS_BYTES)?);
@@ -49,7 +50,7 @@ pub(crate) fn len(trailer: &[u8; TRAILER_LEN], generation: u64, file_len: u64) -
     (is_own && file_len.checked_sub(len as u64)? == u64_at(trailer, 16)).then_some(len)
 }
 
-/// The records of a whole summary, if it verifies.
+/// Decodes the records of a complete summary, or returns `None` if it does not verify.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<Record>> {
     let trailer: &[u8; TRAILER_LEN] = bytes.last_chunk()?;
     if u64_at(trailer, 32) != checksum::of(&bytes[..bytes.len() - 8]) {
@@ -71,7 +72,7 @@ mod tests {
     use crate::conformance::Sample;
     use crate::format::segment::{Place, Position, encode_put_head};
 
-    /// Of one long record at the segment's second page.
+    /// Returns the summary of one long record on the segment's second page.
     fn summary() -> Vec<u8> {
         let at = Position {
             segment: 3,
@@ -107,7 +108,7 @@ mod tests {
         }
     }
 
-    /// What version 2 writes must stay what it is.
+    /// The version 2 encoding must not change.
     #[test]
     fn version_2_is_frozen() {
         assert_eq!(

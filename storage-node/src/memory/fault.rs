@@ -1,47 +1,47 @@
-//! What a drive in memory can be made to do wrong.
+//! The faults that can be injected into an in-memory drive.
 
 use std::time::Duration;
 
-/// One thing that a drive does wrong until it is healed. A drive may have several.
+/// A fault that lasts until the store is healed. A drive may have several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryFault {
-    /// No fragment can be begun.
+    /// Creating a fragment fails.
     Create,
-    /// Block `n` of a fragment and all after it can't be written.
+    /// Writing block `n` or any later block fails.
     Write(u64),
-    /// No fragment becomes durable.
+    /// Commits fail.
     Commit,
-    /// Nothing can be read, headers neither.
+    /// Reads fail, including those of headers.
     Read,
-    /// Nothing can be deleted.
+    /// Deletes fail.
     Delete,
-    /// A create never gives an answer.
+    /// Creating a fragment hangs.
     HangCreate,
-    /// Nor does the write of block `n` and of all after it.
+    /// Writing block `n` or any later block hangs.
     HangWrite(u64),
-    /// Nor does a commit.
+    /// Commits hang.
     HangCommit,
-    /// Nor does a read.
+    /// Reads hang.
     HangRead,
-    /// Reads take a while.
+    /// Each read is delayed by this long.
     SlowRead(Duration),
-    /// Each block takes a while to write.
+    /// Each block write is delayed by this long.
     SlowWrite(Duration),
-    /// Commits take a while.
+    /// Each commit is delayed by this long.
     SlowCommit(Duration),
-    /// Each commit is done, and its answer is an I/O error.
+    /// Each commit takes effect but returns an I/O error.
     LostReply,
-    /// Each commit is done, and asked for once more on the way: the answer is that it is there.
+    /// Each commit takes effect but returns `Exists`, as if the request had been sent twice.
     Twice,
-    /// No block that is read matches its checksum.
+    /// Every block that is read fails its checksum.
     Rot,
 }
 
-/// What a drive is asked for.
+/// A kind of call to a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
     Create,
-    /// Which block.
+    /// A write of the block with this number.
     Write(u64),
     Commit,
     Read,
@@ -49,7 +49,7 @@ pub(super) enum Call {
     Delete,
 }
 
-/// What becomes of a call before it is begun.
+/// The effect of a fault on a call, before the call starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
     Fails,

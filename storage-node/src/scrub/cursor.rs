@@ -1,9 +1,9 @@
-//! Where a drive's scrub is, in a small file on the drive itself, so that it goes on after a restart
-//! and goes with the drive to another machine. Text, so that an operator can read it.
+//! Saves the scrub's position in a small file on the drive, so that it survives a restart and moves
+//! with the drive to another machine. The file is text, so that an operator can read it.
 //!
-//! Files are never rewritten: each note is a new `scrub/<number>`, staged, synced and renamed like
-//! every file; the older ones are then removed. After a crash the newest that verifies holds. A
-//! note that is lost costs a cycle that begins anew, never a fragment.
+//! Files are never rewritten. Each save stages, syncs and renames a new `scrub/<number>`, then
+//! removes the older files. After a crash, the newest valid file is used. Losing it only restarts
+//! the cycle.
 
 use std::io;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use crate::checksum;
 use crate::failure::{Context, Failure, Op};
 use crate::staged::{PublishError, Staged, Tree};
 
-/// Where the notes are.
+/// The folder of the cursor files.
 const FOLDER: &str = "scrub";
 const MAGIC: &str = "holdfast-scrub";
 const VERSION: u32 = 1;
-/// A note has at most 2 x [`MAX_MARKS`] marks of under 120 bytes, and a few lines more.
+/// A cursor file has at most 2 x [`MAX_MARKS`] marks of under 120 bytes, and a few more lines.
 const MAX_LEN: usize = 32 << 10;
-/// Marks of a cycle: how finely "last verified" is known.
+/// Maximum number of marks per cycle, which sets the resolution of the last-verified time.
 pub(crate) const MAX_MARKS: usize = 64;
 
-/// At this time all fragments up to this one had been verified in the cycle.
+/// A point in a cycle: at `at_ms`, all fragments through `up_to` had been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) at_ms: u64,
@@ -37,35 +37,35 @@ pub(crate) struct Pass {
     pub(crate) marks: Vec<Mark>,
 }
 
-/// Where a drive's scrub is.
+/// The position of a drive's scrub.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Cursor {
-    /// Whole cycles that were done before this one.
+    /// Number of cycles completed before this one.
     pub(crate) cycles: u64,
-    /// The cycle before, if there was one.
+    /// The previous cycle, if any.
     pub(crate) before: Option<Pass>,
     /// This cycle.
     pub(crate) now: Pass,
-    /// All up to this one is verified; `None`: nothing yet.
+    /// The last fragment verified in this cycle, if any.
     pub(crate) after: Option<FragmentId>,
-    /// Whether all of this cycle is done.
+    /// Whether this cycle is complete.
     pub(crate) is_done: bool,
-    /// Fragments that were verified in this cycle, and their bytes.
+    /// Number of fragments verified in this cycle.
     pub(crate) verified: u64,
-    /// See `verified`.
+    /// Number of bytes verified in this cycle.
     pub(crate) bytes: u64,
     /// Fragments of this cycle that were missing or corrupt.
     pub(crate) bad: u64,
 }
 
-/// What lies in the folder.
+/// The cursor files on a drive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Stored {
-    /// The newest note that verifies.
+    /// The newest valid cursor.
     pub(crate) cursor: Option<Cursor>,
-    /// The highest number of any file there.
+    /// The highest file number in the folder.
     highest: u64,
-    /// Ours, to be removed when there is a newer one.
+    /// The files to remove after the next save.
     ours: Vec<u64>,
 }
 
@@ -73,7 +73,7 @@ fn name(number: u64) -> String {
     format!("{number:016x}")
 }
 
-/// Reads the newest note.
+/// Reads the newest valid cursor.
 pub(crate) fn load(tree: &Tree, drive: DriveId) -> Result<Stored, Failure> {
     let mut stored = Stored::default();
     let names = match tree.volume.list(FOLDER) {
@@ -100,7 +100,7 @@ pub(crate) fn load(tree: &Tree, drive: DriveId) -> Result<Stored, Failure> {
                 stored.ours.push(number);
                 stored.cursor = stored.cursor.or(Some(cursor));
             }
-            // Nothing is removed because it is newer.
+            // Never remove a file of a newer format.
             Err(Bad::Newer) => {}
             Err(Bad::Damaged) => stored.ours.push(number),
         }
@@ -108,7 +108,7 @@ pub(crate) fn load(tree: &Tree, drive: DriveId) -> Result<Stored, Failure> {
     Ok(stored)
 }
 
-/// Writes a note and removes the older ones.
+/// Writes a cursor file and removes the older ones.
 pub(crate) fn save(
     tree: &Arc<Tree>,
     drive: DriveId,
@@ -123,12 +123,12 @@ pub(crate) fn save(
         Ok(_) => {}
         Err(PublishError::Failed(failure)) => return Err(failure),
         Err(PublishError::Exists) => {
-            // Somebody put a file there: the next note takes the number after it.
+            // A file with this number already exists, so the next save uses the following number.
             stored.highest = number;
             return Ok(());
         }
     }
-    // A removal that a crash undoes is made up for by the next note.
+    // No sync is needed: if a crash undoes a removal, the next save repeats it.
     for older in std::mem::take(&mut stored.ours) {
         let path = format!("{FOLDER}/{}", name(older));
         match tree.volume.unlink(&path) {
@@ -204,7 +204,7 @@ fn number(lines: &mut std::str::Lines<'_>, name: &str) -> Result<u64, Bad> {
 }
 
 mod v1 {
-    //! The first format: one field a line, then the marks.
+    //! Version 1: one field per line, then the marks.
 
     use holdfast_types::DriveId;
 

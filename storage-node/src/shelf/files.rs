@@ -1,4 +1,4 @@
-//! Whole files on the shelves of local drives, for async callers.
+//! Async access to whole files in the file stores of local drives.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::LocalStore;
 pub enum ShelfFiles {
     /// The drives of an open store.
     Open(Arc<LocalStore>, ShelfFolder),
-    /// These shelves.
+    /// An explicit list of file stores.
     Listed(Vec<Arc<dyn Shelf>>),
 }
 

@@ -1,8 +1,7 @@
-//! Reads the files that drives keep for others, without waiting for a drive that hangs.
+//! Reads from a drive's file store with a timeout.
 //!
-//! The metadata's journal is read call after call, on one thread for all drives: a disk that gives no
-//! answer would hold up the start, and all others with it. So each look has a limit
-//! ([`patience`](crate::patience)).
+//! One thread reads the metadata journal from all drives in turn, so one hung disk would block the
+//! whole startup. Each access therefore has a timeout (see [`patience`](crate::patience)).
 
 use std::io;
 use std::sync::Arc;
@@ -13,10 +12,10 @@ use parking_lot::Mutex;
 use super::OpenFile;
 use crate::patience;
 
-/// Bytes that are read at once: a record's head has a few, and a look with a limit costs a thread.
+/// The read-ahead in bytes. Record headers are tiny, and each access with a timeout costs a thread.
 const WINDOW: usize = 256 << 10;
 
-/// Asks a drive for something; an error if it gives no answer.
+/// Runs a disk access, and fails if it times out.
 pub(super) fn ask<T: Send + 'static>(
     place: &str,
     look: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -24,14 +23,15 @@ pub(super) fn ask<T: Send + 'static>(
     patience::within_limit(place, look)?
 }
 
-/// An open file of a drive. It may be added to meanwhile; what was read of it stays as it is.
+/// An open file that is read with a timeout. It may be appended to concurrently, but existing bytes
+/// do not change.
 pub(super) struct LimitedRead {
     file: Arc<OpenFile>,
     place: String,
     window: Mutex<Window>,
 }
 
-/// What was read last.
+/// The most recently read range.
 #[derive(Default)]
 struct Window {
     at: u64,
@@ -39,7 +39,7 @@ struct Window {
 }
 
 impl Window {
-    /// The bytes from `offset` on, if all of them are here.
+    /// Returns `len` bytes at `offset` if the window contains all of them.
     fn get(&self, offset: u64, len: usize) -> Option<&[u8]> {
         let from = usize::try_from(offset.checked_sub(self.at)?).ok()?;
         self.bytes.get(from..from.checked_add(len)?)
@@ -74,7 +74,7 @@ impl ShelfRead for LimitedRead {
             return Ok(buffer.len());
         }
         let bytes = match self.fetch(offset, buffer.len().max(WINDOW)) {
-            // One bad sector must not cost its neighbours.
+            // Retry without read-ahead, so that a nearby bad sector does not fail this read.
             Err(error) if error.kind() != io::ErrorKind::TimedOut && buffer.len() < WINDOW => {
                 self.fetch(offset, buffer.len())?
             }

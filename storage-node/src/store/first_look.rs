@@ -1,7 +1,7 @@
-//! Opening the drives at a start: all at once, and without waiting for one that hangs.
+//! Opens the drives in parallel at startup, without waiting for a hung drive.
 //!
-//! A scan may take minutes, as long as the disk answers call after call. A drive that is silent is
-//! left to itself: it joins when its disk answers.
+//! A scan may take minutes as long as the disk keeps responding. An unresponsive drive continues to
+//! open in the background, and joins when its disk responds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use tokio::task::JoinSet;
 use super::LocalStore;
 use crate::patience;
 
-/// How long the store waits for the scans before it opens without those that are not through.
+/// How long the store waits for the scans before it opens without the unfinished drives.
 const SCAN_PATIENCE: Duration = Duration::from_secs(300);
-/// How often it looks whether it has to wait.
+/// How often the store checks whether it must keep waiting.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl LocalStore {
-    /// Opens the drives; see the module.
+    /// Opens the drives, and returns when each is open or unresponsive, or the scans time out.
     pub(super) async fn first_look(&self) {
         self.first_look_counting(LOOK_EVERY).await;
     }
 
-    /// The same, where each look counts as `time` for the limits on the disks.
+    /// Like `first_look`, but each check advances the disk timeouts by `time`.
     async fn first_look_counting(&self, time: Duration) {
         let drives = self.all();
         let mut opening = JoinSet::new();
@@ -41,7 +41,7 @@ impl LocalStore {
                 Ok(Some(Ok(drive))) => {
                     is_open.insert(drive);
                 }
-                // A panic was shown when it happened.
+                // A panic was already logged.
                 Ok(_) => {}
                 Err(_) => {
                     waited += time;
@@ -51,12 +51,13 @@ impl LocalStore {
             let late = drives.iter().filter(|drive| !is_open.contains(&drive.id()));
             let (silent, busy): (Vec<_>, Vec<_>) =
                 late.partition(|drive| drive.is_silent() || patience::is_silent(&drive.place()));
-            // Where most are silent it is the machine that is busy, and without them nothing goes.
+            // Keep waiting if most drives are unresponsive: the machine is probably busy, and the
+            // store can't work without them.
             if busy.is_empty() && silent.len() * 2 <= drives.len() {
                 break;
             }
         }
-        // What still runs on these threads goes on: the set must not cancel it.
+        // Let the unfinished tasks continue. Dropping the set would cancel them.
         opening.detach_all();
     }
 }
@@ -71,7 +72,7 @@ mod tests {
     use crate::disk::{Disk, Hang, SimDisk};
     use crate::{DriveConfig, DriveIdentity, StoreConfig, format_disk};
 
-    /// Three drives of a store that nobody has looked at yet.
+    /// Returns three formatted drives that have not been opened.
     fn drives(cluster: ClusterId) -> Vec<(DriveConfig, SimDisk)> {
         let drive = |number: u8| {
             let (id, disk) = (DriveId::from_bytes([number; 16]), SimDisk::new(64 << 20));
@@ -118,7 +119,7 @@ mod tests {
                 ..StoreConfig::default()
             };
             let store = LocalStore::unopened(cluster, disks.collect(), config).unwrap();
-            // Two looks are too long for a call.
+            // Two checks of 20 s exceed the timeout of a disk call.
             store.first_look_counting(Duration::from_secs(20)).await;
             until(&store, [Online, NotResponding, Online]).await;
             drop(hanging);

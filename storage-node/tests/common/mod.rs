@@ -1,4 +1,4 @@
-//! A store over simulated drives, for the tests that treat it badly.
+//! A store on simulated drives, for fault injection tests.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(dead_code, reason = "each test uses a part of it")]
 
@@ -36,7 +36,7 @@ impl Lab {
         lab
     }
 
-    /// The same, which packs what is [`large`] too, two or three to a segment.
+    /// Like `new`, but also packs [`large`] fragments, two or three to a segment.
     pub(crate) fn packing_long() -> Self {
         let mut lab = Self::new();
         lab.config.packed_bytes = StoreConfig::PACKED_BYTES.1;
@@ -44,13 +44,14 @@ impl Lab {
         lab
     }
 
-    /// The same, whose index is written to the drive after four changes.
+    /// Makes the index flush to the drive after four changes.
     pub(crate) const fn indexed(mut self) -> Self {
         self.config.index_changes = 4;
         self
     }
 
-    /// Sweeps `staging/` as older releases do, so that the next opening reads all segments and folders.
+    /// Empties `staging/` as older releases do, so that the next opening reads all segments and
+    /// folders.
     pub(crate) fn forget_checkpoint(&self) {
         for name in self.disk.names("staging") {
             self.disk.erase(&format!("staging/{name}"));
@@ -64,7 +65,7 @@ impl Lab {
         }
     }
 
-    /// The same drive in another universe.
+    /// Returns an independent copy of the drive with the same identity.
     pub(crate) fn fork(&self) -> Self {
         Self {
             disk: self.disk.fork(),

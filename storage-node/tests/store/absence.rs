@@ -1,5 +1,5 @@
-//! Drives that are not there, not ours, or not readable: each is a state with a name, nothing is
-//! written where it must not be, and a drive that comes back is used again.
+//! Missing, foreign and unreadable drives. Each gets the right state and is not written to, and a
+//! drive that returns is used again.
 
 use std::assert_matches;
 use std::path::Path;
@@ -77,7 +77,7 @@ fn a_drive_that_is_pulled_out_is_missing_and_comes_back() {
         let (packed, file) = (small(1), large(2));
         lab.put(&store, &packed).await.unwrap();
         lab.put(&store, &file).await.unwrap();
-        // In the middle of a write, too.
+        // Remove the disk in the middle of a write.
         let doomed = large(3);
         let mut writer = store.create(lab.id, doomed.header.clone()).await.unwrap();
         for block in &doomed.blocks {
@@ -97,7 +97,7 @@ fn a_drive_that_is_pulled_out_is_missing_and_comes_back() {
             DriveState::Missing
         ));
 
-        // An empty disk in its place is not it, and is left alone.
+        // An empty replacement disk is not mistaken for the drive, and is not modified.
         let blank = SimDisk::new(1 << 20);
         lab.disk.insert(blank.remove().unwrap());
         store.refresh().await;
@@ -108,7 +108,7 @@ fn a_drive_that_is_pulled_out_is_missing_and_comes_back() {
             DriveState::Missing
         ));
 
-        // Another drive of the cluster is not it either.
+        // Neither is another drive of the same cluster.
         let id = DriveIdentity {
             cluster: lab.cluster,
             drive: DriveId::generate(),
@@ -184,7 +184,7 @@ fn swapped_drives_are_noticed_before_a_byte_is_written() {
     });
 }
 
-/// What an unmount looks like: the same path, and an empty folder under it.
+/// Simulates an unmount, which leaves an empty folder at the same path.
 #[test]
 fn what_is_under_the_mount_point_is_never_written() {
     run(async {

@@ -1,4 +1,4 @@
-//! The conformance suite on real folders and on simulated disks; and what the suite can't see.
+//! Runs the conformance suite on real folders and simulated disks, plus checks of on-disk effects.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -81,7 +81,8 @@ fn segments_with_long_records_are_a_fragment_store() {
         let store = LocalStore::open(cluster, drives, config).await.unwrap();
         conformance::all(&store).await;
 
-        // A delete frees the space at once, and a read beside it finds the fragment whole or not at all.
+        // A delete frees the space at once, and a concurrent read finds the fragment intact or not
+        // at all.
         let samples: Vec<Sample> = (0..20).map(large).collect();
         for sample in &samples {
             sample.put(&store, id).await.unwrap();

@@ -1,7 +1,8 @@
-//! The power is cut after every single disk operation of a story; then the drive is opened again.
+//! Cuts the power after each disk operation of a scenario, then reopens the drive.
 //!
-//! What was acknowledged is there, bit for bit; what was acknowledged as removed is gone; what was
-//! not acknowledged is invisible or whole. And what is seen after the crash is durable itself.
+//! Acknowledged writes must be intact, and acknowledged deletes must stay deleted. An
+//! unacknowledged write must be absent or complete. The state seen after the crash must itself be
+//! durable.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,18 +14,18 @@ use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::Survival;
 use holdfast_types::{DriveState, FragmentId, FragmentStore, StoreError};
 
-/// More cuts than any story here has operations.
+/// An upper bound on the disk operations of any scenario.
 const MOST_CUTS: u64 = 2000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expect {
     There,
     Gone,
-    /// Nobody was told: whole or invisible.
+    /// Not acknowledged, so the fragment may be complete or absent.
     Unknown,
 }
 
-/// What the user of the store was told.
+/// The expected state of each fragment, according to the store's acknowledgements.
 #[derive(Clone, Default)]
 struct Ledger(Vec<(Sample, Expect)>);
 
@@ -67,7 +68,7 @@ impl Ledger {
         }
     }
 
-    /// Compares with the store; gives what is there.
+    /// Checks the store against the ledger and returns the fragments that exist.
     async fn check(&self, lab: &Lab, store: &LocalStore, story: &str) -> BTreeSet<FragmentId> {
         let now = drive(store);
         assert_eq!(now.state, DriveState::Online, "{story}: {}", now.reason);
@@ -147,7 +148,8 @@ fn survivals(cut: u64) -> [Survival; 6] {
     ]
 }
 
-/// Opens the drive, compares, uses it; then cuts the power at once: what was seen must stay.
+/// Opens the drive and checks it. Then cuts the power again, and checks that the same state
+/// survived.
 async fn check_twice(lab: &Lab, ledger: &Ledger, story: &str) {
     let store = lab.open().await;
     let there = ledger.check(lab, &store, story).await;
@@ -162,7 +164,7 @@ async fn check_twice(lab: &Lab, ledger: &Ledger, story: &str) {
     let story = format!("{story}, and again");
     let store = lab.open().await;
     ledger.check(lab, &store, &story).await;
-    // And the drive goes on working.
+    // The drive still accepts writes.
     let fresh = [small(900), large(901)];
     ledger.put_all(lab, &store, &fresh).await;
     assert!(
@@ -183,7 +185,7 @@ async fn check_twice(lab: &Lab, ledger: &Ledger, story: &str) {
     }
 }
 
-/// Waits until the drive does nothing any more: compaction goes on by itself.
+/// Waits until the drive is idle, because compaction runs in the background.
 async fn quiet(lab: &Lab) {
     let mut last = lab.disk.operations();
     let mut still = 0;
@@ -195,8 +197,8 @@ async fn quiet(lab: &Lab) {
     }
 }
 
-/// Waits until the drive's own threads have done `what`, or the power is cut. On a busy machine, a thread that has not
-/// started yet looks quiet.
+/// Waits until `is_done` or the power is cut. Waiting for idleness is not enough on a busy machine,
+/// where a background thread may not have started yet.
 async fn wait_for(lab: &Lab, what: &str, is_done: impl Fn() -> bool) {
     for _ in 0..10_000 {
         quiet(lab).await;
@@ -215,8 +217,9 @@ fn some(kind: fn(u64) -> Sample, seeds: std::ops::Range<u64>) -> Vec<Sample> {
     seeds.map(kind).collect()
 }
 
-/// With this drive, a mutant that skips syncs loses a fragment and not just the identity file. The other stories
-/// depend on the syncs of formatting.
+/// Returns a drive whose formatting is durable even under a mutant that skips syncs, so that the
+/// mutant loses a fragment and not just the identity file. The other scenarios rely on the syncs of
+/// formatting.
 fn durably_formatted() -> Lab {
     let lab = Lab::new();
     lab.disk.power_cycle(Survival::Everything);
@@ -279,7 +282,7 @@ fn removing_both_kinds() {
                     .take(5)
                     .collect();
                 ledger.delete_all(lab, store, &gone).await;
-                // The same identities again, with other contents.
+                // Write the same ids again with different contents.
                 let again: Vec<Sample> = gone
                     .iter()
                     .map(|old| {
@@ -309,7 +312,8 @@ fn files_and_records_that_change_across_checkpoints_and_merges() {
             async move {
                 let samples = [large(0), large(1), small(2), large(3)];
                 ledger.put_all(lab, store, &samples[..2]).await;
-                // After the files, so that the log's thread finds the recent changes at their limit.
+                // Write this after the files, so that the log thread finds the index due for a
+                // flush.
                 ledger.put_all(lab, store, &samples[2..3]).await;
                 ledger.delete_all(lab, store, &samples[1..3]).await;
                 ledger.put_all(lab, store, &samples[3..]).await;

@@ -1,5 +1,4 @@
-//! The set of drives of an open store: one more, one less, one that takes nothing new, one that is
-//! in another folder now. Real folders.
+//! Adding, removing, draining and moving the drives of an open store, on real folders.
 
 use std::assert_matches;
 use std::fs;
@@ -86,7 +85,7 @@ fn a_drive_is_added_and_removed_while_the_store_is_open() {
             let read = sample.read(&store, second.id).await.unwrap();
             assert_eq!(read, sample.whole());
         }
-        // One that is not what it shall be is not taken in.
+        // A missing drive or one with the wrong identity is rejected.
         for (config, wrong) in [
             (
                 folders.at(DriveId::generate(), "nowhere"),
@@ -101,7 +100,7 @@ fn a_drive_is_added_and_removed_while_the_store_is_open() {
         }
         assert_eq!(store.drives().len(), 2);
 
-        // A write that is under way when the drive goes is never acknowledged.
+        // A write that is running when the drive is removed is never acknowledged.
         let doomed = large(3);
         let mut writer = store
             .create(second.id, doomed.header.clone())
@@ -119,7 +118,7 @@ fn a_drive_is_added_and_removed_while_the_store_is_open() {
         ));
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         assert!(store.scrub(second.id, &clock).is_none());
-        // Its folder is free at once, and what was acknowledged is in it.
+        // The folder is released at once, and still has the acknowledged fragments.
         let other = folders.open(vec![second.clone()]).await;
         for sample in &samples {
             let read = sample.read(&other, second.id).await.unwrap();
@@ -150,7 +149,7 @@ fn a_drive_that_is_drained_is_read_and_deleted_from_and_not_written() {
         ));
         assert_eq!(sample.read(&store, id).await.unwrap(), sample.whole());
         store.delete(id, &sample.header.id).await.unwrap();
-        // What is wrong with it shows through.
+        // A fault takes precedence over the draining state.
         fs::rename(folders.path("a"), folders.path("away")).unwrap();
         store.refresh().await;
         assert_eq!(state(&store, id).0, DriveState::Missing);
@@ -179,7 +178,7 @@ fn f13_swapped_drives_are_used_where_they_are_and_keep_what_is_theirs() {
         fs::rename(&one.path, folders.path("aside")).unwrap();
         fs::rename(&two.path, &one.path).unwrap();
         fs::rename(folders.path("aside"), &two.path).unwrap();
-        // Nothing is read from, or written to, the wrong one in between.
+        // Before the refresh, nothing is read from or written to the wrong drive.
         for (id, sample) in &samples {
             assert!(small(9).put(&store, *id).await.is_err());
             let read = sample.read(&store, *id).await;

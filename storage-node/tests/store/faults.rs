@@ -1,4 +1,5 @@
-//! Disks that fail, fill or rot: each is a state with a name, and no byte that is returned is wrong.
+//! Disks that fail, fill up or corrupt data. Each fault leads to the right drive state, and no read
+//! returns wrong bytes.
 
 use std::assert_matches;
 use std::time::{Duration, Instant};
@@ -55,7 +56,7 @@ fn after_a_failed_sync_a_drive_takes_no_more_writes_and_never_syncs_again() {
             }
             let deleted = store.delete(lab.id, &old_large.header.id).await;
             assert!(is_refused(&deleted, DriveState::ReadOnly), "{deleted:?}");
-            // Not even when the disk says that all is well again.
+            // The drive stays read-only even after the disk recovers.
             lab.disk.heal();
             store.refresh().await;
             assert_state(&store, DriveState::ReadOnly, "no longer accepts writes");
@@ -65,7 +66,7 @@ fn after_a_failed_sync_a_drive_takes_no_more_writes_and_never_syncs_again() {
                 old_large.whole()
             );
             drop(store);
-            // What it refused may be there or not after the restart, but only whole.
+            // After a restart, the failed write is either absent or complete.
             for survival in [None, Some(Survival::Nothing)] {
                 match survival {
                     None => lab.disk.kill(),
@@ -105,7 +106,8 @@ fn one_failed_sync_fails_every_writer_that_shared_it() {
     });
 }
 
-/// The newest segment is read from the disk, not from a cache that a failed sync made a lie of.
+/// The newest segment is read from the disk, because after a failed sync the cache has data that
+/// the disk lacks.
 #[test]
 fn after_a_failed_sync_and_a_restart_the_cache_is_not_believed() {
     run(async {
@@ -183,7 +185,7 @@ fn a_full_drive_is_read_only_until_there_is_room() {
             "the reserve is kept: {free}"
         );
         store.refresh().await;
-        // Removals go on: else it would be full for ever.
+        // Deletes still work, or the drive would stay full forever.
         for sample in kept.drain(..8) {
             let deleted = store.delete(lab.id, &sample.header.id).await.unwrap();
             assert_eq!(deleted, Deleted::Removed);
@@ -208,7 +210,7 @@ fn a_disk_without_any_room_fails_the_write_and_keeps_nothing_of_it() {
         lab.put(&store, &kept_large).await.unwrap();
         let space = lab.disk.attach().unwrap().space().unwrap();
         let used = space.capacity_bytes - space.free_bytes;
-        // Room for a page or two: the write fails half-way.
+        // Leave space for two pages, so that the write fails partway.
         lab.disk.set_capacity(used + 8192);
         let refused = Sample::new("1+0/4096", 40_000, 5);
         let done = lab.put(&store, &refused).await;
@@ -217,7 +219,7 @@ fn a_disk_without_any_room_fails_the_write_and_keeps_nothing_of_it() {
         lab.disk.set_capacity(64 << 20);
         store.refresh().await;
         assert_state(&store, DriveState::Online, "");
-        // The disk itself says ENOSPC in mid-batch: the segment is cut back and goes on.
+        // The disk reports ENOSPC during a batch. The segment is truncated and stays in use.
         for errno in [Errno::NOSPC, Errno::DQUOT] {
             lab.disk
                 .inject(Fault::once(SimOp::Write).errno(errno.raw_os_error()));
@@ -259,10 +261,10 @@ fn a_drive_that_fails_many_reads_is_faulty_and_one_bad_sector_is_not() {
         lab.put(&store, &file).await.unwrap();
         // The first read has one more call, which times the drive.
         assert_eq!(file.read(&store, lab.id).await.unwrap(), file.whole());
-        // One failure: a batch is read again block by block, nothing is lost.
+        // After one failure, the blocks are read again one by one, and none is lost.
         lab.disk.inject(Fault::once(SimOp::Read).after(1));
         assert_eq!(file.read(&store, lab.id).await.unwrap(), file.whole());
-        // A block that can't be read is a bad block; its neighbours are good.
+        // An unreadable block is returned as bad, and its neighbours are unaffected.
         lab.disk.inject(Fault {
             times: 2,
             ..Fault::once(SimOp::Read).after(1)
@@ -317,7 +319,7 @@ fn a_dead_disk_is_faulty_and_closed_whoever_holds_its_files_until_it_works_again
 
             lab.disk.heal();
             store.refresh().await;
-            // The old files stay closed, and the drive is not blamed for that.
+            // The old files stay closed, and their errors do not count against the drive.
             for _ in 0..50 {
                 assert!(reader.read_at(&mut [0], 0).is_err());
             }
@@ -400,7 +402,7 @@ fn no_flipped_bit_is_ever_returned_and_its_neighbours_are() {
             assert_eq!(sample.read(&store, lab.id).await.unwrap(), sample.whole());
         }
         assert!(store.stats()[0].1.bad_blocks > 100);
-        // Bits in a block, exactly: that block is missing and all others are there.
+        // A flipped bit in one block makes exactly that block unavailable.
         let [sample, _] = &samples;
         lab.disk.flip_bit(&file_of(sample), 8192 + 65_536 + 7, 3);
         let read = sample.read(&store, lab.id).await.unwrap();
@@ -455,7 +457,7 @@ fn swapped_fragments_are_not_answered_for_each_other() {
     run(async {
         let lab = Lab::new();
         let store = lab.open().await;
-        // Of one shape and one folder: only the identity tells them apart.
+        // The fragments have the same layout, length and folder, and differ only in their ids.
         let mut samples = Vec::new();
         for seed in 0..2_u64 {
             let blob =
@@ -478,13 +480,13 @@ fn swapped_fragments_are_not_answered_for_each_other() {
             let stat = store.stat(lab.id, &sample.header.id).await;
             assert_matches!(stat, Err(StoreError::Corrupt { .. }));
         }
-        // Blocks that landed in the other file, under the right header, do not verify either.
+        // Blocks of the other file do not verify either, even under the right header.
         let mut mixed = contents[0].clone();
         mixed[8192..].copy_from_slice(&contents[1][8192..]);
         lab.disk.poke(&paths[0], &mixed);
         let read = samples[0].read(&store, lab.id).await.unwrap();
         assert!(read.iter().all(Option::is_none), "{read:?}");
-        // Two blocks of one file that changed places.
+        // Nor does a block at the wrong position in its own file.
         let mut turned = contents[0].clone();
         turned[8192..8192 + 65_536].copy_from_slice(&contents[0][8192 + 65_536..8192 + 131_072]);
         lab.disk.poke(&paths[0], &turned);
@@ -503,15 +505,15 @@ fn damage_in_a_segment_costs_what_it_hits_and_is_reported() {
         let samples: Vec<Sample> = (0..12)
             .map(|seed| Sample::new("copies:1", 700, seed))
             .collect();
-        // One batch each: what a record holds is proven by the next.
+        // Write one batch each, so that each record proves that the previous one was synced.
         for sample in &samples {
             lab.put(&store, sample).await.unwrap();
         }
         drop(store);
         let path = format!("segments/{}", lab.disk.names("segments")[0]);
-        // The head of the third record.
+        // Damage the header of the third record.
         lab.disk.flip_bit(&path, 4096 + 2 * 4096 + 50, 1);
-        // And the segment's own head.
+        // Damage the segment's header too.
         lab.disk.flip_bit(&path, 33, 1);
         let store = lab.open().await;
         assert_eq!(store.stats()[0].1.bad_records, 1);
@@ -523,7 +525,7 @@ fn damage_in_a_segment_costs_what_it_hits_and_is_reported() {
                 assert_eq!(read.unwrap(), sample.whole(), "{number}");
             }
         }
-        // What was lost can be written again.
+        // The lost fragment can be written again.
         lab.put(&store, &samples[2]).await.unwrap();
         assert_eq!(
             samples[2].read(&store, lab.id).await.unwrap(),
@@ -581,7 +583,7 @@ fn a_commit_that_nobody_waits_for_ends_by_itself_and_leaves_no_litter() {
                     }
                 }
             } else {
-                // However slow the machine: these are left only once they have begun.
+                // Cancel these commits only after they have started, however slow the machine is.
                 while futures::poll!(&mut commit).is_pending()
                     && sample.read(&store, lab.id).await.is_err()
                 {
@@ -589,16 +591,16 @@ fn a_commit_that_nobody_waits_for_ends_by_itself_and_leaves_no_litter() {
                 }
             }
             drop(commit);
-            // Once begun it is done: the caller was told nothing, and the fragment is whole.
+            // A commit that has started completes without its caller, and the fragment is intact.
             let kind = usize::from(seed % 2 == 0);
             kept[kind] += usize::from(becomes_visible(&store, lab.id, &sample).await);
         }
-        // How many of the first begin is the scheduler's choice; the last all did.
+        // The scheduler decides how many of the early commits start. All the late ones did.
         assert!(
             kept.iter().all(|count| *count >= 5),
             "kept of each kind: {kept:?}"
         );
-        // A busy machine may still be clearing up behind the last one.
+        // A busy machine may still be cleaning up after the last commit.
         for _ in 0..1000 {
             if lab.disk.names("staging").is_empty() {
                 break;
@@ -656,7 +658,8 @@ fn a_drive_whose_log_panicked_is_opened_anew() {
         lab.disk
             .inject(Fault::once(SimOp::Write).errno(Fault::PANIC));
         assert!(is_io(&lab.put(&store, &lost).await));
-        // The thread answered while it fell, and is found gone a moment later.
+        // The caller gets its error while the thread unwinds, and the thread's exit is detected
+        // slightly later.
         let deadline = Instant::now() + Duration::from_secs(60);
         while lab.put(&store, &new).await.is_err() {
             assert!(Instant::now() < deadline, "it is never opened anew");

@@ -1,5 +1,5 @@
-//! A disk that hangs (no error, no answer) makes its drive unusable and nothing else: nobody waits for
-//! it, it ties up few threads and little memory, and it is back when it answers.
+//! A hung disk affects only its own drive. Operations stop waiting for it, it ties up few threads
+//! and little memory, and the drive recovers when the disk responds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use holdfast_storage_node::disk::Hang;
 use holdfast_types::{BlobId, DriveState, FragmentStore, StoreError};
 use tokio::task::JoinHandle;
 
-/// A second more than a call may take, and a second less.
+/// One second above and one second below the timeout of a disk call.
 const TOO_LONG: Duration = Duration::from_secs(31);
 const LONG: Duration = Duration::from_secs(29);
 
@@ -57,7 +57,7 @@ fn a_drive_that_hangs_is_not_responding_until_it_answers() {
                 let done = put.await.unwrap();
                 assert!(is_refused(&done, DriveState::NotResponding), "{done:?}");
             }
-            // From now on nobody waits at all.
+            // Further operations fail immediately.
             for sample in &old {
                 let read = sample.read(&*store, lab.id).await;
                 assert!(is_refused(&read, DriveState::NotResponding), "{read:?}");
@@ -82,7 +82,7 @@ fn a_drive_that_hangs_is_not_responding_until_it_answers() {
             for sample in &old {
                 assert_eq!(sample.read(&*store, lab.id).await.unwrap(), sample.whole());
             }
-            // What was refused while it was under way may be there, but only whole.
+            // A write that failed while it was running is either absent or complete.
             for sample in &new {
                 match sample.read(&*store, lab.id).await {
                     Ok(read) => assert_eq!(read, sample.whole()),
@@ -99,7 +99,7 @@ fn a_disk_that_is_slow_is_waited_for() {
     run(async {
         let lab = Lab::new();
         let store = Arc::new(lab.open().await);
-        // Half a minute for each of many calls, one after the other.
+        // Many consecutive calls each take just under the timeout.
         for seed in 0..5 {
             let hanging = lab.disk.hang(Hang::Changes);
             let new = [small(seed), large(seed)].map(Arc::new);
@@ -133,7 +133,7 @@ fn a_disk_that_hangs_ties_up_few_threads() {
     });
 }
 
-/// A client that leaves while a disk hangs must not take a thread with it that serves others.
+/// Dropping a writer while its disk hangs must not block an async worker thread.
 #[test]
 fn a_writer_that_is_given_up_waits_for_no_disk() {
     run(async {
@@ -145,7 +145,7 @@ fn a_writer_that_is_given_up_waits_for_no_disk() {
         let before = lab.disk.operations();
         writer.write_block(sample.blocks[0].clone()).await.unwrap();
         until("the block is written", || lab.disk.operations() > before).await;
-        // Until its thread has come back; too short, and this shows less.
+        // Wait for the writing thread to return. If this is too short, the test only checks less.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let _hanging = lab.disk.hang(Hang::Changes);
         let runtime = tokio::runtime::Handle::current();
@@ -173,7 +173,7 @@ fn a_disk_that_hangs_is_looked_at_by_one_thread() {
             looks.iter().filter(|look| !look.is_finished()).count() <= 1
         })
         .await;
-        // The log may be at its first look for what to compact.
+        // The log thread may also be blocked, in its first search for a segment to compact.
         assert!((1..=2).contains(&lab.disk.waiting()));
     });
 }
@@ -184,7 +184,7 @@ fn little_waits_in_memory_for_a_disk_that_may_hang() {
         let lab = Lab::new();
         let store = Arc::new(lab.open().await);
         let fragment = Sample::new("1+0/65536", 128 << 10, 0).header;
-        // Begins 600 fragments, 75 MiB of them; gives those that were not refused.
+        // Starts 600 fragments of 75 MiB in total, and returns the writers that were not rejected.
         let begin = async || {
             let mut begun = Vec::new();
             for _ in 0..600 {
@@ -207,7 +207,7 @@ fn little_waits_in_memory_for_a_disk_that_may_hang() {
         assert_eq!(begin().await.len(), 600, "it is not slow yet");
         store.pass(TOO_LONG / 2);
         let begun = begin().await;
-        // 64 MiB, of which the first took a little.
+        // The limit is 64 MiB, and the first write holds a little of it.
         assert_eq!(begun.len(), 511);
         assert_state(&store, DriveState::Online, "");
         drop(hanging);

@@ -1,5 +1,5 @@
-//! The index on the drive: its costs stay flat as fragments are added, and it never loses or resurrects one, whether it
-//! is missing, stale or damaged.
+//! The on-disk index. Its costs stay flat as fragments are added, and a missing, stale or damaged
+//! index never loses or resurrects a fragment.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ struct Contents {
 }
 
 impl Contents {
-    /// In one process: adds fragments of both kinds, and then removes a third of all.
+    /// Opens the store, adds small and large fragments, and then deletes a third of all fragments.
     async fn change(&mut self, lab: &Lab) {
         let store = lab.open().await;
         for round in 0..6 {
@@ -72,7 +72,7 @@ impl Contents {
         lab.disk.power_cycle(Survival::Nothing);
     }
 
-    /// A wrong answer fails the test; an error is returned.
+    /// Checks the store's contents. Panics on a wrong result, and returns any store error.
     async fn check(&self, lab: &Lab, store: &LocalStore, story: &str) -> Result<(), StoreError> {
         let mut ids: Vec<_> = self.kept.iter().map(|it| it.header.id.clone()).collect();
         ids.sort();
@@ -99,23 +99,26 @@ async fn drive_with_index() -> (Lab, Contents) {
     (lab, contents)
 }
 
-/// The index's memory, the disk calls of a start, and those of listing a page, with `count` fragments of each kind.
+/// Measures the index's memory, the disk calls at startup, and the disk calls to list a page, with
+/// `count` fragments of each kind.
 async fn costs(count: u64) -> [u64; 3] {
     let mut lab = Lab::new();
     lab.config.index_changes = 32;
     let volume = lab.disk.attach().unwrap();
     volume.make_folder("fragments/00").unwrap();
     let id = |number: u64| -> FragmentId { format!("{number:030x}00.local.1.0").parse().unwrap() };
-    // As an older release left them. An opening reads only their names.
+    // Create files without an index, as an older release would. Opening the drive reads only their
+    // names.
     (0..count).for_each(|number| drop(volume.create_new(&file_of(&id(number))).unwrap()));
     let store = lab.open().await;
-    // One at a time, so that checkpoints always fall in the same places. The last five follow one.
+    // Write one at a time, so that checkpoints fall at fixed points. The last five come after a
+    // checkpoint.
     for seed in 0..count + 5 {
         lab.put(&store, &tiny(seed)).await.unwrap();
     }
     drop(store);
     lab.disk.kill();
-    // A start that listed the folders would find this one.
+    // A startup that listed the folders would find this file.
     lab.disk.poke(&file_of(&id(count)), &[]);
     // Nothing runs in the background on a disk that can't be written.
     let store = open_read_only(&lab).await;
@@ -140,15 +143,16 @@ fn memory_and_the_calls_of_a_start_and_of_a_page_stay_flat() {
     run(async {
         let (few, many) = (costs(192).await, costs(1920).await);
         let both = format!("{few:?} with 389 fragments, {many:?} with 3845");
-        // The target is 10 bytes a fragment. Short runs are in memory, a page or two each.
+        // Allow 8 bytes for each additional fragment. Short runs are in memory, a page or two each.
         assert!(many[0] < few[0] + 8 * 3456, "bytes of memory: {both}");
-        // A run costs up to 6 calls, and the 250 more segments would cost 5 each.
+        // A run costs up to 6 calls. Scanning the 250 additional segments would cost 5 each.
         assert!(many[1] < few[1] + 60, "calls of a start: {both}");
         assert!(many[2] < 20, "calls of a page: {both}");
     });
 }
 
-/// Damages each index file of a new drive in turn. Returns how often the damage was found only after the start.
+/// Damages each index file of a new drive in turn. Returns how often the damage was found only
+/// after startup.
 async fn damage_each_index_file() -> usize {
     let (lab, contents) = drive_with_index().await;
     let mut found_while_open = 0;
@@ -178,7 +182,8 @@ async fn damage_each_index_file() -> usize {
 #[test]
 fn a_missing_or_damaged_index_is_rebuilt() {
     run(async {
-        // The runs depend on the timing of background merges. With some sets of runs, the start finds all damage.
+        // The runs depend on the timing of background merges. With some sets of runs, all damage is
+        // found at startup.
         for _ in 0..10 {
             if damage_each_index_file().await > 0 {
                 return;
@@ -247,7 +252,7 @@ fn a_drive_that_an_older_release_wrote_to_again_is_right() {
     run(async {
         let (mut lab, mut contents) = drive_with_index().await;
         let mut runs = index_files(&lab);
-        // Release 0.4.0 sweeps `staging/`, writes no index, and leaves `index/` alone.
+        // Release 0.4.0 empties `staging/`, writes no index, and leaves `index/` alone.
         lab.forget_checkpoint();
         runs.retain(|(path, _)| path.starts_with("index/"));
         lab.config.index_changes = 1 << 17;

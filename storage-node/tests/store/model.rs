@@ -1,8 +1,9 @@
-//! Seeded random stories against the simplest model there is: a map of what was acknowledged.
+//! Runs seeded random operations against a reference model: a map of the acknowledged fragments.
 //!
-//! Puts, removals, reads, listings, restarts, kills and power cuts in the middle of operations, on
-//! a drive with tiny segments, so that rotation and compaction go on all the time.
-//! `HOLDFAST_MODEL_SEEDS=1000` runs more; a failure names its seed, which is then kept in `KEPT`.
+//! The operations are puts, deletes, reads, listings and restarts, with kills and power cuts in the
+//! middle of them. Segments are tiny, so that rotation and compaction run constantly.
+//! `HOLDFAST_MODEL_SEEDS=1000` runs more seeds. A failure prints its seed, which should be added to
+//! `KEPT`.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ const STEPS: usize = 250;
 /// Seeds that once failed.
 const KEPT: &[u64] = &[];
 
-/// What may be there: certainly, certainly not, or either.
+/// Whether a fragment must exist, must not exist, or may do either.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Told {
     There,
@@ -126,7 +127,7 @@ impl World {
             _ => self.random.random_range(1..3000),
         };
         let seed = self.random.random();
-        // Sometimes an identity that was removed before.
+        // Sometimes reuse the id of a deleted fragment.
         let reused = self.any_known().filter(|_| self.random.random_bool(0.2));
         match reused.filter(|old| self.known[&old.header.id].1 == Told::Gone) {
             Some(old) => Sample::of(old.header.id.blob, layout, len, seed),
@@ -197,7 +198,7 @@ impl World {
         );
     }
 
-    /// Ends the process, in order or not, and begins another; then looks at everything.
+    /// Stops the store, cleanly or not, reopens it, and checks all fragments.
     async fn restart(&mut self, survival: Option<Survival>) {
         if let Some(survival) = survival {
             self.lab.disk.power_cycle(survival);

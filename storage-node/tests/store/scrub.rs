@@ -1,4 +1,5 @@
-//! The scrub: reads everything within its period, finds what nobody reads, goes on where it was.
+//! The scrub reads everything within its period, finds damage in unread data, and resumes after a
+//! restart.
 
 use std::assert_matches;
 use std::sync::{Arc, Mutex};
@@ -13,7 +14,7 @@ use holdfast_types::{
     Clock, Deleted, DriveId, FragmentId, FragmentStore, ManualClock, StoreError, SystemClock,
 };
 
-/// Notes what it is told, unless it is told to refuse.
+/// Records findings, or rejects them while `refuses` is set.
 #[derive(Default)]
 struct Notes {
     found: Mutex<Vec<(FragmentId, Finding)>>,
@@ -52,7 +53,7 @@ fn scrub(store: &LocalStore, clock: &Arc<ManualClock>) -> Scrub {
     store.scrubs(&clock).remove(0)
 }
 
-/// Steps, without the pauses, to the end of the cycle; how many pieces were read.
+/// Steps to the end of the cycle without pauses. Returns the number of pieces read.
 async fn cycle(scrub: &mut Scrub, notes: &Notes) -> usize {
     let mut pieces = 0;
     while scrub.step(notes).await.unwrap() == ScrubStep::More {
@@ -91,7 +92,7 @@ fn a_flipped_bit_that_nobody_reads_is_found_wherever_it_is() {
         assert_eq!((sound.cycles, sound.verified, sound.bad), (1, 16, 0));
         assert!(sound.is_resting);
 
-        // The last byte of a large one, and one byte in the middle of each segment.
+        // Corrupt the last byte of a large fragment, and one byte in the middle of each segment.
         let file = file_of(&samples[13]);
         let len = lab.disk.peek(&file).unwrap().len();
         lab.disk.flip_bit(&file, len - 1, 3);
@@ -325,7 +326,7 @@ fn what_is_written_during_a_cycle_waits_for_the_next_and_what_is_deleted_is_no_m
         let lab = Lab::new().indexed();
         let store = lab.open().await;
         let samples = put_all(&lab, &store).await;
-        // Now the clock is between the samples that are there and those that come.
+        // This time is after the existing samples and before the ones written below.
         let clock = Arc::new(ManualClock::new(SystemClock.now_ms()));
         let notes = Notes::default();
         let mut scrub = scrub(&store, &clock);
@@ -362,7 +363,7 @@ fn it_is_paced_by_what_is_left_and_rests_longer_than_it_works() {
         }
         let (clock, notes) = (clock(), Notes::default());
         let mut scrub = scrub(&store, &clock);
-        // What a step takes on a busy machine asks for no rest.
+        // At 100%, a slow step on a busy machine does not add a pause.
         scrub.set_share(100);
         scrub.step(&notes).await.unwrap();
         // 19 x 200 kB in 3 s: a piece of 200 kB takes a twentieth of that.

@@ -1,5 +1,5 @@
-//! Segments over a long time: they are merged, emptied and removed, tombstones do not pile up, and
-//! what was removed does not come back; readers never notice.
+//! Segments under sustained use. They are merged, emptied and removed without affecting readers.
+//! Tombstones do not accumulate, and deleted fragments do not reappear.
 
 use std::assert_matches;
 use std::time::Duration;
@@ -27,7 +27,8 @@ async fn delete_all(lab: &Lab, store: &LocalStore, samples: &[Sample]) {
 
 async fn quiet(lab: &Lab) {
     let (mut last, mut same) = (0, 0);
-    // A thread that gets no time on a busy machine looks like one that has nothing to do.
+    // Wait for several idle intervals, because a thread that is starved on a busy machine also
+    // looks idle.
     while same < 10 {
         let now = lab.disk.operations();
         same = if now == last { same + 1 } else { 0 };
@@ -59,7 +60,7 @@ fn what_lives_long_does_not_keep_the_tombstones_of_all_that_came_and_went() {
         quiet(&lab).await;
         let stats = store.stats()[0].1;
         assert!(stats.compactions > 5, "{stats:?}");
-        // 100 fragments of up to 600 bytes; 3000 others came and went.
+        // 100 fragments of up to 600 bytes remain, and 3000 others were written and deleted.
         let bytes = bytes_in_segments(&lab);
         assert!(
             bytes < 8 * (32 << 10),
@@ -84,11 +85,11 @@ fn what_was_removed_does_not_come_back_when_its_tombstones_segment_goes() {
     run(async {
         let lab = Lab::new().indexed();
         let store = lab.open().await;
-        // The first segment stays: most of it lives on.
+        // The first segment is not compacted, because most of it stays live.
         let first: Vec<Sample> = (0..60).map(tiny).collect();
         put_all(&lab, &store, &first).await;
         let (gone, kept) = first.split_at(10);
-        // Their tombstones go into later segments, which are emptied again and again.
+        // The tombstones for `gone` go into later segments, which are compacted repeatedly.
         for round in 0..30 {
             let passing: Vec<Sample> = (0..40).map(|seed| tiny(5000 + round * 40 + seed)).collect();
             put_all(&lab, &store, &passing).await;
@@ -213,8 +214,8 @@ fn a_page_that_cannot_be_read_costs_its_records_only() {
             lab.put(&store, sample).await.unwrap();
         }
         drop(store);
-        // Reads at open: the identity, the segment's head, one window; then page by page, of which
-        // the fourth (the third record's) fails too.
+        // Opening reads the identity, the segment header and one window. The window fails and is
+        // reread page by page. The fourth page, which has the third record, fails too.
         lab.disk.inject(Fault::once(SimOp::Read).after(2));
         lab.disk.inject(Fault::once(SimOp::Read).after(2 + 3));
         let store = lab.open().await;

@@ -1,5 +1,5 @@
-//! `holdfast bench` against the real server: its figures add up, what it leaves behind is what it
-//! says, and an object whose bytes are not what they must be fails it.
+//! Runs `holdfast bench` against a real server. Its figures are consistent, it leaves the objects
+//! that it reports, and it fails on an object with wrong contents.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Output, Stdio};
@@ -29,7 +29,7 @@ fn command(endpoint: &str, line: &str) -> Command {
     command
 }
 
-/// The figures of a run that must go well.
+/// Runs a benchmark that must succeed, and returns its results.
 fn figures(server: &Server, line: &str) -> Value {
     let output = bench(server, &format!("{line} --json"));
     let said = String::from_utf8_lossy(&output.stderr);
@@ -97,7 +97,7 @@ fn every_workload_does_what_it_says_and_counts_it() {
     let used = &put["server"];
     assert!(used["cpu_seconds"].as_f64() > Some(0.0), "{used}");
     assert!(used["peak_rss_bytes"].as_u64() > Some(1 << 20), "{used}");
-    // 4+2 is half more than the data; what is smaller than a page is written in pages.
+    // 4+2 writes 1.5 times the data, and smaller writes are padded to whole pages.
     assert!(used["write_amplification"].as_f64() > Some(1.4), "{used}");
     assert_eq!(keys(&client).len(), 40);
 
@@ -127,7 +127,7 @@ fn every_workload_does_what_it_says_and_counts_it() {
     assert_eq!(multipart["operations"], 4);
     assert_eq!(multipart["bytes"], 4 * (12 << 20));
     assert_eq!(multipart["by_operation"]["part"]["count"], 12);
-    // What was put in parts is got as a whole, and the same bytes.
+    // Multipart objects read back whole with the same bytes.
     figures(
         &server,
         "get --size 12MiB --prefix parts --objects 4 --count 4",
@@ -194,7 +194,8 @@ fn wrong_bytes_fail_it() {
         format!("{key}: wrong data from byte 77777")
     );
 
-    // Shorter, another object's, and gone: each is told for what it is.
+    // A truncated object, one with another's contents, and a missing one are each reported
+    // correctly.
     client.put("load", key, &body[..50_000]);
     let other = client.get("load", "bench/100000/0000000001").body;
     client.put("load", "bench/100000/0000000002", &other);

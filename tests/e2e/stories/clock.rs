@@ -1,5 +1,5 @@
-//! The real binary under a clock that is wrong for a while: nothing that time would take away is gone
-//! when the clock is right again.
+//! Runs the real binary with a clock that is temporarily wrong. Nothing may expire because of the
+//! wrong time.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::support::xml::Element;
 
 const BUCKET: &str = "kept-a-year";
 const DEADLINE: Duration = Duration::from_secs(60);
-/// All workers that delete have had their turn by then.
+/// Long enough for every worker that deletes data to have run.
 const SIX_SECONDS: Duration = Duration::from_secs(6);
 /// 400 days, in minutes.
 const AHEAD: i64 = 400 * 24 * 60;
@@ -21,7 +21,7 @@ const A_YEAR: &str = "<LifecycleConfiguration><Rule><ID>year</ID><Status>Enabled
     <Filter><Prefix></Prefix></Filter><Expiration><Days>365</Days></Expiration></Rule>\
     </LifecycleConfiguration>";
 
-/// A server with a time of day of its own.
+/// A server with its own adjustable clock.
 struct Shifted {
     server: Server,
     clock: FakeClock,
@@ -60,7 +60,7 @@ impl Shifted {
     }
 }
 
-/// An object under a rule of a year, and an open upload.
+/// Creates an object that a lifecycle rule expires after a year, and an open multipart upload.
 fn fill(client: &Client) -> String {
     client.create_bucket(BUCKET);
     let rules = Call::new("PUT", &format!("/{BUCKET}"))
@@ -114,7 +114,7 @@ fn f27_a_clock_that_jumps_while_it_serves_deletes_nothing() {
         shifted.server.log_end()
     );
 
-    // Once a person has confirmed it, time counts.
+    // Once an operator confirms the new time, it takes effect.
     shifted.clock.shift_minutes(AHEAD);
     let said = shifted.admin_clock(&["--confirm"]);
     assert!(said.contains("the clock is trusted"), "{said}");

@@ -1,5 +1,5 @@
-//! A data folder that was copied (`cp -a`) is a second store: what is done there does nothing to the
-//! original, and where it would, it is not served.
+//! A copied data folder (`cp -a`) is a separate store. Using it does not affect the original, and
+//! it refuses to start if it would.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -12,7 +12,7 @@ use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server, binary};
 
 const BUCKET: &str = "copied";
 const DEADLINE: Duration = Duration::from_secs(60);
-/// What is deleted is swept at once.
+/// Settings under which deleted data is swept at once.
 const QUICK: &str = "[worker]\ngarbage_grace_seconds = 1\n";
 
 type Objects = Vec<(String, Vec<u8>)>;
@@ -49,7 +49,7 @@ fn copy_data(from: &Server, to: &Server) {
     assert!(copied.unwrap().success());
 }
 
-/// A start that must be refused; what it says.
+/// Starts a server that must refuse to start, and returns its error output.
 fn refused(server: &Server) -> String {
     let output = Command::new(binary())
         .arg("serve")
@@ -76,7 +76,7 @@ fn what_is_deleted_in_a_copy_stays_in_the_original() {
 
     let mut copy = Server::prepare("copy").with_config(QUICK);
     copy_data(&original, &copy);
-    // It would be taken for the copy's own if that were away.
+    // This link would be used in place of the copy's own drive if that went offline.
     symlink(original.drive(1), copy.drive(9)).unwrap();
     let said = refused(&copy);
     assert!(said.contains("lead to the original's drives"), "{said}");
@@ -137,7 +137,7 @@ fn a_link_to_a_drive_is_not_a_second_drive() {
     let mut server = Server::start("linked");
     let objects = fill(&server.client());
     assert!(server.stop());
-    // A disk that is mounted elsewhere, and two links to it: where it was, and beside.
+    // Simulate a disk that is mounted elsewhere, with two links to it.
     let disk = server.data().with_file_name("disk");
     fs::rename(server.drive(1), &disk).unwrap();
     symlink(&disk, server.drive(9)).unwrap();

@@ -1,5 +1,5 @@
-//! Ten thousand idle connections and hundreds of slow uploads, and a client that just wants to work:
-//! it is served, and when the others have gone nothing of them is left.
+//! A normal client is still served next to ten thousand idle connections and hundreds of slow
+//! uploads. Their resources are released when they disconnect.
 
 mod streams;
 
@@ -19,10 +19,10 @@ use crate::support::server::Server;
 
 const IDLE: usize = 10_000;
 const SLOW: usize = 300;
-/// The memory budget takes 170 of them at once.
+/// The memory budget admits 170 of the slow uploads at once.
 const CONFIG: &str = "[gateway]\nmemory_budget_bytes = 268435456\n";
 const SLOW_LEN: usize = 64 << 20;
-/// What an SDK does that is told to slow down.
+/// The number of attempts that an SDK makes after `SlowDown`.
 const TRIES: usize = 4;
 
 #[test]
@@ -70,7 +70,7 @@ fn ten_thousand_idle_and_hundreds_of_slow_clients_shut_nobody_out() {
     assert_eq!(keys, 11, "no slow upload has become an object");
 }
 
-/// Connections that say nothing, or half a head.
+/// Opens connections that send nothing, or half a request header.
 fn idle_connections(address: SocketAddr) -> Vec<TcpStream> {
     (0..IDLE)
         .map(|number| {
@@ -78,7 +78,7 @@ fn idle_connections(address: SocketAddr) -> Vec<TcpStream> {
                 panic!("connection {number} of {IDLE} can't be made: {error}")
             });
             if number.is_multiple_of(2) {
-                // One that has given way to a later one may be closed already.
+                // The server may already have closed this connection to make room for a later one.
                 let _closed = stream.write_all(b"GET /crowd HTTP/1.1\r\nhost: h\r\n");
             }
             stream
@@ -86,7 +86,7 @@ fn idle_connections(address: SocketAddr) -> Vec<TcpStream> {
         .collect()
 }
 
-/// The heads of large uploads, rightly signed, and the first bytes of their bodies.
+/// Starts correctly signed large uploads, sending only their headers and first bytes.
 fn slow_uploads(client: &Client) -> Vec<TcpStream> {
     (0..SLOW)
         .map(|number| {
@@ -100,7 +100,8 @@ fn slow_uploads(client: &Client) -> Vec<TcpStream> {
         .collect()
 }
 
-/// Two KiB a second on each: enough not to be too slow while nobody waits for them.
+/// Sends 2 KiB per second on each upload, which is above the minimum rate while no other request
+/// waits.
 fn trickle(mut uploads: Vec<TcpStream>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         uploads.retain_mut(|stream| stream.write_all(&[b'x'; 1024]).is_ok());
@@ -108,7 +109,7 @@ fn trickle(mut uploads: Vec<TcpStream>, stop: &AtomicBool) {
     }
 }
 
-/// Sends it, and again where it is told to slow down; gives the answer's body.
+/// Sends a request, retrying after `SlowDown`, and returns the response body.
 fn patient(client: &Client, call: &Call) -> Vec<u8> {
     for _ in 1..TRIES {
         match client.try_send(call) {
@@ -130,7 +131,7 @@ fn open_files(server: &Server) -> usize {
         .count()
 }
 
-/// The connections of the test itself.
+/// Raises the open file limit for the test's own connections.
 fn raise_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let raised = Rlimit {

@@ -1,4 +1,5 @@
-//! Objects lie on the class of drives that their policy names, as the files on the drives show.
+//! Objects are stored on the drive class that their policy names. Checked against the files on the
+//! drives.
 
 use std::fs;
 use std::path::PathBuf;

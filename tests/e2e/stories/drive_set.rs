@@ -1,6 +1,6 @@
-//! Drives that come, go, change places, are wiped and return stale, by the operator's commands
-//! against the real binary; repairs and drains that are killed. Each story ends with every object
-//! read back, redundancy full, and a verification of every byte.
+//! Drives are added, removed, swapped, wiped and returned stale, using the admin commands of the
+//! real binary. Repairs and drains are killed midway. Each story ends with all objects read back,
+//! full redundancy, and a deep verification.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::support::server::Server;
 const BUCKET: &str = "set";
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// Lost drives are noticed at once, and what is left over is deleted soon.
+/// Settings under which lost drives are noticed at once and leftover fragments are deleted soon.
 const QUICK: &str = "[worker]\ndrive_gone_seconds = 1\ngarbage_grace_seconds = 1\n\
     inventory_period_seconds = 1\nunknown_age_seconds = 2\nquarantine_seconds = 1\n\
     rebalance_least_bytes = 1\n";
@@ -50,7 +50,7 @@ impl Story {
         story
     }
 
-    /// Objects whose fragments are packed, and such whose fragments are files.
+    /// Writes objects of several sizes, so that some fragments are packed and some are files.
     fn put(&mut self, name: &str, rounds: usize) {
         for round in 0..rounds {
             for len in [1, 5000, 65_536, 300_000, 900_000, 1_600_000, 2_000_000] {
@@ -108,7 +108,7 @@ impl Story {
         }
     }
 
-    /// Waits until a drive that is being emptied is empty, and removes it.
+    /// Waits until a draining drive is empty, and removes it.
     fn remove_when_drained(&mut self, id: &str) {
         let of = id.to_owned();
         self.wait("the drive is empty", |story| {
@@ -119,7 +119,7 @@ impl Story {
         assert!(self.drive(id).is_none());
     }
 
-    /// A folder for a drive, beside the others but not among them.
+    /// Creates a folder for a drive outside the data folder.
     fn folder(&self, name: &str) -> PathBuf {
         let folder = self.server.data().with_file_name(name);
         fs::create_dir(&folder).unwrap();
@@ -134,7 +134,7 @@ impl Story {
         added["drive"].as_str().unwrap().to_owned()
     }
 
-    /// Every object reads back with any two drives away, and nothing is wrong with any byte.
+    /// Checks that every object reads back, redundancy is full, and a deep verification passes.
     fn end(mut self) {
         self.assert_all_read("at the end");
         self.server.wait_until_whole(DEADLINE);
@@ -195,7 +195,7 @@ fn f12_a_drive_that_is_wiped_is_replaced_in_its_place_and_refilled() {
 #[test]
 #[ignore = "long: use tests/run"]
 fn f13_two_drives_that_change_places_are_followed_and_nothing_moves() {
-    // Between the two moves each is away for a moment, which is no loss.
+    // During the swap each drive is briefly missing, which must not count as a loss.
     let patient = QUICK.replace("drive_gone_seconds = 1\n", "");
     let mut story = Story::begin_with("set-swapped", "6", &patient);
     let (one, two) = (story.server.drive(1), story.server.drive(2));
@@ -241,7 +241,8 @@ fn a_drive_that_comes_back_stale_is_brought_to_what_the_metadata_says() {
     let away = folder.with_extension("away");
     fs::rename(&folder, &away).unwrap();
     story.wait_for_state(&id, "missing");
-    // While it is away: what it had is made anew elsewhere, a part is deleted, a part written.
+    // While the drive is missing, its fragments are rebuilt elsewhere, and objects are deleted and
+    // written.
     for (key, _) in story.objects.drain(..4) {
         story
             .client
@@ -249,7 +250,7 @@ fn a_drive_that_comes_back_stale_is_brought_to_what_the_metadata_says() {
     }
     story.put("meanwhile", 2);
     story.server.wait_until_whole(DEADLINE);
-    // And it comes back without some of what it had.
+    // The drive returns with some of its fragments missing.
     let mut files = data_files(&away);
     files.retain(|path| path.to_string_lossy().contains("/fragments/"));
     for file in files.iter().step_by(3) {
@@ -258,7 +259,7 @@ fn a_drive_that_comes_back_stale_is_brought_to_what_the_metadata_says() {
     fs::rename(&away, &folder).unwrap();
     story.wait_for_state(&id, "online");
     story.put("back", 1);
-    // Each fragment is on one drive only in the end, so the surplus must go.
+    // The surplus copies must be deleted, so that each fragment ends up on only one drive.
     story.wait("what is surplus is deleted", |story| {
         let expected: usize = story
             .objects
@@ -325,7 +326,8 @@ fn a_drive_is_added_filled_drained_and_removed_while_objects_are_written() {
     let new = story.add(&folder);
     story.put("with seven", 2);
     story.wait("it got its share", |_| data_files(&folder).len() > 5);
-    // It is found again, and a folder that is not it is not taken for it.
+    // After a restart the drive is found again, and an empty folder at its path is not mistaken for
+    // it.
     story.server.kill();
     let aside = folder.with_extension("aside");
     fs::rename(&folder, &aside).unwrap();
@@ -336,7 +338,7 @@ fn a_drive_is_added_filled_drained_and_removed_while_objects_are_written() {
     fs::rename(&aside, &folder).unwrap();
     story.wait_for_state(&new, "online");
 
-    // One of the first is emptied, with a kill in between, and removed.
+    // Drain and remove one of the original drives, killing the server during the drain.
     story.server.admin_does(&["drive", "drain", &first]);
     story.put("while it is emptied", 1);
     story.server.kill();
@@ -370,7 +372,7 @@ fn a_live_drive_is_replaced_and_a_dead_one_is_given_up_only_where_nothing_is_los
     story.remove_when_drained(&old);
     assert_eq!(story.drives().len(), 6);
 
-    // Three drives away: nothing may be given up. Two: it says what is at risk.
+    // With three drives missing, none may be declared lost. With two, the command reports the risk.
     let dead: Vec<String> = [1, 2, 3]
         .map(|number| story.id_at(&story.server.drive(number)))
         .into();
@@ -388,7 +390,7 @@ fn a_live_drive_is_replaced_and_a_dead_one_is_given_up_only_where_nothing_is_los
     let third = story.server.drive(3);
     fs::rename(third.with_extension("away"), &third).unwrap();
     story.wait_for_state(&dead[2], "online");
-    // What it has counts again once the repair has found it whole.
+    // The returned drive's fragments count again once repair has found them intact.
     let words = ["drive", "remove", &dead[0], "--lost"];
     story.wait("it says what is at risk", |story| {
         let output = story.server.admin(&words);
@@ -425,7 +427,7 @@ fn a_drive_that_was_only_unplugged_counts_until_its_replacement_has_everything()
     let words = ["drive", "replace", &old, &path, "--shared-disk"];
     let said = story.server.admin_does(&words);
     assert!(said.contains("its fragments are used"), "{said}");
-    // Another disk in the old one's slot is in nobody's way.
+    // Another disk can be added at the old drive's path without a conflict.
     fs::create_dir(&folders[0]).unwrap();
     let slot = folders[0].to_str().unwrap();
     let words = ["drive", "add", slot, "--shared-disk"];
@@ -435,7 +437,8 @@ fn a_drive_that_was_only_unplugged_counts_until_its_replacement_has_everything()
     let words = ["drive", "remove", added, "--lost", "--yes"];
     story.wait_for_state(added, "missing");
     story.server.admin_does(&words);
-    // With the new one still empty, it is needed when two others go.
+    // The old drive returns. While its replacement is still empty, it is needed when two other
+    // drives fail.
     plug_in(&folders[0]);
     story.wait_for_state(&old, "draining");
     let others = [story.id_at(&folders[1]), story.id_at(&folders[2])];
@@ -448,7 +451,7 @@ fn a_drive_that_was_only_unplugged_counts_until_its_replacement_has_everything()
         plug_in(folder);
         story.wait_for_state(id, "online");
     }
-    // Gone again, and this time for good.
+    // The old drive now fails permanently.
     destroy(&folders[0]);
     for worker in ["repair", "drain"] {
         story.server.admin_does(&["worker", "resume", worker]);
@@ -462,7 +465,7 @@ fn a_drive_that_was_only_unplugged_counts_until_its_replacement_has_everything()
 fn a_repair_is_killed_again_and_again_and_comes_to_its_end() {
     let mut story = Story::begin("set-kill", "8");
     story.put("more", 4);
-    // Slow enough to be met in its middle.
+    // Throttle the repair, so that the kills interrupt it.
     story.server.admin_does(&["worker", "pace", "repair", "2%"]);
     let gone = [story.server.drive(1), story.server.drive(2)];
     for folder in &gone {
@@ -536,7 +539,7 @@ fn workers_are_listed_paced_paused_and_resumed() {
         .collect();
     assert_eq!(paces, vec![Value::from(5); 7], "on every drive");
 
-    // A paused repair repairs nothing, over a restart too.
+    // A paused repair stays paused across a restart.
     story.server.admin_does(&["repair", "pause"]);
     let folder = story.server.drive(5);
     destroy(&folder);

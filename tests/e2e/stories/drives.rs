@@ -1,5 +1,5 @@
-//! Any two of six drives taken away, wiped, made read-only or damaged: every read still right;
-//! writes go on with five drives, are refused with a reason at four, and resume.
+//! Reads stay correct when any two of six drives are removed, wiped, made read-only or damaged.
+//! Writes continue with five drives, fail with an explanation with four, and resume afterwards.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ const DRIVES: usize = 6;
 /// How long a returned drive may take to be found.
 const RETURN_DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long it may take until everything that drives lack is on them again.
+/// How long repair may take to restore all missing fragments.
 const WHOLE_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Objects of every kind of layout: empty, packed copies, one short stripe, several, and parts.
@@ -75,7 +75,8 @@ fn any_two_drives_can_be_taken_away_while_it_serves() {
             take_away(&server, &[first, second]);
             objects.assert_all_read(&client, &format!("without {first} and {second}"));
             bring_back(&server, &[first, second]);
-            // Not before it knows them again: with the next two away, four would be.
+            // Wait until the server sees them again. Otherwise removing the next two would leave
+            // four offline.
             await_drives(&mut server);
         }
     }
@@ -128,7 +129,7 @@ fn it_starts_without_two_drives_and_finds_them_when_they_are_swapped() {
     server.restart_degraded();
     objects.assert_all_read(&client, "started without 1 and 6");
     server.kill();
-    // Back, but each in the other's place: a drive is known by what it says of itself.
+    // The drives return swapped. A drive is identified by its identity file, not its path.
     fs::rename(away(&server, 1), server.drive(6)).unwrap();
     fs::rename(away(&server, 6), server.drive(1)).unwrap();
     server.restart();
@@ -181,7 +182,7 @@ fn a_drive_that_was_missing_at_the_start_is_not_counted_twice() {
     let once = room(&server);
     await_findings(server.admin, &[]);
     assert!(server.stop(), "it stops well");
-    // A start would find it under any name in the folder of the drives.
+    // Move it out of the drives folder, where a start would find it under any name.
     let outside = server.data().join("unplugged");
     fs::rename(server.drive(1), &outside).unwrap();
     server.restart_degraded();
@@ -219,7 +220,7 @@ fn flipped_bits_on_two_drives_change_no_byte() {
     let client = server.client();
     let objects = Objects::put(&client);
     let mut random = Random::new(3);
-    // Everything on drive 1 has a flipped bit in every 4 KiB; drive 4 has them here and there.
+    // Drive 1 gets a flipped bit in every 4 KiB, and drive 4 gets a few scattered ones.
     for path in data_files(&server.drive(1)) {
         let bytes = fs::read(&path).unwrap();
         for at in (0..bytes.len()).step_by(4096) {
@@ -247,7 +248,8 @@ fn truncated_and_misplaced_fragments_are_not_believed() {
     server.restart();
     let client = server.client();
     let mut objects = Objects::put(&client);
-    // Only its identity tells a file from another of its length. Of this many, some are data and not parity on drive 5.
+    // Files of equal length differ only in their identity. With this many objects, drive 5 gets
+    // some data fragments and not just parity.
     for number in 0..12 {
         let (key, body) = (
             format!("object/alike/{number}"),
@@ -262,7 +264,8 @@ fn truncated_and_misplaced_fragments_are_not_believed() {
         let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
         file.set_len(len / 2).unwrap();
     }
-    // On drive 5 each file gets the contents of the next one: all checksums hold, for others.
+    // On drive 5 each file gets the contents of the next one, so its checksums are valid for
+    // another fragment.
     let mut files = data_files(&server.drive(5));
     files.sort_by_key(|path| path.metadata().unwrap().len());
     let contents: Vec<Vec<u8>> = files.iter().map(|path| fs::read(path).unwrap()).collect();
@@ -287,7 +290,7 @@ fn two_read_only_drives_are_read_and_not_written() {
     server.restart();
     let client = server.client();
     let objects = Objects::put(&client);
-    // Files that are open for writing would refuse it.
+    // Files that are open for writing would block the read-only remount.
     server.kill();
     mounts.remount("ro");
     server.restart_degraded();
@@ -295,7 +298,7 @@ fn two_read_only_drives_are_read_and_not_written() {
     let call = Call::object("PUT", BUCKET, "refused").body(&Random::new(1).bytes(900_000));
     client.expect(503, &call);
     objects.assert_all_read(&client, "3 and 4 known to be read-only");
-    // What is on read-only drives counts: with them, two others may go.
+    // Fragments on read-only drives still count, so two other drives may fail.
     take_away(&server, &[1, 2]);
     objects.assert_all_read(&client, "3 and 4 read-only, 1 and 2 away");
     bring_back(&server, &[1, 2]);
@@ -329,7 +332,7 @@ fn a_full_drive_is_passed_over() {
         let answer = client.get(BUCKET, &format!("full/{number}"));
         assert!(answer.body == body, "object {number} reads back");
     }
-    // With room again it gets what it lacks.
+    // Once the drive has free space again, its missing fragments are rebuilt.
     mounts.remount("size=2g");
     await_drives(&mut server);
     server.end_whole(WHOLE_DEADLINE);
@@ -348,7 +351,8 @@ fn f15_a_drive_without_inodes_counts_as_full_until_it_has_some() {
     let client = server.client();
     let objects = Objects::put(&client);
     mounts.remount(&format!("nr_inodes={}", mounts.inodes_used() + 2));
-    // Files that the drive removes meanwhile, such as those of its journal, make room for others.
+    // Write repeatedly, because the drive frees inodes meanwhile, such as those of its journal
+    // files.
     let body = Random::new(15).bytes(900_000);
     let mut written = 0;
     server.wait_until("the drive is full", RETURN_DEADLINE, |server| {
@@ -370,7 +374,7 @@ fn f15_a_drive_without_inodes_counts_as_full_until_it_has_some() {
     server.end_whole(WHOLE_DEADLINE);
 }
 
-/// Drives that are file systems of their own, so that they can be made full or read-only.
+/// Drives on separate file systems, so that they can be filled or made read-only.
 struct Mounts {
     folders: Vec<PathBuf>,
 }
@@ -394,7 +398,7 @@ impl Mounts {
         Some(made)
     }
 
-    /// Files and folders on the first of them.
+    /// Returns the number of inodes used on the first file system.
     fn inodes_used(&self) -> u64 {
         let said = Command::new("stat")
             .args(["--file-system", "--format", "%c %d"])
@@ -442,7 +446,7 @@ fn bring_back(server: &Server, drives: &[usize]) {
     }
 }
 
-/// Waits until it has found every drive again.
+/// Waits until all drives are online.
 fn await_drives(server: &mut Server) {
     server.wait_until("all drives are online", RETURN_DEADLINE, |server| {
         let drives = server.admin_json(&["drive", "list"]);
@@ -451,7 +455,7 @@ fn await_drives(server: &mut Server) {
     });
 }
 
-/// Waits until all drives are there, and large writes are taken again.
+/// Waits until all drives are online and large writes succeed again.
 fn await_writes(server: &mut Server, client: &Client) {
     await_drives(server);
     let body = Random::new(8).bytes(1_000_000);

@@ -1,5 +1,6 @@
-//! What AWS's SDK for Rust does every day, against the endpoint that the environment names: put, get,
-//! ranges, conditions, multipart with checksums, listings, copies, versions, presigned URLs.
+//! Runs common operations of the AWS SDK for Rust against the endpoint given in the environment:
+//! put, get, ranges, conditions, multipart with checksums, listings, copies, versions and presigned
+//! URLs.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ async fn main() -> Done {
     Ok(())
 }
 
-/// Bytes that repeat nowhere near.
+/// Returns pseudorandom bytes.
 fn bytes(len: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let mut next = || {

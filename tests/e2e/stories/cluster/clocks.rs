@@ -1,4 +1,4 @@
-//! Clocks that jump: each process of a cluster, and its database, has a time of day of its own.
+//! Clock jumps in a cluster in which each process and the database has its own clock.
 
 use std::time::Duration;
 
@@ -16,23 +16,23 @@ use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server};
 use crate::support::verdict::VerdictWatch;
 use crate::support::xml::Element;
 
-/// By how many minutes clocks are wrong.
+/// The clock offsets in minutes.
 const SHIFTS: [i64; 5] = [0, 7, 60, -7, -60];
-/// S3 takes requests that were signed by a clock so many minutes off.
+/// The clock skew in minutes that S3 allows for signed requests.
 const ALLOWED: u64 = 15;
 
 const RULED: &str = "ruled";
 const LOCKED: &str = "locked";
-/// A day of the rules in seconds: what they are about goes after half an hour at most.
+/// The length of a lifecycle day in seconds, so a one-day rule applies within half an hour.
 const DAY: &str = "900";
 const HALF_AN_HOUR: Duration = Duration::from_secs(1800);
 
-/// By how many minutes the clock of a process is wrong in a round: each has the next of them.
+/// Returns a process's clock offset in minutes. The offsets rotate with each round.
 fn minutes_of(process: usize, round: usize) -> i64 {
     SHIFTS[(process + round) % SHIFTS.len()]
 }
 
-/// What is kept for half an hour.
+/// Data that must be kept for half an hour.
 struct Kept {
     upload: String,
     /// The id of a version under a COMPLIANCE lock.
@@ -71,7 +71,7 @@ impl Kept {
         }
     }
 
-    /// All of it is there and as it was.
+    /// Checks that all of the data is unchanged.
     fn check(&self, client: &Client, when: &str) {
         assert_eq!(
             client.get(RULED, "object").body,
@@ -90,7 +90,8 @@ impl Kept {
         self.versions.push(version_of(client, &put));
     }
 
-    /// The versions are listed from the last one written to the first, and so are their times.
+    /// Checks that the versions are listed newest first, and that their timestamps have the same
+    /// order.
     fn check_order(&self, client: &Client) {
         let list = Call::new("GET", &format!("/{LOCKED}")).flag("versions");
         let listed = Element::parse(&client.expect(200, &list.query("prefix", "versions")).body);
@@ -113,7 +114,7 @@ fn version_of(client: &Client, put: &Call) -> String {
     id.to_owned()
 }
 
-/// Objects and uploads go after a day.
+/// Sets a lifecycle rule that expires objects and aborts uploads after one day.
 fn set_rules(client: &Client, name: &str) {
     let rules = format!(
         "<LifecycleConfiguration><Rule><ID>{name}</ID><Status>Enabled</Status>\
@@ -125,11 +126,11 @@ fn set_rules(client: &Client, name: &str) {
     client.expect(200, &call.body(rules.as_bytes()));
 }
 
-/// Waits until the worker that deletes by rules has looked at what is due.
+/// Waits until the lifecycle worker has completed a check for due actions.
 fn await_lifecycle(server: &mut Server, client: &Client) {
     let walked = "holdfast_lifecycle_walked";
     let before = server.metric(walked);
-    // It looks, and then dates what new rules are about: this at least.
+    // Changing the rule makes the worker scan the objects that it covers, including this one.
     client.put(RULED, "another", b"");
     set_rules(client, "second");
     server.wait_until("rules were looked at", DEADLINE, |server| {
@@ -137,7 +138,8 @@ fn await_lifecycle(server: &mut Server, client: &Client) {
     });
 }
 
-/// A request by the right time is answered as S3 does, and one by the gateway's own is done.
+/// Checks that a request signed with the true time is rejected only beyond S3's skew limit, and
+/// that one signed with the gateway's time succeeds.
 fn assert_answered_by_its_clock(gateway: &Client, minutes: i64, when: &str) {
     let call = Call::new("GET", &format!("/{RULED}"));
     let answer = gateway.send(&call);
@@ -149,7 +151,7 @@ fn assert_answered_by_its_clock(gateway: &Client, minutes: i64, when: &str) {
     gateway.by_the_date_of(&answer).expect(200, &call);
 }
 
-/// The gateways, each with a client of its own and the minutes by which its clock is off.
+/// Returns a client for each gateway, with the gateway's clock offset in minutes.
 fn gateways(cluster: &Cluster, round: usize) -> Vec<(Client, i64)> {
     let processes = cluster.processes.iter().enumerate();
     let gateways = processes.filter(|(_, it)| it.role == Role::Gateway);
@@ -213,7 +215,8 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
     load.check();
     kept.check(&client, "in the end");
     kept.check_order(&client);
-    // For some seconds after a jump gateways may take the worker that verifies for a dead one, and ask another.
+    // For some seconds after a jump, gateways may consider the verifying worker dead and query
+    // another.
     server.admin = server.cluster().process("w1").admin;
     server.wait_until_whole(DEADLINE);
     verdict.end();

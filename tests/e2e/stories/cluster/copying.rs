@@ -1,5 +1,5 @@
-//! What an operator does about copies between regions: limits their bandwidth, re-encodes them, confines a bucket,
-//! lets a region copy what it reads.
+//! Operator controls for replication between regions: bandwidth limits, re-encoding, confining a
+//! bucket, and copying on read.
 
 use serde_json::{Value, json};
 
@@ -44,7 +44,8 @@ fn copies_are_limited_and_re_encoded_while_the_store_runs() {
         got.header("x-holdfast-served-from").unwrap().to_owned()
     };
 
-    // It would take over three minutes. The other direction has no limit.
+    // At this limit the large object would take over three minutes. The other direction has no
+    // limit.
     run(&server, &format!("{LIMIT} --bytes-per-second 100kB/s"));
     east.put("films", "large", &body);
     west.put("films", "back", &body);

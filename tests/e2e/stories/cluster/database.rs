@@ -1,4 +1,4 @@
-//! The database fails over while clients work, and no write that was acknowledged is lost.
+//! The database fails over under client load, and no acknowledged write is lost.
 
 use std::thread;
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn f28_f31_the_database_fails_over_and_waits_for_its_standby() {
     }
 }
 
-/// The status names a missing standby and a missing leader, and so do the metrics that the alerts use.
+/// Checks that the status and the alerting metrics report a missing standby and a missing leader.
 fn assert_outages_are_reported(server: &mut Server, pair: &Pair) {
     let [gateway, worker] = ["g1", "w1"].map(|name| server.cluster().process(name).admin);
     let status = await_findings(gateway, &[]);

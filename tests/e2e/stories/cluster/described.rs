@@ -1,8 +1,8 @@
-//! A file that describes the cluster is applied, and respects what was done by hand.
+//! Applying a cluster description file preserves changes that were made by hand.
 
 use crate::support::server::Server;
 
-/// What it says beside the nodes.
+/// The file's contents other than the nodes.
 const REST: &str = r#"
 [[policy]]
 name = "default"
@@ -19,7 +19,7 @@ policy = "logs"
 quota = { bytes = "1 GiB" }
 "#;
 
-/// What `admin apply` has changed, and what it has left as it is.
+/// The items that `admin apply` changed, and those that it left alone.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Applied {
     changed: Vec<String>,
@@ -40,7 +40,7 @@ fn apply(server: &Server, file: &str, options: &[&str]) -> Applied {
     }
 }
 
-/// Of a new cluster, whose nodes have joined.
+/// Applies the file to a new cluster whose nodes have joined, and checks the result.
 pub(super) fn becomes_what_its_file_says(server: &mut Server) {
     let file = server.cluster().describe(REST);
     let file = file.to_str().expect("it is a text");

@@ -1,4 +1,5 @@
-//! A drive of a storage node rots, is wiped, and fills up: it is found, worked around and made good.
+//! A storage node's drive is corrupted, wiped and filled. Each fault is detected, tolerated and
+//! repaired.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,7 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 use crate::support::verdict::VerdictWatch;
 
-/// A file system of its own for a drive, where this machine allows it.
+/// A separate file system for a drive, if this machine allows mounting one.
 struct Mounted(PathBuf);
 
 impl Mounted {
@@ -32,7 +33,7 @@ impl Drop for Mounted {
 fn drive_in(server: &Server, folder: &Path) -> serde_json::Value {
     let view = server.admin_json(&["drive", "list"]);
     let drives = view["drives"].as_array().unwrap();
-    // One that was replaced is listed until what it had is made anew.
+    // A replaced drive stays listed until its fragments are rebuilt.
     let is_here = |it: &&serde_json::Value| it["path"].as_str() == folder.to_str();
     let here = || drives.iter().filter(is_here);
     let found = here()
@@ -43,8 +44,9 @@ fn drive_in(server: &Server, folder: &Path) -> serde_json::Value {
         .clone()
 }
 
-/// A drive is called full once it has refused a write. Gateways that learn of its free space first send it none: then
-/// it gets its room back, for another try.
+/// Fills a drive and returns whether it is reported as full, which happens once it rejects a write.
+/// Gateways that learn its free space first send it no writes. In that case the space is freed for
+/// another attempt.
 fn is_called_full_when_filled(server: &Server, folder: &Path) -> bool {
     const UNTIL_GATEWAYS_KNOW: Duration = Duration::from_secs(5);
     fill(folder);

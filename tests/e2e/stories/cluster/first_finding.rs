@@ -1,4 +1,5 @@
-//! The faults of the seeded stories last for seconds. Here each lasts until the status's first finding names the broken part.
+//! Checks that the first finding of the status names the broken component. Each fault lasts until
+//! it does, unlike the short faults of the seeded stories.
 
 use super::CONFIG;
 use crate::support::cluster::Process;

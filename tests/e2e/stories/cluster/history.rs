@@ -1,19 +1,19 @@
-//! What clients did and saw, and whether one order of it all explains it.
+//! Records client operations and checks that the history is linearizable.
 //!
-//! Each key is a register: writes set its ETag or remove it, reads and listings show it. A history is
-//! right if every operation can be given a moment between its beginning and its end so that each read
-//! shows what the last write before it left (linearizability). What was not answered may have happened at
-//! any moment until the store had settled, or not at all. The search is Wing and Gong's with Lowe's memory
-//! of states.
+//! Each key is a register: writes set or remove its ETag, and reads and listings observe it. A
+//! history is linearizable if each operation can be assigned an instant between its start and end,
+//! such that each read returns the value of the last preceding write. A write without a response
+//! may have taken effect at any time until the store settled, or never. The search is Wing and
+//! Gong's algorithm with Lowe's memoization of states.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a key holds: an ETag, or nothing.
+/// The value of a key: its ETag, or `None` if it is absent.
 pub(super) type Value = Option<String>;
 
-/// What was done to a key, or seen of it.
+/// An operation on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Act {
     Write(Value),
@@ -30,7 +30,7 @@ struct Event {
     is_answered: bool,
 }
 
-/// All operations of a run. Time is a counter: what ended before another began has the smaller number.
+/// All operations of a run, with logical timestamps from a shared counter.
 #[derive(Debug, Default)]
 pub(super) struct History {
     clock: AtomicU64,
@@ -38,17 +38,17 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The next moment.
+    /// Returns the next logical timestamp.
     pub(super) fn now(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Notes what was answered just now.
+    /// Records an operation whose response just arrived.
     pub(super) fn answered(&self, key: &str, began: u64, act: Act) {
         self.note(key, act, began, self.now(), true);
     }
 
-    /// Notes a write whose outcome nobody knows.
+    /// Records a write with an unknown outcome.
     pub(super) fn unanswered(&self, key: &str, began: u64, value: Value) {
         self.note(key, Act::Write(value), began, u64::MAX, false);
     }
@@ -63,7 +63,8 @@ impl History {
         });
     }
 
-    /// Writes without an answer can't happen any more: those who were to do them are gone, or done.
+    /// Declares that writes without a response can no longer take effect, because their processes
+    /// have exited or finished them.
     pub(super) fn settle(&self) {
         let now = self.now();
         for event in self.keys.lock().unwrap().values_mut().flatten() {
@@ -71,7 +72,7 @@ impl History {
         }
     }
 
-    /// Fails the test unless the history of each key can be explained. How many events it has.
+    /// Fails the test unless each key's history is linearizable. Returns the number of events.
     pub(super) fn check(&self) -> usize {
         let mut keys = self.keys.lock().unwrap();
         for (key, events) in keys.iter_mut() {
@@ -86,7 +87,8 @@ impl History {
     }
 }
 
-/// An unanswered write whose value nobody saw may as well not have happened. Each would double the search.
+/// Drops the writes without a response whose value was never observed. They need not have happened,
+/// and each would double the search.
 fn drop_unobserved(events: &mut Vec<Event>) {
     let observed = events.iter().filter_map(|event| match &event.act {
         Act::Read(value) | Act::Swap(value, _) => Some(value.clone()),
@@ -98,7 +100,7 @@ fn drop_unobserved(events: &mut Vec<Event>) {
     });
 }
 
-/// Events that have got their moment, and what the key holds after them.
+/// A search state: the events linearized so far, and the key's value after them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct State {
     done: Vec<u64>,
@@ -118,8 +120,8 @@ impl State {
     }
 }
 
-/// Searches for an order of events, which are sorted by their beginning. Without one: the first event that
-/// the search never got past.
+/// Searches for a linearization of `events`, which are sorted by start time. On failure, returns
+/// the first event that the search never got past.
 fn explain(events: &[Event]) -> Result<(), usize> {
     let mut open = vec![State {
         done: vec![0; events.len().div_ceil(64)],
@@ -134,8 +136,8 @@ fn explain(events: &[Event]) -> Result<(), usize> {
             return Ok(());
         };
         furthest = furthest.max(due.min().unwrap_or_default());
-        // What is next began before anything that is left has ended, and did not end before something
-        // began that has had its moment.
+        // The next event must start before any remaining event ends, and must end after every
+        // linearized event started.
         let latest = (0..events.len()).rev().find(|&at| state.has(at));
         let latest = latest.map_or(0, |at| events[at].began);
         let may_be_next = |at: &usize| events[*at].began < first_end && events[*at].ended > latest;
@@ -144,7 +146,7 @@ fn explain(events: &[Event]) -> Result<(), usize> {
             Act::Read(value) | Act::Swap(value, _) => *value == state.value,
             Act::Write(_) => true,
         };
-        // A read that fits has its moment now, unless that would be too late for something else.
+        // Linearize a matching read immediately, unless that would rule out another candidate.
         let is_free = |read: usize| next.iter().all(|&at| events[at].ended > events[read].began);
         let is_read = |at: usize| matches!(events[at].act, Act::Read(_));
         let free = next.iter().copied().filter(fits);
@@ -170,7 +172,8 @@ mod tests {
         (!name.is_empty()).then(|| name.to_owned())
     }
 
-    /// `w` and `r` with a value; `w?` is a write without an answer, `new` one that requires an absent key.
+    /// Checks a history of writes (`w`) and reads (`r`). `w?` is a write without a response, and
+    /// `new` requires an absent key.
     fn explained(events: &[(&str, &str, u64, u64)]) -> bool {
         let events: Vec<Event> = events
             .iter()
@@ -196,7 +199,7 @@ mod tests {
             ("w", "", 4, 5),
             ("r", "", 6, 7)
         ]));
-        // Two writes at once, in either order, but in one.
+        // Two concurrent writes may take effect in either order, but all reads must agree on it.
         assert!(explained(&[
             ("w", "a", 0, 9),
             ("w", "b", 1, 8),

@@ -13,14 +13,14 @@ use crate::support::http::{self, Response};
 use crate::support::lab::eventually;
 use crate::support::random::Random;
 
-/// The story creates it.
+/// The calling story creates this bucket.
 pub(super) const BUCKET: &str = "impatient";
 const NEWER: &[u8] = b"newer";
 /// The shorter ones also interrupt a healthy gateway, at any stage of a write.
 const TIMEOUTS_MS: [u64; 4] = [5, 50, 500, 2000];
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// A client that abandons writes after a short timeout.
 pub(super) struct Impatient {
     /// The first gets the next request.
     gateways: Vec<Client>,
@@ -38,7 +38,7 @@ impl Impatient {
         }
     }
 
-    /// Has the client work while `faults` runs.
+    /// Runs the client while `faults` runs.
     pub(super) fn during(&mut self, faults: impl FnOnce()) {
         thread::scope(|scope| {
             let (_running, ended) = mpsc::channel::<()>();

@@ -1,11 +1,12 @@
-//! Clients that do a bit of everything at once, check each byte that they are given, and try again as
-//! SDKs do: three times, with a growing pause. What they did and saw is a [`History`].
+//! Concurrent clients that run a mixed workload and verify every byte that they read. Like SDKs,
+//! they make three attempts with backoff. Their operations are recorded in a [`History`].
 //!
-//! No two bodies are the same: an ETag says which one a key holds, and by that each byte is compared.
+//! Every body is unique, so an ETag identifies the expected bytes of a read.
 //!
-//! Stories wait for each kind of operation after each fault. So half of the operations are of a kind that is still
-//! awaited, which ends the wait after a third as many. While a story only waits for time to pass, the clients slow down.
-//! In a soak they do not, and all operations are chosen by their weights.
+//! After each fault, stories wait until each kind of operation has succeeded. To cut that wait to a
+//! third, half of the operations are of a kind that is still awaited. While a story only waits for
+//! time to pass, the clients slow down. In a soak test they keep their speed, and all operations
+//! are chosen by weight.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +27,7 @@ const BUCKET: &str = "load";
 const VERSIONED: &str = "load-versioned";
 const CLIENTS: u64 = 4;
 const KEYS: u64 = 12;
-/// What copies are made of.
+/// Number of source objects for copies.
 const SOURCES: u64 = 3;
 /// As in AWS's SDKs.
 const ATTEMPTS: u32 = 3;
@@ -34,10 +35,10 @@ const PART: usize = 5 << 20;
 const DEADLINE: Duration = Duration::from_secs(90);
 /// How long clients keep their speed after a story has waited for them. The next fault usually follows at once.
 const BUSY_FOR: Duration = Duration::from_secs(1);
-/// The longest rest after an operation from then on.
+/// The longest pause after an operation once the clients have slowed down.
 const QUIET_REST_MS: u64 = 600;
 
-/// What clients do.
+/// The kinds of client operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Put,
@@ -67,7 +68,7 @@ const KINDS: [(Kind, u64); 11] = [
     (Kind::List, 6),
 ];
 
-/// Why an attempt did not come to its end; it may be made again.
+/// A retryable failure of one attempt.
 #[derive(Debug)]
 struct Failed(String);
 
@@ -77,18 +78,18 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// See the module.
+/// The workload's clients and their recorded history.
 pub(super) struct Load {
     client: Client,
     seed: u64,
-    /// The longest rest after an operation, in milliseconds.
+    /// The longest pause after an operation, in milliseconds.
     rest_ms: u64,
     history: History,
-    /// Numbers the bodies.
+    /// The counter that makes each body unique.
     number: AtomicU64,
-    /// Number and length of each, by its ETag.
+    /// The number and length of each body, by ETag.
     bodies: Mutex<BTreeMap<String, (u64, u64)>>,
-    /// When the last operation of each kind began that was done.
+    /// For each kind, the successful operations: their count and the start time of the last one.
     done: Mutex<BTreeMap<Kind, (u64, u64)>>,
     /// The awaited kinds that no client has begun yet.
     awaited: Mutex<Vec<Kind>>,
@@ -96,11 +97,11 @@ pub(super) struct Load {
     last_awaited: Mutex<Instant>,
     /// Versions that were acknowledged: key, id and ETag.
     versions: Mutex<Vec<(String, String, String)>>,
-    /// Attempts that were made again.
+    /// Number of retries.
     again: AtomicU64,
-    /// What did not succeed in three attempts.
+    /// The operations that failed all three attempts.
     failed: Mutex<Vec<String>>,
-    /// Whether the cluster is right to refuse writes at the moment.
+    /// Whether the cluster is currently allowed to reject writes.
     may_refuse_writes: AtomicBool,
     began: Instant,
 }
@@ -109,7 +110,7 @@ fn is_soak() -> bool {
     std::env::var_os("HOLDFAST_CLUSTER_SEEDS").is_some()
 }
 
-/// Ends the clients, however the one who runs them ends.
+/// Stops the clients on drop, including during a panic.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -119,7 +120,7 @@ impl Drop for Stop<'_> {
 }
 
 impl Load {
-    /// Makes the buckets, and what is copied.
+    /// Creates the buckets and the source objects for copies.
     pub(super) fn new(client: Client, seed: u64) -> Self {
         client.create_bucket(BUCKET);
         client.create_bucket(VERSIONED);
@@ -151,7 +152,7 @@ impl Load {
         }
     }
 
-    /// The same with clients that rest after each operation, for a story that takes long.
+    /// Makes the clients pause after each operation, for a long story.
     pub(super) fn at_ease(self) -> Self {
         Self {
             rest_ms: 100,
@@ -159,7 +160,7 @@ impl Load {
         }
     }
 
-    /// Has clients work while `faults` runs.
+    /// Runs the clients while `faults` runs.
     pub(super) fn during<T>(&self, faults: impl FnOnce(&Self) -> T) -> T {
         let over = AtomicBool::new(false);
         thread::scope(|scope| {
@@ -195,7 +196,7 @@ impl Load {
         }
     }
 
-    /// Waits until an operation of each kind was done that began after now.
+    /// Waits until a new operation of each kind has succeeded.
     pub(super) fn await_each_kind(&self, when: &str) {
         let (now, began) = (self.history.now(), Instant::now());
         if !is_soak() {
@@ -221,13 +222,14 @@ impl Load {
         }
     }
 
-    /// What was not answered can't happen any more: all processes that were asked have ended since, or
-    /// work.
+    /// Declares that requests without a response can no longer take effect, because their processes
+    /// have exited or are responsive again.
     pub(super) fn settle(&self) {
         self.history.settle();
     }
 
-    /// Reads everything through each gateway, and fails the test unless all that was ever seen fits.
+    /// Reads everything through each gateway, and fails the test unless the whole history is
+    /// consistent.
     pub(super) fn check(&self) {
         let failed = self.failed.lock().unwrap();
         assert!(failed.is_empty(), "failed {ATTEMPTS} times: {failed:#?}");
@@ -264,7 +266,7 @@ impl Load {
         kind
     }
 
-    /// One operation, tried as often as an SDK does.
+    /// Runs one operation, with retries like an SDK's.
     fn step(&self, random: &mut Random) {
         let kind = self.next_kind(random);
         let key = key_name(random.below(KEYS));
@@ -285,7 +287,7 @@ impl Load {
                 return;
             }
             self.again.fetch_add(1, Ordering::SeqCst);
-            // A random part of 1 s, 2 s, 4 s.
+            // Back off for a random fraction of 1 s, 2 s and 4 s.
             thread::sleep(Duration::from_millis(random.below(1000 << attempt)));
         }
         let failed = format!("{kind:?} {key}: {failures:#?}");
@@ -311,8 +313,8 @@ impl Load {
         }
     }
 
-    /// Sends a request once. An answer that is the server's fault is a failure, as none is; any other but
-    /// those that are expected fails the test.
+    /// Sends a request once. A 5xx status or a missing response is a retryable failure. Any other
+    /// status outside `expected` fails the test.
     fn send(&self, call: &Call, expected: &[u16]) -> Result<Response, Failed> {
         let answer = self.client.try_send(call)?;
         if answer.status >= 500 {
@@ -323,7 +325,7 @@ impl Load {
         Ok(answer)
     }
 
-    /// A body that nobody has sent yet, and its ETag.
+    /// Returns a new, unique body and its ETag.
     fn new_body(&self, len: u64) -> (Vec<u8>, String) {
         let number = self.number.fetch_add(1, Ordering::SeqCst);
         let body = body(number, len);
@@ -340,7 +342,7 @@ impl Load {
         body(number, len)
     }
 
-    /// Notes what became of a write of `value`.
+    /// Runs `send` and records the outcome of this write of `value` in the history.
     fn write(
         &self,
         key: &str,
@@ -393,7 +395,7 @@ impl Load {
         let call = Call::object("POST", BUCKET, key).query("uploadId", &id);
         let call = call.body(xml.as_bytes());
         self.write(key, Some(etag), || {
-            // It may fail after its first bytes were sent.
+            // The request can still fail after status 200 was sent, with an error in the body.
             let answer = self.send(&call, &[200])?;
             match answer.code() {
                 "" => Ok(()),
@@ -440,7 +442,7 @@ impl Load {
         sent
     }
 
-    /// What a read says that a key holds.
+    /// Records the value that a read returned. Returns whether the key exists.
     fn seen(&self, key: &str, began: u64, answer: &Response) -> bool {
         let is_there = answer.status != 404;
         let value = is_there.then(|| answer.etag());
@@ -462,7 +464,7 @@ impl Load {
 
     fn get_range(&self, key: &str, random: &mut Random) -> Result<(), Failed> {
         let began = self.history.now();
-        // Each body has as many bytes.
+        // Every body has at least 100 bytes, so the range is satisfiable.
         let (first, len) = (random.below(100), random.between(1, 500_000));
         let range = format!("bytes={first}-{}", first + len - 1);
         let call = Call::object("GET", BUCKET, key).header("range", &range);
@@ -483,7 +485,7 @@ impl Load {
         Ok(())
     }
 
-    /// A listing shows all keys as they were at one moment, or each at one.
+    /// Lists the bucket, and records the listing as a read of each key.
     fn list(&self) -> Result<(), Failed> {
         let began = self.history.now();
         let call = Call::new("GET", &format!("/{BUCKET}")).query("list-type", "2");

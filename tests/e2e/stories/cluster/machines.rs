@@ -248,7 +248,7 @@ fn one_process_is_gateway_worker_and_storage_node() {
     }
     one_page_has_the_metrics_of_both_roles(&m1, &g3);
     for gateway in gateways {
-        // Only one of the two workers has the lease, and only one knows of a verification.
+        // Only one of the two workers holds the lease, and only one knows about a verification.
         gateway.wait_until("the worker that repairs answers", || {
             let said = gateway.admin_does(&["repair", "status", "--json"]);
             serde_json::from_str::<Value>(&said).unwrap()["state"] != "standby"

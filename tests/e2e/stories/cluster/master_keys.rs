@@ -1,5 +1,5 @@
-//! A new master key comes to one process after another, and no request fails for it; a process that comes
-//! without it is not ready.
+//! A new master key is rolled out to one process at a time without failing any request. A process
+//! that starts without the key is not ready.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -51,7 +51,7 @@ fn a_new_master_key_is_rolled_out_while_clients_write_and_read() {
     });
     assert!(written > 0);
 
-    // One comes back as it was before.
+    // One gateway restarts without the new key.
     let other = server.cluster().process("g2").admin;
     let gateway = server.cluster().process("g1");
     gateway.set_variable(VARIABLE, "");
@@ -74,7 +74,7 @@ fn a_new_master_key_is_rolled_out_while_clients_write_and_read() {
     server.end_whole(DEADLINE);
 }
 
-/// Ends the load when it is dropped: also when the test fails, which would wait for it for ever.
+/// Stops the load on drop, so that a failing test does not wait for it forever.
 struct End<'o>(&'o AtomicBool);
 
 impl Drop for End<'_> {
@@ -83,8 +83,8 @@ impl Drop for End<'_> {
     }
 }
 
-/// Writes encrypted objects and reads them through the other gateway until it is `over`; how many. Only a
-/// connection that breaks, because a gateway stops, is tried again.
+/// Writes encrypted objects and reads them through the other gateway until `over` is set. Returns
+/// their number. Retries only broken connections, which a stopping gateway causes.
 fn write_and_read(client: &Client, over: &AtomicBool) -> u32 {
     let mut written = 0;
     while !over.load(Ordering::SeqCst) {
@@ -108,7 +108,7 @@ fn keys(server: &Server) -> Vec<Value> {
     listed["keys"].as_array().expect("a list").clone()
 }
 
-/// The key that is in this state.
+/// Returns the id of the master key in this state.
 fn of_state(server: &Server, state: &str) -> Option<String> {
     let keys = keys(server);
     let key = keys.iter().find(|key| key["state"] == state)?;

@@ -1,8 +1,8 @@
-//! A cluster of real processes: six storage nodes in three zones, two gateways and two workers over one
-//! PostgreSQL database, while parts of it die, hang and come back.
+//! Tests a cluster of real processes while parts of it crash, hang and restart. It has six storage
+//! nodes in three zones, two gateways, two workers and one PostgreSQL database.
 //!
-//! A failure prints its seed; `HOLDFAST_CLUSTER_FIRST_SEED=seed HOLDFAST_CLUSTER_SEEDS=1` repeats it.
-//! `HOLDFAST_CLUSTER_SEEDS=N` runs as many as wanted.
+//! A failure prints its seed. `HOLDFAST_CLUSTER_FIRST_SEED=seed HOLDFAST_CLUSTER_SEEDS=1` repeats
+//! it, and `HOLDFAST_CLUSTER_SEEDS=N` runs N seeds.
 
 mod clocks;
 mod copying;
@@ -42,21 +42,21 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 use crate::support::xml::Element;
 
-/// For what takes seconds.
+/// The timeout for waits that normally take seconds.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// What is owed is made good soon.
+/// Settings that make the scrub, repair and garbage collection act quickly.
 const CONFIG: &str = "[storage_node]\nreserve_bytes = 0\nscrub_period_seconds = 5\n\
     [worker]\ndrive_gone_seconds = 600\ngarbage_grace_seconds = 2\n";
 
-/// A cluster with all nodes in it.
+/// Starts a cluster with all nodes joined.
 fn start(name: &str) -> Server {
     let mut server = Server::prepare(name).in_cluster().with_config(CONFIG);
     server.restart();
     server
 }
 
-/// Waits until every byte is whole. What is owed is not left until the repair next looks by itself.
+/// Triggers repair passes until a deep verification finds all data intact.
 fn mend(server: &mut Server) {
     server.wait_until("every byte is whole", DEADLINE, |server| {
         server.admin_does(&["repair", "run"]);
@@ -88,7 +88,7 @@ fn each_gateway_reads_in_its_own_zone(server: &Server) {
     for own in ["a", "b"] {
         let all: u64 = ZONES.iter().map(|from| read(own, from)).sum();
         let near = read(own, own);
-        // A drive that was late may have been passed over.
+        // A slow local drive may have been skipped in favour of another zone.
         assert!(
             near > 0 && near * 5 > all * 2,
             "zone {own}: {near} of {all}"
@@ -108,7 +108,7 @@ fn a_cluster_from_nothing_serves_through_each_gateway_what_another_took() {
     }
     described::becomes_what_its_file_says(&mut server);
 
-    // Each request goes to the gateway that did not have the one before.
+    // Requests alternate between the gateways.
     let client = server.client();
     client.create_bucket("films");
     for (key, len) in [("small", 3000), ("large", 20 << 20)] {
@@ -157,7 +157,7 @@ fn a_cluster_from_nothing_serves_through_each_gateway_what_another_took() {
 
     revocation::holds_at_once_on_another_gateway(&server);
 
-    // All of it stops, and begins again where it was.
+    // The whole cluster stops and restarts without losing data.
     assert!(server.stop(), "it stops well:\n{}", server.log_end());
     server.restart();
     assert!(server.client().get("films", "in parts").body == body);

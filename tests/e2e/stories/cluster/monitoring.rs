@@ -1,4 +1,4 @@
-//! A Prometheus that looks at the cluster understands all that the dashboard and the alerts ask.
+//! A Prometheus that scrapes the cluster can evaluate all queries of the dashboard and the alerts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,8 @@ impl Drop for Prometheus {
     }
 }
 
-/// Where `tests/run` has put Prometheus, or where the machine has it.
+/// Returns the path of a Prometheus program: in the folder that `tests/run` provides, or else on
+/// `PATH`.
 fn program(name: &str) -> PathBuf {
     let folder = std::env::var_os("HOLDFAST_TEST_PROMETHEUS");
     folder.map_or_else(|| name.into(), |folder| Path::new(&folder).join(name))
@@ -43,7 +44,7 @@ fn configuration(cluster: &Cluster) -> String {
     )
 }
 
-/// Skipped where there is no Prometheus.
+/// Skipped if Prometheus is not installed.
 pub(super) fn is_understood(server: &mut Server) {
     let tested = Command::new(program("promtool"))
         .args([
@@ -78,7 +79,7 @@ pub(super) fn is_understood(server: &mut Server) {
         .spawn()
         .expect("Prometheus starts");
     let _prometheus = Prometheus(started);
-    // Rates need two looks at each process.
+    // Rates need two scrapes of each process.
     let looked = "/api/v1/query?query=min(count_over_time(process_open_fds%5B1m%5D))";
     server.wait_until("Prometheus has looked twice", DEADLINE, |_| {
         let answer = http::get(listen, looked)

@@ -1,4 +1,4 @@
-//! A store of one machine is brought into a cluster, with its drives and all that it has.
+//! A single-machine store is converted to a cluster, keeping its drives and data.
 
 use super::DEADLINE;
 use crate::stories::released::Released;

@@ -1,5 +1,4 @@
-//! Parts of the network fail while clients work: each side knows only what it can reach, and neither does
-//! harm.
+//! Network partitions under client load. Neither side of a partition may damage data.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,7 +12,7 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 use crate::support::verdict::VerdictWatch;
 
-/// Where a process no longer gets to.
+/// The target that becomes unreachable or slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum To {
     Zone,
@@ -24,7 +23,7 @@ enum To {
 enum Fault {
     /// The named process is cut off.
     Cut(&'static str, To, Cut),
-    /// Its open connections carry nothing any more, and new ones work.
+    /// The process's open connections silently drop all traffic, but new ones work.
     Silent(&'static str, To),
     /// The database, or one node of a zone, responds late to all processes.
     Slow(To),

@@ -1,5 +1,5 @@
-//! The database as `docker/cluster` sets it up, with real Patroni and etcd: whatever happens to those who decide
-//! which server leads, no acknowledged write is lost, and nobody reads what is no longer so.
+//! Tests the database as `docker/cluster` sets it up, with real Patroni and etcd. No failure of
+//! Patroni or etcd loses an acknowledged write or causes a stale read.
 
 use std::thread;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::support::patroni::Patroni;
 use crate::support::server::Server;
 use crate::support::verdict::VerdictWatch;
 
-/// Longer than a leader's key in etcd lasts.
+/// Longer than the TTL of the leader key in etcd.
 const TTL: Duration = Duration::from_secs(22);
 
 #[test]
@@ -33,7 +33,7 @@ fn f34_f38_patroni_and_etcd_fail_in_turn() {
 
         println!("F34: a copy of the log is no standby");
         server.client().create_bucket("f34");
-        // On a slow machine the standbys are gone for longer than a write waits for them (F31).
+        // On a slow machine the standbys are down for longer than a write waits for them (F31).
         load.allowing_failed_writes(|| {
             patroni.stop_standbys();
             let copy = patroni.copy_log();
@@ -117,7 +117,8 @@ fn f28_a_standby_that_lacks_acknowledged_writes_is_not_promoted() {
     }
     patroni.stop_standby(leader, confirming);
 
-    // The former leader returns empty and copies the lagging standby, so it must not vouch for that.
+    // The former leader returns empty and clones the lagging standby, so it must not count as proof
+    // that this standby is current.
     patroni.destroy(leader);
     patroni.start_server(leader);
     patroni.await_election(lagging);

@@ -1,4 +1,5 @@
-//! Each kind of process dies, stops and stands still in turn, and no client notices more than its retries.
+//! Each kind of process is killed, restarted and frozen in turn. Clients need at most their usual
+//! retries.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -11,12 +12,12 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 use crate::support::verdict::VerdictWatch;
 
-/// What happens to a process.
+/// A fault injected into a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
-    /// `kill -9`, and some time later it is started again.
+    /// `kill -9`, and a restart some time later.
     Killed,
-    /// It is asked to stop, and started at once: what an upgrade does.
+    /// A graceful stop and an immediate start, as in an upgrade.
     Restarted,
     /// SIGSTOP, and seconds later SIGCONT.
     Frozen,
@@ -32,7 +33,7 @@ fn one_process_after_another_dies_stops_and_freezes() {
     }
 }
 
-/// Each kind of process under load.
+/// Injects each fault into each kind of process, under load.
 pub(super) fn fail_in_turn(server: &mut Server, seed: u64) {
     let mut random = Random::new(seed);
     let verdict = VerdictWatch::of(server);

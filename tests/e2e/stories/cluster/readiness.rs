@@ -1,4 +1,5 @@
-//! "Is this node whole?" and "May this node stop?", as Kubernetes and an operator ask them.
+//! The checks that Kubernetes and operators use to decide whether a node is intact and whether it
+//! may stop.
 
 use std::fs;
 
@@ -33,7 +34,7 @@ fn await_whole(server: &mut Server) {
     });
 }
 
-/// Waits until the node is not whole for this reason.
+/// Waits until the node reports that it is not intact because of `problem`.
 fn await_problem(server: &mut Server, name: &str, problem: &str) {
     server.wait_until(problem, DEADLINE, |server| {
         !is_whole(server, name) && node(server, name).log().contains(problem)

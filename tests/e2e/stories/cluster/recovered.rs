@@ -1,5 +1,5 @@
-//! The database of a cluster is lost, standbys and all: its last backup comes back from the drives of the
-//! nodes.
+//! A cluster loses its database and all standbys. The last backup is recovered from the nodes'
+//! drives.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -67,7 +67,7 @@ fn f57_a_cluster_whose_database_is_lost_comes_back_from_its_drives() {
             process.kill();
         }
     }
-    // A new, empty database in the place of the old one. One node is away, too.
+    // Replace the database with an empty one, and take one node offline too.
     server = server.on_postgres();
     server.cluster().process("n2").kill();
     let nodes = server.cluster().all(Role::Node);

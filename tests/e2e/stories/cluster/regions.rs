@@ -1,4 +1,5 @@
-//! Two regions over one metadata: what one takes is seen in the other at once, and its bytes follow.
+//! Two regions that share one metadata database. A write in one is visible in the other at once,
+//! and its bytes are replicated later.
 
 mod choices;
 mod manual;
@@ -49,20 +50,21 @@ fn same_in(client: &Client, bucket: &str, key: &str, body: &[u8]) {
     assert!(got.body == body, "{key}");
 }
 
-/// What both regions are still to get.
+/// Returns the number of entries, by region and bucket, in the replication backlog.
 fn owed(server: &Server) -> usize {
     let replication = server.admin_json(&["replication", "status"]);
     replication["owed"].as_array().unwrap().len()
 }
 
-/// Clients of both regions see one history, while processes of both fail and bytes are copied to and fro.
+/// Clients of both regions see one consistent history while processes fail and data is replicated
+/// both ways.
 #[test]
 #[ignore = "long: use tests/run"]
 fn clients_of_two_regions_see_one_history_while_processes_fail() {
     for seed in seeds() {
         let mut server = start("regions-history");
         copy_to_both(&server);
-        // Each region can be written with one of its three nodes away.
+        // With this layout, each region accepts writes with one of its three nodes offline.
         server.admin_does(&["policy", "update", "default", "--erasure", "2+2"]);
         fail_in_turn(&mut server, seed);
         is_all_there(&mut server);
@@ -103,8 +105,8 @@ fn a_write_that_two_regions_were_promised_is_in_both_or_nowhere() {
         );
         assert_eq!(owed(&server), 0, "{key}");
     }
-    // What comes from a bucket that promises nothing is brought over before the answer, also to the region that
-    // is asked.
+    // A copy from an unreplicated bucket is replicated before the response, including to the region
+    // that receives the request.
     east.put("notes", "draft", &body);
     for (client, key) in [(&west, "draft"), (&east, "draft, again")] {
         let copy = Call::object("PUT", "films", key);
@@ -127,7 +129,7 @@ fn a_write_that_two_regions_were_promised_is_in_both_or_nowhere() {
     );
     assert_eq!(east.get("films", "refused").code(), "NoSuchKey");
     east.put("notes", "still taken", &body);
-    // On a busy machine the first status may be computed from the policies as they were last read.
+    // On a busy machine the first status may be computed from cached policies.
     let finding = eventually("the finding names the blocked policy", || {
         let codes = ["region-offline", "database-in-one-region"];
         let finding = await_findings(server.admin, &codes)["findings"][0].clone();
@@ -157,7 +159,8 @@ fn a_write_that_two_regions_were_promised_is_in_both_or_nowhere() {
     mend(&mut server);
 }
 
-/// Of a bucket that is confined to the east no byte is ever in the west, whatever its policy promises there.
+/// No byte of a bucket that is confined to the east ever reaches the west, regardless of its
+/// policy.
 fn stays_in_its_region(server: &mut Server) {
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));
     let confine = ["bucket", "confine", "secret", "--region", "us-east-1"];
@@ -192,7 +195,7 @@ fn stays_in_its_region(server: &mut Server) {
     }
     let head = west.expect(200, &Call::object("HEAD", "secret", "large"));
     assert_eq!(head.header("x-amz-replication-status"), Some("COMPLETED"));
-    // It shares no bytes with a bucket that may be anywhere.
+    // The bucket shares no blobs with an unconfined bucket.
     let taken = Call::object("PUT", "secret", "taken");
     east.expect(200, &taken.header("x-amz-copy-source", "/films/refused"));
     is_all_there(server);
@@ -220,7 +223,7 @@ fn what_a_region_takes_is_read_in_the_other_and_outlives_it() {
     let small = Random::new(1).bytes(3000);
     let large = Random::new(2).bytes(20 << 20);
 
-    // Nobody copies yet: each region reads the other's bytes where they are.
+    // Without replication, each region reads the other's objects remotely.
     east.put("films", "small, east", &small);
     west.put("films", "large, west", &large);
     same(&west, "small, east", &small);
@@ -231,7 +234,7 @@ fn what_a_region_takes_is_read_in_the_other_and_outlives_it() {
     west.put("films", "small, east", &small[1..]);
     same(&east, "small, east", &small[1..]);
 
-    // A worker of the east does not know what is on the drives of the west.
+    // A worker in the east does not know the contents of the west's drives.
     let front = server.cluster().process("g1").admin;
     let said = admin::run(front, &["node", "drain", "n2"]);
     let reason = String::from_utf8_lossy(&said.stderr).into_owned();
@@ -244,7 +247,8 @@ fn what_a_region_takes_is_read_in_the_other_and_outlives_it() {
     let at_once = at_once.body(&large[..5 << 20]);
     assert_eq!(east.send(&at_once).code(), "InvalidArgument");
 
-    // What was written in the west, and then once more over what the east had.
+    // Losing the west would lose the object written there and its overwrite of an object from the
+    // east.
     let lost = |server: &Server| {
         let plan = server.admin_json(&["region", "plan", WEST, "--list"]);
         let buckets = plan["buckets"].as_array().unwrap().iter();
@@ -254,7 +258,7 @@ fn what_a_region_takes_is_read_in_the_other_and_outlives_it() {
     };
     assert_eq!(lost(&server), ["large, west", "small, east"]);
 
-    // From now on both get everything, and what is there already too.
+    // From now on, new and existing objects are replicated to both regions.
     copy_to_both(&server);
     east.put("films", "large, east", &small);
     east.put("films", "large, east", &large);
@@ -275,7 +279,7 @@ fn what_a_region_takes_is_read_in_the_other_and_outlives_it() {
     assert!(lost(&server).is_empty());
     mend(&mut server);
 
-    // Each region has all of it alone.
+    // Each region can serve all objects without the other.
     let nodes = |server: &mut Server, is_west: bool| -> Vec<String> {
         let all = server.cluster().all(Role::Node);
         let names = all.map(|node| node.name.clone());
@@ -312,7 +316,8 @@ fn what_a_region_takes_is_read_in_the_other_and_outlives_it() {
     loses_a_region(server, &small[1..]);
 }
 
-/// What an overwrite has replaced is looked at by the worker that has the lease, in either region.
+/// Checks that the worker with the lease, in either region, reviews the fallback versions that
+/// overwrites left.
 fn reviews_fallbacks(server: &mut Server) {
     let fronts = ["g1", "g2"].map(|name| server.cluster().process(name).admin);
     server.wait_until("a replaced version was looked at", DEADLINE, |_| {
@@ -328,7 +333,8 @@ fn reviews_fallbacks(server: &mut Server) {
     });
 }
 
-/// Nobody has copied what the west took last. `before` is what both regions have of an object that it replaces.
+/// Loses the west before its last writes are replicated. `before` is the replicated body of an
+/// object that one of them overwrites.
 fn loses_a_region(mut server: Server, before: &[u8]) {
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));
     server.admin_does(&["policy", "create", "alone", "--erasure", "2+1"]);
@@ -357,7 +363,7 @@ fn loses_a_region(mut server: Server, before: &[u8]) {
     assert!(refused(&unknown).contains("no region north"));
     let policy = ["policy", "update", "default", "--region-copy", "us-east-1"];
     server.admin_does(&policy);
-    // Its processes may only be cut off.
+    // Forgetting is refused at first, because the west's processes may only be partitioned.
     assert!(refused(&forget).contains("of region west"));
     assert_eq!(east.get("drafts", "lost").status, 503);
     server.wait_until("nobody hears of the west", DEADLINE, |_| {

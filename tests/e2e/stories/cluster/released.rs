@@ -1,8 +1,10 @@
-//! Clusters of two regions that earlier builds wrote open whole: `tests/released/cluster-*.tar.xz`.
+//! Two-region clusters written by earlier builds open without data loss. The fixtures are
+//! `tests/released/cluster-*.tar.xz`.
 //!
-//! Each fixture holds a dump of the database, the drives and the master keys. It has pending copies in both
-//! directions, a fallback, an open group and an open upload. These expire after a week, so the database's
-//! clock is set back to the day on which the fixture was made. `docs/internals/formats.md` says how to make another.
+//! Each fixture holds a dump of the database, the drives and the master keys. It has pending copies
+//! in both directions, a fallback, an open group and an open upload. These expire after a week, so
+//! the database's clock is set back to the day on which the fixture was made.
+//! `docs/internals/formats.md` explains how to make another.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,16 +41,17 @@ const COPIED: [(&str, &str, usize); 5] = [
     ("sealed", "secret", 70_000),
     ("versions", "notes", 200),
 ];
-/// Objects in `films` that only the region that took them has. The last one replaced a copied object.
+/// Objects in `films` that exist only in the region where they were written. The last one overwrote
+/// a replicated object.
 const PENDING: [(&str, &str, usize); 3] = [
     (EAST, "only east", 700_000),
     (WEST, "only west", 700_000),
     (WEST, "replaced", 5000),
 ];
-/// The size of what `replaced` was before, which is kept as a fallback.
+/// The size of the previous version of `replaced`, which is kept as a fallback.
 const FALLBACK_BYTES: usize = 4000;
 
-/// What the fixture records beside the store.
+/// The expected values that the fixture records next to the store.
 #[derive(Serialize, Deserialize)]
 struct Expected {
     made_at_seconds: u64,
@@ -189,7 +192,7 @@ fn make_fixture() {
     fs::write(folder.join("expected.json"), json).unwrap();
     let dump = folder.join("database.sql").display().to_string();
     assert!(postgres().run("pg_dump", &["--no-owner", "-f", &dump, &url]));
-    // The drives' paths are only shown, and would name a folder of this machine.
+    // The drive paths in the dump are only for display, and would reveal a folder of this machine.
     let text = fs::read_to_string(&dump).unwrap();
     fs::write(&dump, text.replace(folder.to_str().unwrap(), "/fixture")).unwrap();
     let mut tar = Command::new("tar");
@@ -351,7 +354,7 @@ fn body(key: &str, len: usize) -> Vec<u8> {
         .collect()
 }
 
-/// The folder that has a folder for each process.
+/// Returns the parent of the processes' folders.
 fn folder_of(server: &Server) -> PathBuf {
     server.data().parent().unwrap().to_owned()
 }

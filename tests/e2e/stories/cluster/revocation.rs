@@ -1,4 +1,4 @@
-//! A change of rights holds at once on a gateway that has the earlier rights in its cache.
+//! A permission change takes effect at once on a gateway that has cached the old permissions.
 
 use crate::support::client::{Call, Client};
 use crate::support::server::Server;
@@ -19,12 +19,12 @@ pub(super) fn holds_at_once_on_another_gateway(server: &Server) {
     for refused in [object("GET"), object("PUT").body(b"new"), object("DELETE")] {
         first.expect(204, &policy("PUT").body(DENY.as_bytes()));
         assert_eq!(second.expect(403, &refused).code(), "AccessDenied");
-        // A cached refusal ends at once too.
+        // A cached denial also ends at once.
         first.expect(204, &policy("DELETE"));
         assert_eq!(second.expect(200, &object("GET")).body, b"old");
     }
 
-    // A change of another bucket fails no write.
+    // A change to another bucket does not fail a write.
     first.create_bucket("unrelated");
     second.put(BUCKET, "k", b"new");
     assert_eq!(first.get(BUCKET, "k").body, b"new");

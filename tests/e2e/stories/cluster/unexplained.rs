@@ -1,4 +1,5 @@
-//! A fault that no finding knows lasts for longer than those of the seeded stories, with the default settings.
+//! A fault that no specific finding covers. It lasts longer than those of the seeded stories, and
+//! the settings are the defaults.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
-//! Two workers: whichever dies or stands still, the other does all the work, and operators are answered
-//! through each gateway.
+//! If either of two workers dies or freezes, the other takes over all work, and each gateway still
+//! serves admin requests.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 use crate::support::verdict::VerdictWatch;
 
-/// Operators are answered through each gateway.
+/// Checks that each gateway serves admin requests.
 fn assert_answered(server: &mut Server, when: &str) {
     for gateway in server.cluster().all(Role::Gateway) {
         let said = admin::run(gateway.admin, &["status"]);
@@ -21,7 +21,7 @@ fn assert_answered(server: &mut Server, when: &str) {
     }
 }
 
-/// Waits until a worker has the leases of all that only one process at a time may do.
+/// Waits until the worker `name` holds the leases of all background tasks.
 fn await_leases(server: &mut Server, name: &str) {
     let worker = server.cluster().process(name).admin;
     server.wait_until(&format!("{name} does all"), DEADLINE, |_| {
@@ -34,7 +34,8 @@ fn await_leases(server: &mut Server, name: &str) {
     });
 }
 
-/// Each gateway reports deliveries and repair, whichever worker it asks first for other requests.
+/// Waits until each gateway reports webhook deliveries and repair, whichever worker it prefers for
+/// other requests.
 fn await_leased_status(server: &mut Server) {
     for gateway in server.cluster().all(Role::Gateway) {
         eventually("the delivery is reported", || {
@@ -50,14 +51,15 @@ fn await_leased_status(server: &mut Server) {
     }
 }
 
-/// Fragments rot on a node, which the one worker that is left must find out and make good.
+/// Corrupts fragments on a node. The remaining worker must detect and repair them.
 fn rot_and_mend(server: &mut Server, random: &mut Random) {
     let drive = server.cluster().process("n4").drive(1);
     assert!(damage(&drive, random) > 0, "there is something in it");
     mend(server);
 }
 
-/// The status names the dead worker. Without the other one too, a gateway still gives a verdict.
+/// Checks that the status names the dead worker, and that a gateway still reports a status when
+/// both are down.
 fn assert_reported(server: &mut Server, dead: &str, other: &str) {
     let status = await_findings(server.admin, &["process-offline"]);
     let cause = status["findings"][0]["cause"].to_string();
@@ -110,7 +112,7 @@ fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
         "--allow-loopback",
     ]);
 
-    // Whichever was seen last, and would be asked first.
+    // Freeze each in turn, to include the one that was seen last and would be queried first.
     for name in ["w1", "w2"] {
         server.cluster().process(name).signal("STOP");
         assert_answered(&mut server, &format!("{name} stands still"));

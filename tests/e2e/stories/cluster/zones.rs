@@ -1,4 +1,5 @@
-//! Any zone may go: all that clients do goes on without it, and it comes back to a whole store.
+//! Any zone may fail. All client operations continue without it, and redundancy is restored when it
+//! returns.
 
 use std::io::{BufReader, Write as _};
 use std::net::TcpStream;
@@ -46,7 +47,7 @@ fn f19_a_zone_goes_under_load_and_comes_back() {
         });
         load.check();
 
-        // What was written without the zone must bear the loss of another one.
+        // Objects written while the zone was down must survive the loss of another zone.
         let before = count(&server)["as_of_ms"].as_u64();
         server.wait_until("all lies in three zones", DEADLINE, |server| {
             let risk = count(server);
@@ -101,7 +102,8 @@ struct Begun {
     sent: usize,
 }
 
-/// More than a gateway has in memory, so that no drive that fails can be replaced by another.
+/// Starts uploads that are larger than a gateway's buffers, so that it cannot switch from a failed
+/// drive to another.
 fn begin_uploads(client: &Client) -> Vec<Begun> {
     client.create_bucket(BUCKET);
     let uploads = (1..=4).map(|quarters| {
@@ -122,11 +124,11 @@ fn begin_uploads(client: &Client) -> Vec<Begun> {
     uploads.collect()
 }
 
-/// None has to be made again.
+/// Finishes the uploads, all of which must succeed without a retry.
 fn end_uploads(client: &Client, begun: Vec<Begun>) {
     for mut upload in begun {
         let rest = &upload.body[upload.sent..];
-        // One that was refused is answered before its end.
+        // A rejected upload gets its response before the body ends.
         let _refused = upload.stream.write_all(rest);
         let answer = http::read_response(&mut BufReader::new(&upload.stream), "PUT").unwrap();
         assert_eq!(answer.status, 200, "{}", answer.shown());
@@ -134,7 +136,7 @@ fn end_uploads(client: &Client, begun: Vec<Begun>) {
     }
 }
 
-/// What is at risk, and has the worker count it anew.
+/// Starts a new census and returns the current at-risk counts.
 fn count(server: &Server) -> serde_json::Value {
     server.admin_does(&["worker", "run", "census"]);
     server.admin_json(&["status"])["at_risk"].clone()

@@ -22,7 +22,7 @@ const ABORTED: &str = "holdfast_s3_requests_aborted_total{";
 const CONFIG: &str = "[gateway]\nmemory_budget_bytes = 134217728\n";
 const DOWNLOADS: usize = 100;
 const UPLOADS: u64 = 36;
-/// Of 4+2, with its parity.
+/// The size of a 4+2 stripe, including parity.
 const STRIPE_BYTES: u64 = 6 * (128 << 10);
 
 #[test]

@@ -1,7 +1,7 @@
-//! The canary: content that would be known again anywhere, sent in every way there is, and then
-//! looked for in every file of the server (fragments, staging, segments, database, journals, logs).
+//! Uploads recognisable content (the canary) by every write path, then searches all of the server's
+//! files for it: fragments, staging, segments, database, journals and logs.
 //!
-//! Each search is shown to find: the same content unencrypted is there.
+//! As a control, each search must find the same content when it is stored unencrypted.
 
 use std::fs;
 use std::io::{BufReader, Write};
@@ -69,7 +69,7 @@ fn no_byte_of_what_is_encrypted_is_in_any_file() {
     assert_unheard(&server, &key, "after a stop");
     server.restart();
 
-    // What is not encrypted is found, small (in a segment) and large (in a file of its own).
+    // Control: unencrypted content is found, both in a segment and in its own file.
     for len in [40, 1_500_000] {
         client.put(BUCKET, "plain", &song(len));
         assert!(!hearing(&server.data(), &[CANARY]).is_empty(), "{len}");
@@ -77,13 +77,14 @@ fn no_byte_of_what_is_encrypted_is_in_any_file() {
     }
 }
 
-/// An access key that the server has made.
+/// An access key that the server created.
 struct Key {
     id: String,
     secret: String,
 }
 
-/// Makes a key, and backups that hold it: one file in the data folder, and one unencrypted object.
+/// Creates an access key and two backups that contain it: a file in the data folder, and an
+/// unencrypted object.
 fn new_key_and_backups(server: &Server) -> Key {
     let key = new_key(server);
     let client = Client::new(server.s3, &key.id, &key.secret);
@@ -141,7 +142,8 @@ fn without_the_master_key_the_root_key_works_and_others_say_why_not() {
     client.expect(200, &list);
 }
 
-/// Where any of these bytes are. Large ones, cut into blocks, would still be found: they repeat.
+/// Returns the files that contain any of `wanted`. The canary repeats, so it is found even in
+/// content that was split into blocks.
 fn hearing(folder: &Path, wanted: &[&[u8]]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -168,7 +170,8 @@ fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
     false
 }
 
-/// No content, customer's key or secret of an access key is in a file of the server.
+/// Checks that no file of the server contains the canary, the customer key or an access key's
+/// secret.
 fn assert_unheard(server: &Server, access: &Key, when: &str) {
     let key = customer_key(7);
     let (base64, hex) = (STANDARD.encode(key), hex::encode(key));
@@ -231,7 +234,7 @@ fn multipart(client: &Client, sse: Sse) -> (String, Sse, Vec<u8>) {
     (key, sse, bodies.concat())
 }
 
-/// A browser's form.
+/// Uploads the canary with a browser POST form.
 fn form(client: &Client, sse: Sse) -> (String, Sse, Vec<u8>) {
     let key = format!("form/{sse:?}");
     let now = std::time::SystemTime::now();
@@ -297,7 +300,7 @@ fn form(client: &Client, sse: Sse) -> (String, Sse, Vec<u8>) {
     (key, sse, file)
 }
 
-/// A copy that has to be encrypted in another way than its source.
+/// Copies an object to a different kind of encryption than its source has.
 fn copied(client: &Client, source: &(String, Sse, Vec<u8>), sse: Sse) -> (String, Sse, Vec<u8>) {
     let (from, was, body) = source;
     let key = format!("copy/{sse:?}");
@@ -324,7 +327,7 @@ fn by_default(client: &Client, kept: &mut Vec<(String, Sse, Vec<u8>)>) {
     client.expect(204, &Call::new("DELETE", &path).flag("encryption"));
 }
 
-/// Half of a large body is there: what lies staged is looked at.
+/// Searches the staged files while a large upload is in progress.
 fn in_flight(server: &mut Server) {
     for sse in [Sse::Server, Sse::None] {
         let client = server.client();
@@ -333,7 +336,7 @@ fn in_flight(server: &mut Server) {
         let before = size(&server.data().join("drives"));
         let mut stream = http::connect(client.address).unwrap();
         stream.write_all(&request[..20 << 20]).unwrap();
-        // 20 MiB and parity; less what waits in queues.
+        // Expect 20 MiB plus parity, minus the data that is still queued.
         server.wait_until("much of it is staged", WAIT, |server| {
             size(&server.data().join("drives")) > before + (8 << 20)
         });
@@ -344,7 +347,8 @@ fn in_flight(server: &mut Server) {
         assert_eq!(answer.status, 200, "{}", answer.shown());
         client.expect(204, &Call::object("DELETE", BUCKET, "half"));
     }
-    // The control's bytes stay for their grace; the others' searches begin without them.
+    // The unencrypted control's fragments stay for the grace period, so remove them before later
+    // searches.
     scrub(server);
 }
 
@@ -359,7 +363,8 @@ fn size(folder: &Path) -> u64 {
         .sum()
 }
 
-/// Removes the files of the control: their blob is dead, and is the only one that sings.
+/// Removes the fragment files of the deleted control object, which are the only ones with the
+/// canary.
 fn scrub(server: &Server) {
     for file in hearing(&server.data().join("drives"), &[CANARY]) {
         fs::remove_file(file).unwrap();

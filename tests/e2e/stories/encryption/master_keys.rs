@@ -1,4 +1,5 @@
-//! Master keys while it serves: rotated, finished after kill -9, retired, lost and brought back.
+//! Master keys on a running server: rotation, resuming it after kill -9, retirement, loss and
+//! recovery.
 
 use std::fs;
 use std::process::Command;
@@ -54,7 +55,7 @@ fn a_rotation_is_finished_whatever_happens_and_nobody_notices() {
         ids(&after)[0].clone()
     });
     assert_ne!(new, old);
-    // In the middle of the work, or just behind it.
+    // Kill the server during the rotation or just after it.
     server.kill();
     server.restart();
     let key = old.clone();
@@ -69,7 +70,7 @@ fn a_rotation_is_finished_whatever_happens_and_nobody_notices() {
     let newest = admin(&server, &["master-key", "retire", &new]);
     assert!(!newest.0 && newest.1.contains("rotate"), "{}", newest.1);
     let retired = admin(&server, &["master-key", "retire", &old]);
-    // The first attempt may have come after all was done.
+    // The first attempt may already have succeeded, if the rotation had finished by then.
     assert!(
         retired.0 || state_and_blobs(&server, &old).0 == "retired",
         "{}",
@@ -90,7 +91,7 @@ fn a_rotation_is_finished_whatever_happens_and_nobody_notices() {
     lost_and_found(&mut server, &client, &bodies);
 }
 
-/// Without its keys it does not start as if nothing were; with them it is as before.
+/// Without its master keys the server refuses to start. With them restored, it serves as before.
 fn lost_and_found(server: &mut Server, client: &Client, bodies: &[Vec<u8>]) {
     let file = server.data().join("master-keys");
     let away = server.data().join("away");
@@ -113,7 +114,7 @@ pub(super) fn remove_shares(server: &Server) {
     }
 }
 
-/// Tries to serve, and says whether it did not end by itself, and what it said.
+/// Starts the server. Returns whether it kept running, and its output.
 fn serve(server: &Server, keys: Option<&str>) -> (bool, String) {
     let mut command = Command::new(binary());
     command
@@ -152,7 +153,7 @@ fn master_keys_can_come_from_the_environment() {
         refused.1
     );
     assert!(server.stop());
-    // Another one in front: what the first wraps is put under it.
+    // Put a new key first. Data keys wrapped by the old key are rewrapped with it.
     let both = format!("{},{}", key(2), key(1));
     let mut server = server.with_environment("HOLDFAST_MASTER_KEYS", &both);
     server.restart();
@@ -163,7 +164,7 @@ fn master_keys_can_come_from_the_environment() {
     assert!(server.stop());
     let mut server = server.with_environment("HOLDFAST_MASTER_KEYS", &key(2));
     server.restart();
-    // The first is given up for good, and the next start finds nothing wrong.
+    // Retire the old key permanently. The next start must still succeed.
     let keys = list(&server);
     let old = keys["keys"][1]["id"].as_str().unwrap();
     let retired = admin(&server, &["master-key", "retire", old]);
@@ -188,7 +189,7 @@ fn ids(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Runs `holdfast admin`: whether it was done, and what was said.
+/// Runs `holdfast admin`. Returns whether it succeeded, and its output.
 fn admin(server: &Server, words: &[&str]) -> (bool, String) {
     let done = Command::new(binary())
         .args(["admin", "--endpoint", &format!("http://{}", server.admin)])
@@ -207,7 +208,8 @@ fn list(server: &Server) -> serde_json::Value {
     serde_json::from_str(&said).unwrap()
 }
 
-/// What the list says of a key; state `unknown` if it is not in it.
+/// Returns a key's state and blob count from the key list. The state is `unknown` if it is not
+/// listed.
 fn state_and_blobs(server: &Server, id: &str) -> (String, u64) {
     let list = list(server);
     let keys = list["keys"].as_array().unwrap();

@@ -1,5 +1,5 @@
-//! Encryption on the real binary: nothing of the content or of a key lies in any file, whatever way
-//! it came in; ranges are right; master keys change while it serves.
+//! Encryption in the real binary. No write path leaves plaintext or a key in any file, range reads
+//! are correct, and master keys can change while the server runs.
 
 mod canary;
 mod master_keys;
@@ -14,15 +14,15 @@ use crate::support::digest::md5_base64;
 /// How an object is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sse {
-    /// Not at all.
+    /// Unencrypted.
     None,
-    /// By the store's keys.
+    /// With the store's keys (SSE-S3).
     Server,
-    /// By a customer's key of this byte.
+    /// With a customer key (SSE-C) that is derived from this byte.
     Customer(u8),
 }
 
-/// The customer's key of this byte.
+/// Returns the customer key derived from `byte`.
 pub(crate) fn customer_key(byte: u8) -> [u8; 32] {
     let mut key = [byte; 32];
     key[..6].copy_from_slice(b"secret");
@@ -30,7 +30,7 @@ pub(crate) fn customer_key(byte: u8) -> [u8; 32] {
 }
 
 impl Sse {
-    /// `call` with the headers of a write, or of beginning an upload.
+    /// Adds the encryption headers for a write or for creating a multipart upload.
     pub(crate) fn on_write(self, call: Call) -> Call {
         match self {
             Self::Server => call.header("x-amz-server-side-encryption", "AES256"),
@@ -38,12 +38,12 @@ impl Sse {
         }
     }
 
-    /// `call` with the headers of a read, or of a part.
+    /// Adds the encryption headers for a read or a part upload.
     pub(crate) fn on_read(self, call: Call) -> Call {
         self.with_key(call, "x-amz-server-side-encryption-customer-")
     }
 
-    /// `call` with the headers of a copy's source.
+    /// Adds the encryption headers for a copy's source.
     pub(crate) fn on_source(self, call: Call) -> Call {
         self.with_key(call, "x-amz-copy-source-server-side-encryption-customer-")
     }
@@ -58,7 +58,7 @@ impl Sse {
             .header(&format!("{prefix}key-md5"), &md5_base64(&key))
     }
 
-    /// The header by which an answer says so, with its value.
+    /// Returns the response header that reports this encryption, and its value.
     pub(crate) fn shown(self) -> Option<(&'static str, String)> {
         match self {
             Self::None => None,

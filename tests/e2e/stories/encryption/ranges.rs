@@ -42,7 +42,7 @@ fn ranges_of_encrypted_objects_are_right() {
     parts(&server, &mut random);
 }
 
-/// An object of two parts: ranges over the seam, and reads by part.
+/// Reads a two-part object by ranges that cross the part boundary, and by part number.
 fn parts(server: &Server, random: &mut Random) {
     let client = server.client();
     let (first, second) = (random.bytes((5 << 20) + 9), random.bytes(CHUNK + 1));

@@ -1,4 +1,5 @@
-//! PostgreSQL as people run it: shared schemas, proxies and TLS. Dumps are in `webhooks/postgres.rs`.
+//! Common PostgreSQL deployments: shared schemas, proxies and TLS. Dumps are tested in
+//! `webhooks/postgres.rs`.
 
 mod one_name;
 mod tls;
@@ -88,7 +89,7 @@ fn f94_pgbouncer_in_transaction_mode_is_refused_by_name() {
         server.wait_until("PgBouncer listens", DEADLINE, |_| {
             folder.join(".s.PGSQL.5432").exists()
         });
-        // The second start meets the prepared statements of the first.
+        // The second start encounters the prepared statements of the first.
         for _ in 0..2 {
             let said = server.start_refused();
             assert!(said.contains("PgBouncer's transaction mode"), "{said}");

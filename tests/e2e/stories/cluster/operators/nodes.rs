@@ -19,7 +19,7 @@ const BUCKET: &str = "films";
 /// Lost drives are repaired at once, and offline zones after the default day.
 const QUICK_REPAIR: &str = "[storage_node]\nreserve_bytes = 0\n[worker]\ndrive_gone_seconds = 2\n";
 
-/// Too large to be stored as copies.
+/// Returns a body that is too large to be stored as full copies.
 fn body(number: u64) -> Vec<u8> {
     Random::new(number).bytes(300_000)
 }
@@ -70,7 +70,7 @@ fn remove_nodes(server: &mut Server, nodes: &[&str]) {
     }
 }
 
-/// Waits until each gateway sees so many drives online.
+/// Waits until each gateway sees `drives` drives online.
 fn await_gateways(server: &mut Server, drives: usize) {
     for gateway in ["g1", "g2"] {
         let admin = server.cluster().process(gateway).admin;
@@ -129,7 +129,7 @@ fn f75_a_cloned_node_is_refused_and_never_takes_over_drives() {
     }
     assert!(!server.admin_does(&["node", "list"]).contains("n6"));
 
-    // It joins with empty disks, and gets the copies later.
+    // The node joins with empty disks, and gets the cloned disks later.
     server.cluster().process("n6").kill();
     let copies = folders(&mut server, "n6");
     for folder in &copies {
@@ -151,7 +151,7 @@ fn f75_a_cloned_node_is_refused_and_never_takes_over_drives() {
     await_gateways(&mut server, 10);
     put_objects(&server, 4..8);
 
-    // The disks of a dead machine do move, one by one or all at once.
+    // The disks of a dead machine can be moved, one by one or all at once.
     clone_n1_as_n6(&mut server);
     await_gateways(&mut server, 8);
     server.admin_does(&["drive", "add", copy, "--node", "n6"]);
@@ -163,7 +163,7 @@ fn f75_a_cloned_node_is_refused_and_never_takes_over_drives() {
     assert_readable(&server, 0..8);
 }
 
-/// Waits for a count that began after this call and finds nothing at risk.
+/// Waits for a census that began after this call and finds nothing at risk.
 fn await_repair(server: &mut Server) {
     let count = |server: &Server| {
         server.admin_does(&["repair", "run"]);
@@ -255,7 +255,8 @@ fn f78_drains_removals_policies_and_readiness_agree_with_placement() {
     let protect = |domain| ["policy", "update", "default", "--protect", domain];
     server.admin_does(&protect("node"));
 
-    // One drive is missing: five are online, which is the write quorum, but they protect no node.
+    // One drive is missing. The five online drives make a write quorum, but can't survive the loss
+    // of a node.
     let [pulled, _] = folders(&mut server, "n1");
     let aside = pulled.with_extension("aside");
     fs::rename(&pulled, &aside).unwrap();
@@ -272,7 +273,7 @@ fn f78_drains_removals_policies_and_readiness_agree_with_placement() {
     let refused = server.admin_refuses(&protect("node"));
     assert!(refused.contains("would stop writes"), "{refused}");
 
-    // Another policy counts once a bucket follows it.
+    // Another policy counts only once a bucket uses it.
     server.admin_does(&[
         "policy",
         "create",
@@ -293,7 +294,7 @@ fn f78_drains_removals_policies_and_readiness_agree_with_placement() {
 #[ignore = "long: use tests/run"]
 fn f78_a_drain_that_would_leave_too_few_nodes_is_refused() {
     let mut server = start("drained-node");
-    // Enough drives for 2+1 stay in any case; only the number of nodes decides.
+    // Enough drives for 2+1 always remain, so only the number of nodes matters.
     server.admin_does(&["policy", "update", "default", "--erasure", "2+1"]);
     remove_nodes(&mut server, &["n2", "n4", "n6"]);
     server.client().create_bucket(BUCKET);

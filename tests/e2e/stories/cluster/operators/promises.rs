@@ -1,4 +1,5 @@
-//! Promises of `serve` that a cluster keeps too: long downloads, freed space, the root key.
+//! Guarantees of `serve` that also hold in a cluster: long downloads, reclaimed space, and the root
+//! key.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write as _};
@@ -19,7 +20,7 @@ use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server, binary, free_addres
 use crate::support::xml::Element;
 
 const BUCKET: &str = "films";
-/// More than a gateway reads ahead and the sockets on the way hold together.
+/// Larger than a gateway's read-ahead plus the socket buffers.
 const FILM_BYTES: usize = 48 << 20;
 
 /// Stores the object `film`, and returns its bytes.
@@ -95,7 +96,8 @@ fn f82_a_download_outlasts_an_overwrite_and_the_grace_period() {
     server.wait_until("the film is swept", DEADLINE, |server| garbage(server) == 0);
 }
 
-/// The download has the old placement of the second part, and the version no longer leads to the new one.
+/// The download uses the old placement of the second part, and the overwritten version no longer
+/// leads to the new placement.
 #[test]
 #[ignore = "long: use tests/run"]
 fn f86_a_download_outlasts_a_reencode_and_an_overwrite() {
@@ -222,7 +224,8 @@ fn f84_a_process_with_the_former_root_key_does_not_revive_it() {
         "an imported key may return"
     );
 
-    // A mistyped secret replaces the right one, and nobody knows it to sign an import with.
+    // A mistyped secret replaces the right one. An import can't be signed with it, because it is
+    // unknown.
     restart_with(&mut server, (OLD.0, "a-secret-that-was-mistyped"));
     let gateway = server.cluster().process("g2");
     gateway.set_variable("HOLDFAST_REVIVE_ROOT_KEY", "1");
@@ -307,7 +310,7 @@ fn f85_haproxy_lets_a_stopping_gateway_finish_its_downloads() {
         client.expect(200, &Call::object("HEAD", BUCKET, "film"));
         balancer.log().contains("s3/gateway1 is DOWN")
     });
-    // Beyond the default of the stop timeout.
+    // Wait longer than the default stop timeout.
     thread::sleep(Duration::from_secs(31));
     let finishing = downloads.map(|download| thread::spawn(|| download.finish()));
     for download in finishing {

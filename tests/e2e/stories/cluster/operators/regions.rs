@@ -1,4 +1,5 @@
-//! Reports about regions, compared with what the regions really hold. Rows that need the same cluster share one.
+//! Compares the reports about regions with what the regions really hold. Checks that need the same
+//! cluster share one.
 
 use std::fs;
 use std::sync::Mutex;
@@ -46,7 +47,7 @@ fn hot_body(number: usize) -> Vec<u8> {
 
 fn a_hot_key_is_copied_as_far_as_the_watermark_says(server: &mut Server) {
     let east = server.client_of("g1").persisting();
-    // When each write was acknowledged; `None` stops the writer.
+    // The time at which each write was acknowledged. `None` stops the writer.
     let acknowledged = Mutex::new(Some(Vec::new()));
     let times = || acknowledged.lock().unwrap().clone().unwrap();
     let covered = thread::scope(|scope| {
@@ -68,7 +69,8 @@ fn a_hot_key_is_copied_as_far_as_the_watermark_says(server: &mut Server) {
             covered = times().iter().filter(|ms| **ms < until_ms).count();
             covered >= 10
         });
-        // A later version may replace one on the drives at any moment, so the search goes upwards.
+        // A later version may replace this one on the drives at any moment, so search the later
+        // ones too.
         let is_there = (covered - 1..)
             .take_while(|number| *number <= times().len())
             .any(|number| {
@@ -177,7 +179,7 @@ fn a_storage_class_does_not_switch_sync_off(server: &mut Server) {
     );
 }
 
-/// The only bucket is `sync`, and the west is dead.
+/// Requires that the only bucket commits `sync` and that the west is offline.
 fn reports_show_that_the_other_region_is_dead(server: &mut Server) {
     let gateway = server.cluster().process("g1").admin;
     let await_readiness = |status: u16| {
@@ -252,7 +254,8 @@ fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
     assert_eq!(regions_of(&east, "lost"), ["", "FAILED"]);
 }
 
-/// A region is given up only a minute after its processes were last heard of.
+/// Backdates the west's heartbeats, because a region can be forgotten only a minute after its last
+/// heartbeat.
 pub(crate) fn skip_the_silent_minute(server: &Server) {
     let sql = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
     let url = server.variable("HOLDFAST_METADATA_URL");

@@ -1,4 +1,4 @@
-//! The database or a node goes back in time, and copies of the database meet the nodes.
+//! The database or a node is rolled back, and copies of the database connect to the nodes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,16 +18,16 @@ const REFUSED: &str = "the drives belong to another database";
 const DATABASE_WENT_BACK: &str = "the database was rolled back";
 const DRIVE_WENT_BACK: &str = "a drive was rolled back";
 
-/// Unknown fragments are deleted within seconds.
+/// Settings under which unknown fragments are deleted within seconds.
 const HASTY: &str = "[storage_node]\nreserve_bytes = 0\npacked_bytes = 131072\n\
     [worker]\ngarbage_grace_seconds = 1\n\
     inventory_period_seconds = 1\nunknown_age_seconds = 1\nquarantine_seconds = 1\n";
-/// Nothing but the marks makes a worker look at the drives.
+/// Settings under which only a mismatch of the marks makes a worker check the drives.
 const PATIENT: &str = "[storage_node]\nreserve_bytes = 0\npacked_bytes = 131072\n\
     [worker]\ngarbage_grace_seconds = 1\n\
     sample_share = 0.0\n";
 
-/// Each fragment is a file of its own, being longer than `packed_bytes`.
+/// Returns a body whose fragments exceed `packed_bytes`, so that each gets its own file.
 fn body(number: u64) -> Vec<u8> {
     Random::new(number).bytes(600_000)
 }
@@ -56,7 +56,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).collect()
 }
 
-/// Drive 1 or 2, or both, of all nodes.
+/// Returns the folders of the drives with these numbers (1, 2 or both) on all nodes.
 fn drives(server: &mut Server, numbers: &[usize]) -> Vec<PathBuf> {
     let nodes = server.cluster().all(Role::Node);
     let drives = nodes.flat_map(|node| numbers.iter().map(|number| node.drive(*number)));
@@ -76,7 +76,8 @@ fn counter(drive: &Path) -> u64 {
     counters.max().unwrap_or_default()
 }
 
-/// Waits until each drive was marked twice more: the database has then recorded the first of these marks.
+/// Waits until each drive's mark has advanced twice. The database has then recorded the first of
+/// these marks.
 pub(super) fn await_marks(server: &mut Server) {
     let drives = drives(server, &[1, 2]);
     for _ in 0..2 {
@@ -93,13 +94,13 @@ fn sql(statement: &str) {
     assert!(is_done, "{statement}");
 }
 
-/// The name of the database that it is started with.
+/// Returns the name of the server's database.
 pub(in crate::stories::cluster) fn database(server: &Server) -> String {
     let url = server.variable(URL);
     url.split(['/', '?']).nth(3).unwrap().to_owned()
 }
 
-/// Makes a new database; its name and its URL.
+/// Creates a database and returns its name and URL.
 fn new_database(server: &Server, suffix: &str) -> (String, String) {
     let name = format!("{}_{suffix}", database(server));
     sql(&format!("CREATE DATABASE {name}"));
@@ -107,7 +108,7 @@ fn new_database(server: &Server, suffix: &str) -> (String, String) {
     (name, url)
 }
 
-/// Copies the database row by row, as a base backup has it: nothing in the copy says that it is one.
+/// Copies the database row by row. As with a base backup, nothing identifies the result as a copy.
 pub(super) fn copy_database(server: &Server) -> String {
     let (name, _) = new_database(server, "copy");
     let file = server.data().with_file_name("dump");
@@ -117,14 +118,15 @@ pub(super) fn copy_database(server: &Server) -> String {
     name
 }
 
-/// Puts `copy` in the place of the database, under the running processes.
+/// Replaces the database with `copy` while the processes keep running.
 pub(super) fn replace_database(server: &Server, copy: &str) {
     let name = database(server);
     sql(&format!("DROP DATABASE {name} WITH (FORCE)"));
     sql(&format!("ALTER DATABASE {copy} RENAME TO {name}"));
 }
 
-/// Starts processes with another database, and waits until each has ended with the refusal.
+/// Starts processes with another database, and waits until each has exited with the refusal
+/// message.
 fn assert_refused(server: &mut Server, starts: &[(&str, &str)]) {
     let mut before = Vec::new();
     for (name, url) in starts {
@@ -156,7 +158,8 @@ fn stop_gateways_and_workers(server: &mut Server) {
     }
 }
 
-/// Tells each worker: the other one would learn it only after seconds.
+/// Sends the command to each worker, because the other one would otherwise learn of it seconds
+/// later.
 fn order(server: &mut Server, order: &str, name: &str) {
     for worker in server.cluster().all(Role::Worker) {
         let output = admin::run(worker.admin, &["worker", order, name]);
@@ -186,12 +189,14 @@ fn f60_only_one_database_has_the_nodes() {
     put(&server, 2..4);
     await_marks(&mut server);
 
-    // Drills beside production: one from a backup of Holdfast, one from a backup of PostgreSQL.
+    // Restore drills next to production: one from a Holdfast backup, and one from a PostgreSQL
+    // backup.
     assert_refused(&mut server, &[("w2", &drill), ("g2", &copy)]);
     server.restart();
     assert!(can_read(&server, 0..4) && !awaits_reconcile(&server));
 
-    // A real restore. Processes that start later with the old URL, or another restore's, don't serve.
+    // A real restore. Processes that start later with the old URL or that of another restore refuse
+    // to serve.
     stop_gateways_and_workers(&mut server);
     server = server.on_database(&new);
     server.restart();
@@ -200,7 +205,7 @@ fn f60_only_one_database_has_the_nodes() {
     server.restart();
     assert!(can_read(&server, 4..6) && awaits_reconcile(&server));
 
-    // The operator returns to the old database, and forgets a worker of the new one.
+    // The operator returns to the old database, but leaves a worker running on the new one.
     for name in ["g1", "g2", "w1"] {
         server.cluster().process(name).stop();
     }

@@ -1,7 +1,9 @@
-//! Operators' actions as seeded faults, in two regions and beside a hot key. After each of them the [`oracle`]
-//! compares the reports with the drives. In the end a region is forgotten and returns.
+//! Runs operator actions as seeded faults in two regions, while one key is overwritten continuously
+//! (the hot key). After each action, the [`oracle`] compares the reports with the drives. Finally a
+//! region is forgotten and then returns.
 //!
-//! A seed orders the actions, and two stories share them; `HOLDFAST_CLUSTER_SEEDS=N` runs more seeds.
+//! The seed orders the actions, which are split between two stories. `HOLDFAST_CLUSTER_SEEDS=N`
+//! runs more seeds.
 
 mod oracle;
 
@@ -31,21 +33,22 @@ const REGIONS: [&str; 2] = ["us-east-1", WEST];
 const GATEWAYS: [&str; 2] = ["g1", "g2"];
 const NODES: [[&str; 3]; 2] = [["n1", "n3", "n5"], ["n2", "n4", "n6"]];
 const ACTIONS_PER_STORY: usize = 3;
-/// Large enough for each copy to be a file of its own, which is gone from the drive when it is deleted.
+/// Large enough for each copy to get its own file, so that a delete removes its bytes from the
+/// drive.
 const OBJECT_BYTES: u64 = 140_000;
 
 #[derive(Debug, Clone, Copy)]
 enum Action {
-    /// A member is started with copies of another node's drives.
+    /// A node is started with copies of another node's drives.
     CloneNode,
     RollBackNode,
-    /// All nodes of a region, which then lacks whole objects.
+    /// All nodes of a region are rolled back, so the region loses entire objects.
     RollBackRegion,
-    /// PostgreSQL is restored from a backup of its own.
+    /// PostgreSQL is restored from its own backup.
     RestoreDatabase,
     Drain,
     StopNodes,
-    /// PostgreSQL and a node are lost, and the other drives rebuild the database.
+    /// PostgreSQL and a node are lost, and the database is rebuilt from the other drives.
     DestroyDatabase,
 }
 
@@ -63,7 +66,7 @@ struct Run<'a> {
     server: Server,
     ledger: &'a Ledger,
     random: Random,
-    /// The nodes whose drives are out of reach.
+    /// The nodes whose drives are unreachable.
     offline: Vec<&'static str>,
     /// Seed and action, for messages.
     when: String,
@@ -90,7 +93,7 @@ fn the_remaining_actions_keep_the_reports_true() {
     story(ACTIONS_PER_STORY..ACTIONS.len());
 }
 
-/// Takes the actions at these positions of the seed's order.
+/// Runs the actions at these positions in the seed's order.
 fn story(positions: std::ops::Range<usize>) {
     for seed in seeds() {
         let (ledger, is_stopped) = (Ledger::default(), AtomicBool::new(false));
@@ -207,7 +210,7 @@ impl<'a> Run<'a> {
         self.audit();
     }
 
-    /// What was written after the backup is lost with it, and nothing else.
+    /// Restores the database from a backup. Only the writes after the backup are lost.
     fn restore_database(&mut self) {
         let known = self.ledger.objects.lock().unwrap().len();
         let backup = copy_database(&self.server);
@@ -220,7 +223,7 @@ impl<'a> Run<'a> {
         self.accept_restore();
     }
 
-    /// Only the last versions of the hot key may be lost.
+    /// Destroys the database and rebuilds it. Only the last versions of the hot key may be lost.
     fn destroy_database(&mut self, node: &str) {
         self.write();
         journal::await_journal(&self.server);
@@ -246,7 +249,8 @@ impl<'a> Run<'a> {
         self.audit();
         let regions = self.regions();
         eventually("the restore is confirmed", || {
-            // It fails if versions of the hot key that the backup knows were swept since. `heal` verifies the rest.
+            // This fails if hot key versions in the backup have been swept since. `heal` verifies
+            // the rest.
             for region in &regions {
                 try_admin(region.admin, &["metadata", "reconcile"]).ok();
             }
@@ -270,7 +274,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The region takes writes without the first node, and none without both.
+    /// Stops two nodes in turn. The region accepts writes without the first, but not without both.
     fn stop_nodes(&mut self, region: usize, nodes: &[&'static str]) {
         pause(&mut self.server, "repair");
         for node in nodes {
@@ -309,7 +313,8 @@ impl<'a> Run<'a> {
         });
     }
 
-    /// The west returns with a write waiting. Whatever was acknowledged is readable, or listed as lost.
+    /// Forgets the west, which then returns with a pending write. Each acknowledged write is
+    /// readable or listed as lost.
     fn forget_west(&mut self) {
         is_all_there(&mut self.server);
         let copied = self.ledger.objects.lock().unwrap().len();
@@ -399,7 +404,7 @@ impl<'a> Run<'a> {
             for node in NODES[region] {
                 let is_online = !self.offline.contains(&node);
                 for drive in self.drives(node) {
-                    // While a node runs with copied drives, its own are aside.
+                    // While a node runs with cloned drives, its own drives are renamed to `.own`.
                     let own = Some(drive.with_extension("own")).filter(|it| it.exists());
                     drives.push((own.unwrap_or(drive), is_online));
                 }
@@ -421,7 +426,7 @@ impl<'a> Run<'a> {
     fn snapshot(&mut self, node: &str) {
         self.server.cluster().process(node).signal("STOP");
         for drive in self.drives(node) {
-            // A system call that was under way at the signal can still rename a file.
+            // A system call that was running at the signal can still rename a file.
             wait_until("the drive is copied", || {
                 fs::remove_dir_all(snapshot_of(&drive)).ok();
                 let mut cp = Command::new("cp");

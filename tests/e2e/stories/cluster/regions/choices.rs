@@ -1,6 +1,8 @@
-//! What operators and bucket owners choose: filters, objectives, replication rules, and going on without a region.
+//! Replication options of operators and bucket owners: filters, objectives, replication rules, and
+//! continuing without a region.
 //!
-//! A part of the story of synchronous writes, in which bucket `films` commits `sync` and `notes` has no copies.
+//! These checks are part of the synchronous write story, in which bucket `films` commits `sync` and
+//! `notes` is not replicated.
 
 use super::{DEADLINE, is_all_there};
 use crate::support::admin;
@@ -25,7 +27,7 @@ fn status(client: &Client, bucket: &str, key: &str) -> String {
         .to_owned()
 }
 
-/// The storage nodes of the west are dead.
+/// Requires that the west's storage nodes are down.
 pub(super) fn while_west_is_down(server: &mut Server) {
     let (east, front) = (server.client_of("g1"), server.cluster().process("g1").admin);
     let create = [
@@ -51,7 +53,7 @@ pub(super) fn while_west_is_down(server: &mut Server) {
     east.expect(200, &put("ledger", "scratch"));
     east.expect(503, &kept("refused"));
 
-    // Nobody is there to be asked.
+    // Without a terminal to prompt on, the command fails and names the affected bucket.
     let said = admin::run(front, &["region", "down", WEST]);
     assert!(!said.status.success() && String::from_utf8_lossy(&said.stderr).contains("ledger"));
     server.admin_does(&["region", "down", WEST, "--continue-all", "--stop", "films"]);
@@ -61,7 +63,7 @@ pub(super) fn while_west_is_down(server: &mut Server) {
         200,
         &Call::object("PUT", "ledger", "copied").header("x-amz-copy-source", "/ledger/meanwhile"),
     );
-    // What a request asks for itself is never waived.
+    // A request's explicit commit mode is never waived.
     east.expect(503, &kept("refused").header("x-holdfast-commit", "sync"));
     let pending = server.admin_json(&["replication", "pending", WEST]);
     assert_eq!(
@@ -108,7 +110,7 @@ pub(super) fn when_west_is_back(server: &mut Server) {
     commits_a_group_synchronously(&server.client_of("g1"), &west);
 }
 
-/// The writes were staged with no promise to the west, and the commit asks for one.
+/// The writes are staged without synchronous replication, and the group commit requests it.
 fn commits_a_group_synchronously(east: &Client, west: &Client) {
     let opened = west.expect(200, &Call::new("POST", "/notes").flag("x-holdfast-group"));
     let opened = Element::parse(&opened.body);

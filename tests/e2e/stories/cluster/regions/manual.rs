@@ -140,7 +140,7 @@ fn give_up_the_west(shell: &Shell) -> String {
     forgotten
 }
 
-/// The cluster as it shall be, without the header of an export.
+/// Returns the desired cluster file, without the header of an export.
 fn cluster_file(server: &mut Server) -> String {
     let mut text = "\n[[region]]\nname = \"us-east-1\"\n\n[[region]]\nname = \"west\"\n".to_owned();
     let zones = ["a", "a", "b", "b", "c", "c"];

@@ -1,4 +1,4 @@
-//! A database that is cut off, silent, locked or overloaded, and clients that do not wait for it.
+//! A database that is unreachable, unresponsive, locked or overloaded, and clients that time out.
 
 mod firewall;
 
@@ -35,7 +35,7 @@ fn give_up(mut stream: TcpStream) {
     stream.read_to_end(&mut Vec::new()).ok();
 }
 
-/// `None` if the client gave up.
+/// Sends a request with a 3 s timeout. Returns `None` if no response arrives.
 fn impatiently(client: &Client, call: &Call) -> Option<Response> {
     let stream = begin(client, call);
     stream
@@ -93,7 +93,8 @@ fn lock_waiters(server: &Server) -> usize {
     backends(server, "wait_event IN ('transactionid', 'tuple')")
 }
 
-/// Locks all existing keys, as a gateway does that freezes inside its writes. `wait` releases them.
+/// Locks all existing keys, like a gateway that freezes in the middle of its writes. Calling `wait`
+/// on the child releases them.
 fn lock_keys(server: &Server) -> Child {
     let mut psql = postgres().client("psql");
     psql.args(["-qAtd", &server.database()])
@@ -168,7 +169,7 @@ fn silent_connections_are_replaced_and_readiness_uses_the_pool() {
     firewall.forget_pooled();
     await_service(&mut server, "service after the pool fell silent");
 
-    // The backend keeps the key's lock.
+    // The COMMIT is dropped, so the PostgreSQL backend keeps the key's lock.
     firewall.forget_at(Some("COMMIT\0"));
     assert!(impatiently(&client, &put("key", "lost")).is_none_or(|it| it.status == 503));
     firewall.forget_at(None);
@@ -228,7 +229,7 @@ fn writers_of_locked_keys_leave_connections_to_others() {
             200
         );
     }
-    // It queues behind the abandoned writes.
+    // This request queues behind the abandoned writes.
     client.expect(204, &Call::object("DELETE", BUCKET, "hot").flag("tagging"));
     assert_eq!(client.get(BUCKET, "hot").body, b"first");
 }
@@ -279,7 +280,7 @@ fn an_overloaded_database_causes_slow_down_and_a_slow_one_is_named() {
     // Copies share no transactions, so three connections commit at most 12.5 a second.
     firewall.delay_requests(Duration::from_millis(80));
     let (other, mut round) = (server.client_of("g2"), 0);
-    // A busy machine may be slower than the database for a while.
+    // Retry, because a busy machine may be the bottleneck instead of the database for a while.
     server.wait_until("some copies are stored and some refused", DEADLINE, |_| {
         round += 1;
         let responses = copy_25_a_second(client, round);

@@ -1,4 +1,4 @@
-//! Drills on request, and their results in the status.
+//! Restore drills that are run on request, and their results in the status.
 
 use serde_json::Value;
 
@@ -50,7 +50,7 @@ fn a_cluster_finds_a_change_that_its_journal_lacks_and_repairs_the_journal() {
     let mut server = start("drill-cluster");
     server.client().create_bucket("films");
     server.client().put("films", "key", b"bytes");
-    // Only one of them has the lease.
+    // Only one of the workers holds the lease.
     for worker in server.cluster().all(Role::Worker) {
         assert_passes(worker.admin);
     }

@@ -1,4 +1,4 @@
-//! Damage to the drives of a running store is found without a reader, reported and repaired.
+//! Damage to the drives of a running store is detected without client reads, reported and repaired.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -68,7 +68,7 @@ fn await_finding(server: &mut Server, code: &str) -> Value {
 
 fn repair(server: &mut Server) {
     server.admin_does(&["worker", "resume", "repair"]);
-    // A quick verification sees the queued repairs, and finds no rot by itself.
+    // A quick verification sees the queued repairs, but does not detect corruption itself.
     server.wait_until_whole(DEADLINE);
     server
         .verify_live(&["--deep"])

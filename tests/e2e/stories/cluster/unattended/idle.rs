@@ -1,4 +1,4 @@
-//! What a cluster costs while no client uses it.
+//! Measures the database traffic of an idle cluster.
 
 use std::thread;
 use std::time::{Duration, Instant};

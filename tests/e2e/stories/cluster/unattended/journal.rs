@@ -35,7 +35,7 @@ pub(in crate::stories::cluster) fn await_journal(server: &Server) {
     });
 }
 
-/// Kills everything that uses the database, and leaves an empty one in its place.
+/// Kills every process that uses the database, and replaces it with an empty one.
 pub(in crate::stories::cluster) fn destroy_database(server: &mut Server) {
     match server.is_cluster() {
         true => server
@@ -107,7 +107,8 @@ fn copies(server: &mut Server) -> BTreeMap<PathBuf, Vec<(String, PathBuf)>> {
     copies
 }
 
-/// A node with the first file. Waits until each file is on another node too: the cluster began with only one.
+/// Returns a node that has the first journal file. Waits until each file is on two nodes, because
+/// the cluster began with one.
 fn first_holder(server: &mut Server) -> String {
     eventually("each file is on two nodes", || {
         let mut all = copies(server);
@@ -123,7 +124,7 @@ fn sql(server: &Server, statement: &str) {
     assert!(postgres().run("psql", &["-d", &database(server), "-c", statement]));
 }
 
-/// Both workers, because either may hold the lease.
+/// Starts journal maintenance on both workers, because either may hold the lease.
 fn run_upkeep(server: &mut Server) {
     for worker in server.cluster().all(Role::Worker) {
         try_admin(worker.admin, &["worker", "run", "journal-upkeep"]).ok();
@@ -208,7 +209,8 @@ fn gateways_write_the_journal_while_all_workers_are_dead() {
     }
 }
 
-/// No worker lives for the four seconds in which it could see the chain stand still.
+/// No worker lives for the four seconds that it would need to see that the journal's chain has
+/// stalled.
 #[test]
 #[ignore = "long: use tests/run"]
 fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
@@ -223,7 +225,7 @@ fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
     let keys = ["first", "second"];
     for key in keys {
         client.put(BUCKET, key, b"bytes");
-        // They would write the journal in the worker's place.
+        // Kill the gateways, which would write the journal in the worker's place.
         for name in ["g1", "g2"] {
             server.cluster().process(name).kill();
         }
@@ -249,7 +251,8 @@ fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
     }
 }
 
-/// The marks stop a worker within a second of a real replacement. Here they still match, so that second lasts.
+/// After a real database replacement, the drive marks stop a worker within a second. Here the marks
+/// still match, which keeps that window open.
 #[test]
 #[ignore = "long: use tests/run"]
 fn the_database_of_a_new_cluster_does_not_reach_the_journal() {

@@ -1,6 +1,7 @@
-//! A request that has committed something never gets a plain 503, which says that nothing changed.
+//! A request that has committed something never gets a plain 503, which would mean that nothing
+//! changed.
 //!
-//! The S3 requests are those of the rights table, which must have a row for every operation.
+//! The S3 requests come from the rights table, which must have a row for every operation.
 
 mod proxy;
 
@@ -17,7 +18,7 @@ use crate::support::server::Server;
 /// The manual's wording.
 const UNKNOWN: &str = "may or may not have taken effect";
 
-/// Only clients' commands begin so.
+/// Only the transactions of client requests begin with this.
 const OF_A_CLIENT: &str = "READ COMMITTED; SET LOCAL lock_timeout";
 
 /// The operations that the table declares as writes, and those that are dispatched to one.
@@ -46,7 +47,7 @@ holdfast_s3::operations!(writes);
 fn no_request_that_has_committed_gets_a_plain_503() {
     // Pins need two regions.
     let (mut server, proxy) = (regions::start("lost-commits"), Proxy::start());
-    // The table's replication rule names it.
+    // The replication rule in the rights table names this region.
     server.admin_does(&["region", "add", "nowhere"]);
     let url = url_through(proxy.listen, &server);
     for name in ["g1", "g2"] {
@@ -63,7 +64,7 @@ fn no_request_that_has_committed_gets_a_plain_503() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// The faults for a request with so many commits.
+/// Returns the faults to inject into a request that makes `commits` commits.
 fn faults(operation: &str, commits: usize) -> Vec<Fault> {
     let mut faults = Vec::from_iter((1..=commits).map(Fault::LostReply));
     // An upload's other commit discards the bytes of an attempt with an outdated context. Clients can't see that.
@@ -119,7 +120,7 @@ fn iam_and_admin(server: &Server, proxy: &Proxy) -> Vec<String> {
     messages.push(proxy.during("unanswered", lost, create).0);
     root.expect(200, &Call::new("HEAD", "/unanswered"));
 
-    // A snapshot exists from the first of its two commits on.
+    // A snapshot exists after the first of its two commits.
     server.admin_does(&["snapshot", "create", "unanswered", "first"]);
     let create = || server.admin_refuses(&["snapshot", "create", "unanswered", "halfway"]);
     let outage = Some(Fault::OutageAfter(1));

@@ -1,4 +1,5 @@
-//! Faults that nobody watches: a destroyed database, silent damage, and parts that are slow or do not answer.
+//! Faults that occur with no operator present: a destroyed database, silent corruption, and slow or
+//! unresponsive components.
 
 mod connections;
 mod drills;

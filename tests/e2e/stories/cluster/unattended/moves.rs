@@ -1,4 +1,5 @@
-//! The old copies of moved objects stay until their replacements read back intact, and no longer if space is short.
+//! The old copies of moved objects are kept until the new ones read back intact. If space is short,
+//! they are deleted right after that.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +17,7 @@ const KEYS: [&str; 3] = ["a", "b", "c"];
 /// One node of each zone, or the nodes of the first region.
 const ODD: [&str; 3] = ["n1", "n3", "n5"];
 const EVEN: [&str; 3] = ["n2", "n4", "n6"];
-/// No sample finds the damage first.
+/// Read-back sampling is off, so that it does not find the damage first.
 const SHORT_GRACE: &str =
     "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage_grace_seconds = 2\nsample_share = 0.0\n";
 
@@ -134,7 +135,8 @@ fn a_full_flash_class_takes_writes_after_its_objects_have_moved() {
         status.contains(&format!("{} old fragments", 3 * stored)),
         "{status}"
     );
-    // These drives have more than a tenth free, and count as full only just after they have refused a write.
+    // These drives have more than a tenth free, so they count as full only just after they have
+    // rejected a write.
     server.wait_until("the advice is to wait", DEADLINE, |server| {
         put("after");
         space_advice(server, &flash)
@@ -149,7 +151,7 @@ fn a_full_flash_class_takes_writes_after_its_objects_have_moved() {
     assert!(client.persisting().get(BUCKET, "0").body == body);
 }
 
-/// The next step for one of `drives` that is low on space.
+/// Returns the status's advice for one of `drives` that is low on space.
 fn space_advice(server: &Server, drives: &[PathBuf]) -> Option<String> {
     let status = server.admin_json(&["status"]);
     let finding = status["findings"].as_array()?.iter().find(|it| {
@@ -159,7 +161,7 @@ fn space_advice(server: &Server, drives: &[PathBuf]) -> Option<String> {
     finding["next_step"].as_str().map(str::to_owned)
 }
 
-/// A cluster in which a pause takes effect at once.
+/// Prepares a cluster with one worker and one gateway, so that a pause takes effect at once.
 fn with_one_worker(name: &str) -> Server {
     let mut server = Server::prepare(name).in_cluster();
     let processes = &mut server.cluster().processes;
@@ -171,7 +173,7 @@ fn run(server: &Server, command: &str) -> String {
     server.admin_does(&command.split(' ').collect::<Vec<_>>())
 }
 
-/// Each of its fragments is a file.
+/// Returns a body whose fragments each get their own file.
 fn film() -> Vec<u8> {
     Random::new(47).bytes(2 << 20)
 }

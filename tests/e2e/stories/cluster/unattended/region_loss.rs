@@ -21,7 +21,8 @@ fn lose_the_west(server: &mut Server) {
     });
 }
 
-/// Uploads part 1 in the east and part 2 in the west. Returns the request that completes with each alone.
+/// Uploads part 1 in the east and part 2 in the west. Returns two completion requests, each with
+/// only one of the parts.
 fn upload_in_both(east: &Client, west: &Client, key: &str) -> [Call; 2] {
     let created = east.expect(200, &Call::object("POST", "films", key).flag("uploads"));
     let created = Element::parse(&created.body);

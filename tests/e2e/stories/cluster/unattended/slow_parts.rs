@@ -27,7 +27,7 @@ fn finding(server: &Server, code: &str) -> Result<Value, String> {
     found.ok_or_else(|| status["findings"].to_string())
 }
 
-/// Only writes measure drives.
+/// Writes until `check` passes, because drive latency is measured only by writes.
 fn write_until<T>(client: &Client, what: &str, check: impl Fn() -> Result<T, String>) -> T {
     eventually(what, || {
         for _ in 0..10 {
@@ -140,7 +140,7 @@ fn the_journal_of_sqlite_leaves_a_slow_drive_and_stays_complete() {
     client.put(BUCKET, "last", b"after the move");
     shimmed.heal();
 
-    // Only the new holder has the last write.
+    // Only the journal's new drive has the last write.
     let server = &mut shimmed.server;
     server.kill();
     fs::remove_dir_all(server.data().join("metadata")).unwrap();

@@ -1,5 +1,5 @@
-//! Object bodies that can be recognised on drives, so that a test learns where bytes are without asking Holdfast.
-//! Every 4 KiB of a body begin with a marker: its number and the offset.
+//! Object bodies that can be recognised on drives, so that a test can locate data without querying
+//! Holdfast. Every 4 KiB of a body start with a marker that has the body's number and the offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::support::random::Random;
 
-/// A body unlike any other.
+/// A unique body.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Body {
     number: u64,
@@ -25,12 +25,12 @@ impl Body {
         }
     }
 
-    /// A key that no other body has.
+    /// Returns a key that is unique to this body.
     pub(crate) fn key(self) -> String {
         format!("body-{}", self.number)
     }
 
-    /// What all its markers begin with.
+    /// Returns the common prefix of this body's markers.
     pub(super) fn marker(self) -> String {
         format!("{MARKER}{}@", self.number)
     }

@@ -1,7 +1,9 @@
-//! Clients in every region at once. Any request may fail while a fault lasts, but no answer may be wrong.
+//! Concurrent clients in every region. Any request may fail during a fault, but no response may be
+//! wrong.
 //!
-//! They compete for a few keys of an unversioned bucket, which gives a [`History`]. They also add versions to the bucket
-//! of each commit mode, and require every listing to show all that were acknowledged before it began.
+//! The clients compete for a few keys of an unversioned bucket, and record a [`History`]. They also
+//! add versions to the bucket of each commit mode, and require every listing to include all
+//! versions that were acknowledged before it began.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -49,8 +51,8 @@ const WEAK_READS: [Operation; 3] = [
 ];
 const BOUND: Duration = Duration::from_secs(1);
 
-/// What each client of a region does in turn, and its longest pause in milliseconds. Readers are clients of their
-/// own, so that they go on while writes hang.
+/// The operations that each client of a region cycles through, and its longest pause in
+/// milliseconds. Readers are separate clients, so that they continue while writes hang.
 const SCRIPTS: [(&[Operation], u64); 7] = [
     (
         &[
@@ -83,7 +85,7 @@ const SCRIPTS: [(&[Operation], u64); 7] = [
     (&[Operation::LocalRead], 1000),
 ];
 
-/// A version whose PUT was answered with 200.
+/// A version whose PUT returned 200.
 #[derive(Debug, Clone)]
 pub(super) struct Acknowledged {
     pub(super) version: Version,
@@ -92,21 +94,21 @@ pub(super) struct Acknowledged {
     token: String,
 }
 
-/// See the module.
+/// The clients of all regions and their recorded results.
 #[derive(Default)]
 pub(super) struct Clients {
     seed: u64,
     gateways: BTreeMap<Site, Client>,
     history: History,
     acknowledged: Mutex<Vec<Acknowledged>>,
-    /// When the latest operation of each kind began that succeeded.
+    /// The start time of the latest successful operation of each kind in each region.
     succeeded: Mutex<BTreeMap<(Site, Operation), u64>>,
     last_errors: Mutex<BTreeMap<(Site, Operation), String>>,
     failures: AtomicU64,
     is_stopped: AtomicBool,
 }
 
-/// Sets a flag when its thread ends, also by a panic.
+/// Sets a flag on drop, including during a panic.
 pub(super) struct StopOnDrop<'a>(pub(super) &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -134,7 +136,7 @@ impl Clients {
         }
     }
 
-    /// Has the clients work while `faults` runs.
+    /// Runs the clients while `faults` runs.
     pub(super) fn during<T>(&self, faults: impl FnOnce() -> T) -> T {
         self.is_stopped.store(false, Ordering::SeqCst);
         let mut seeds = Random::new(self.seed);
@@ -217,7 +219,7 @@ impl Clients {
         }
     }
 
-    /// The same for all operations in all regions.
+    /// Waits until every kind of operation has succeeded in every region.
     pub(super) fn await_full_service(&self) {
         let sites: Vec<Site> = self.gateways.keys().copied().collect();
         self.await_success(&sites, &SCRIPTS.map(|(script, _)| script).concat());
@@ -314,7 +316,8 @@ impl Clients {
         last.ok_or_else(|| "no version is acknowledged yet".to_owned())
     }
 
-    /// A write that gets one of the `refusals` is not recorded, so the check fails if anybody sees its value.
+    /// Sends a write and records it. A write that gets one of the `refusals` is not recorded, so
+    /// the check fails if its value is ever read.
     fn write(
         &self,
         client: &Client,

@@ -20,7 +20,7 @@ use crate::support::lab::network::{Quality, Traffic};
 use crate::support::lab::{Lab, THREE_REGIONS, eventually};
 
 const OTHERS: [Site; 2] = [West, North];
-/// Several stripes, so that the first half is passed on before the second arrives.
+/// Several stripes, so that the first half is forwarded before the second arrives.
 const LONG: u64 = 3 << 20;
 const SHORT: u64 = 300_000;
 
@@ -57,14 +57,14 @@ fn commit_modes_hold_while_other_regions_are_slow_dying_or_dead() {
         write.check_in(&lab, North);
     }
 
-    // These share the lab to save its start.
+    // These checks reuse the lab to avoid starting another.
     confinement::canaries_stay_in_their_region(&lab);
     lab.network.heal();
     traffic::a_copy_crosses_the_link_once(&lab);
     traffic::a_remote_range_costs_the_range(&lab);
 }
 
-/// Every mode succeeds.
+/// Slows the links to the victims. Writes succeed in every mode.
 fn slow(lab: &Lab, victims: &[Site], writes: &mut Vec<Write>) {
     for &site in victims {
         lab.network.set(
@@ -101,14 +101,14 @@ fn dying(lab: &mut Lab, victims: &[Site], writes: &mut Vec<Write>) {
     }
 }
 
-/// Modes that need a victim are refused with its name, and the others succeed.
+/// Writes in modes that need a victim fail with an error that names it. The others succeed.
 fn unavailable(lab: &Lab, victims: &[Site], writes: &mut Vec<Write>) {
     for mode in MODES.into_iter().rev() {
         if is_possible(mode, victims) {
             write_until_acknowledged(lab, mode, writes);
             continue;
         }
-        // On a busy machine another region may be late too, and be named instead.
+        // On a busy machine another region may be slow too, and be named instead.
         writes.push(eventually("the refusal names the region", || {
             let write = Upload::begin(lab, mode, SHORT).finish(lab);
             assert!(write.refusal.is_some(), "{write:?} without {victims:?}");
@@ -143,7 +143,7 @@ fn write_until_acknowledged(lab: &Lab, mode: &'static str, writes: &mut Vec<Writ
     });
 }
 
-/// How many other regions must have the bytes before the answer.
+/// Returns how many other regions must have the bytes before the response.
 fn promised_regions(mode: &str) -> usize {
     match mode {
         ASYNC => 0,
@@ -181,7 +181,7 @@ impl Upload {
         }
     }
 
-    /// The same, once bytes are on their way to as many regions as the mode promises.
+    /// Begins an upload, and waits until bytes are flowing to as many regions as the mode requires.
     fn in_flight(lab: &Lab, mode: &'static str) -> Result<Self, String> {
         let sent = |site| lab.network.bytes_to(site, Traffic::Storage);
         let (before, began) = (OTHERS.map(|site| (site, sent(site))), Instant::now());
@@ -200,7 +200,8 @@ impl Upload {
         Ok(upload)
     }
 
-    /// Sends the rest. The answer must be 200 with the bytes where the mode promises, or 503 with nothing visible.
+    /// Sends the rest. The response must be 200 with the bytes in the regions that the mode
+    /// requires, or 503 with nothing visible.
     fn finish(mut self, lab: &Lab) -> Write {
         self.stream.write_all(&self.rest).ok();
         let answer = http::read_response(&mut BufReader::new(&self.stream), "PUT").unwrap();
@@ -227,7 +228,7 @@ impl Upload {
     }
 }
 
-/// A PUT that was answered.
+/// A PUT that got a response.
 #[derive(Debug)]
 struct Write {
     mode: &'static str,
@@ -245,7 +246,8 @@ impl Write {
         sites.iter().any(|site| message.contains(site.name()))
     }
 
-    /// It can be read if it was acknowledged, and does not exist otherwise.
+    /// Checks that the object is readable in `site` if the PUT was acknowledged, and absent
+    /// otherwise.
     fn check_in(&self, lab: &Lab, site: Site) {
         let status = if self.refusal.is_some() { 404 } else { 200 };
         let answer = retry(&lab.client(site), &self.get(), status);

@@ -10,8 +10,9 @@ use crate::support::lab::{Lab, wait_until};
 
 const BUCKET: &str = "confined";
 
-/// The bucket's policies name all regions. Its objects are written, asked for elsewhere, repaired and re-encoded, and the
-/// metadata is backed up into a bucket that all regions copy.
+/// The bucket's policies name all regions. Its objects are written, requested from other regions,
+/// repaired and re-encoded. The metadata is backed up into a bucket that is replicated to all
+/// regions.
 pub(super) fn canaries_stay_in_their_region(lab: &Lab) {
     let admin = |line: &str| lab.admin(East, &line.split(' ').collect::<Vec<_>>());
     admin(&format!("bucket create {BUCKET} --policy {SYNC}"));
@@ -39,7 +40,7 @@ pub(super) fn canaries_stay_in_their_region(lab: &Lab) {
 
     for site in East.others() {
         let folders = lab.folders(site);
-        // The search does see the standby's log, which has the bucket's name.
+        // Control: the search does cover the standby's WAL, which has the bucket's name.
         wait_until("the standby has the bucket", || {
             let files = files_with(BUCKET, &folders);
             files

@@ -1,4 +1,5 @@
-//! Clients in all regions see one history while links, workers and the database's leader fail.
+//! Clients in all regions see one consistent history while links, workers and the database's leader
+//! fail.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -24,14 +25,14 @@ enum Fault {
     ConnectionReset,
     /// A region without the database's leader is cut off.
     Partition,
-    /// A region's requests reach the leader's site, and nothing comes back.
+    /// A region's requests reach the leader's site, but the responses are dropped.
     OneWayPartition,
     WorkerKilled,
     /// The leader's site is cut off, a standby is promoted, and the old leader returns.
     LeaderFailover,
     /// A region's link to the leader's site has a round trip of up to half a second.
     Slow,
-    /// A region's open connections to other sites carry nothing any more, and new ones work.
+    /// A region's open connections to other sites silently drop all traffic, but new ones work.
     Silent,
 }
 
@@ -164,9 +165,9 @@ fn inject(fault: Fault, lab: &mut Lab, clients: &Clients, random: &mut Random) {
     }
 }
 
-/// The leader collects commits that no standby gets. Nobody stops it, so only its read lease keeps it from answering once
-/// another is promoted. Then it restarts as a leader: at first as the only server that its region reaches, later beside
-/// the new one.
+/// Isolates the leader, so that its commits reach no standby. It keeps running, so only its read
+/// lease stops it from serving reads once a standby is promoted. It then restarts as a leader:
+/// first as the only server that its region can reach, and later next to the new leader.
 fn fail_over(lab: &mut Lab, clients: &Clients) {
     let old = lab.database.leader();
     lab.network.isolate(old);
@@ -189,7 +190,7 @@ fn fail_over(lab: &mut Lab, clients: &Clients) {
 }
 
 fn every_debt_is_settled(lab: &Lab, clients: &Clients) {
-    // Only the outcome matters from here on, and it comes sooner without delay.
+    // Only the final state matters from here on, so remove the latency to reach it sooner.
     lab.network.set_all(Quality::default());
     await_copies(lab);
     for &site in lab.regions {

@@ -1,6 +1,7 @@
-//! One of two regions dies at a random moment under load, with its database server. What Holdfast lists as lost must be
-//! exactly what can't be read, and include nothing that was written synchronously. The [`snapshots`] that
-//! are complete in the surviving region must stay readable, and restore their bucket.
+//! One of two regions dies at a random moment under load, with its database server. The versions
+//! that Holdfast lists as lost must be exactly the unreadable ones, and must include no synchronous
+//! write. The [`snapshots`] that are complete in the surviving region must stay readable and
+//! restorable.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -20,7 +21,7 @@ use crate::support::random::Random;
 use crate::support::verdict::VerdictWatch;
 use crate::support::xml::Element;
 
-/// The regions die in turn. The first comes back; the next that takes anything with it is given up.
+/// The regions die in turn. The first returns. The next one whose loss loses data is forgotten.
 #[test]
 #[ignore = "long: use tests/run"]
 fn the_loss_list_of_a_killed_region_is_exactly_what_can_not_be_read() {
@@ -64,7 +65,7 @@ fn kill_under_load(lab: &mut Lab, clients: &Clients, victim: Site, random: &mut 
         // Soon after a write, so that there is likely something to lose.
         clients.await_success(&[victim], &[Operation::AddVersion(ASYNC)]);
         thread::sleep(Duration::from_millis(random.below(300)));
-        // For the other sites, all of it goes silent in one instant.
+        // To the other sites, the whole region stops responding at the same instant.
         lab.network.isolate(victim);
         lab.kill(victim, ALL_ROLES);
         lab.database.crash(victim);
@@ -72,11 +73,11 @@ fn kill_under_load(lab: &mut Lab, clients: &Clients, victim: Site, random: &mut 
             lab.database.fail_over();
         }
     });
-    // The checks need no delay.
+    // The checks need no simulated latency.
     lab.network.set_all(Quality::default());
 }
 
-/// Returns what `region plan` lists.
+/// Checks that `region plan` lists exactly the unreadable versions, and returns them.
 fn plan_is_exact(lab: &Lab, victim: Site, survivor: Site) -> BTreeSet<Version> {
     let client = lab.client(survivor);
     let plan = || {
@@ -101,7 +102,8 @@ fn plan_is_exact(lab: &Lab, victim: Site, survivor: Site) -> BTreeSet<Version> {
     })
 }
 
-/// The region catches up, and nothing that was deleted in its absence comes back with it.
+/// Restarts the region. It catches up without resurrecting anything that was deleted in its
+/// absence.
 fn bring_back(lab: &mut Lab, victim: Site, survivor: Site) {
     let client = lab.client(survivor);
     let key = format!("deleted-without-{}", victim.name());
@@ -123,7 +125,7 @@ fn bring_back(lab: &mut Lab, victim: Site, survivor: Site) {
         markers(&client),
     );
 
-    // What the dead processes had sent must not arrive now.
+    // Drop the data that the dead processes had in flight.
     lab.network.reset_connections();
     lab.network.heal();
     lab.network.set_all(Quality::default());
@@ -162,7 +164,7 @@ fn give_up(lab: &Lab, victim: Site, survivor: Site, planned: &BTreeSet<Version>)
             ],
         );
     }
-    // It is refused until the region has been silent for a minute.
+    // The command is refused until the region has been unreachable for a minute.
     lab.admin_eventually(survivor, &["region", "forget", victim.name(), "--yes"]);
     let lost = lab.admin(survivor, &["replication", "lost"]);
     let lost: BTreeSet<Version> = items(&lost["versions"])

@@ -51,7 +51,7 @@ fn create_buckets(lab: &Lab) {
     }
 }
 
-/// Waits until no region is owed anything.
+/// Waits until no region has a replication backlog.
 fn await_copies(lab: &Lab) {
     eventually("all copies are made", || {
         let status = lab.admin_eventually(Site::East, &["replication", "status"]);
@@ -63,7 +63,8 @@ fn await_copies(lab: &Lab) {
     });
 }
 
-/// Sends a request once. No answer and 503 are errors; any other status that is not expected fails the test.
+/// Sends a request once. A missing response or 503 is an error. Any other status outside `expected`
+/// fails the test.
 fn attempt(client: &Client, call: &Call, expected: &[u16]) -> Result<Response, String> {
     let answer = client.try_send(call).map_err(|error| error.to_string())?;
     if expected.contains(&answer.status) {
@@ -73,7 +74,7 @@ fn attempt(client: &Client, call: &Call, expected: &[u16]) -> Result<Response, S
     Err(answer.shown())
 }
 
-/// Sends a request until it is answered with `status`.
+/// Repeats a request until it returns `status`.
 fn retry(client: &Client, call: &Call, status: u16) -> Response {
     eventually(&call.shown(), || attempt(client, call, &[status]))
 }

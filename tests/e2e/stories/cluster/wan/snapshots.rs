@@ -1,4 +1,5 @@
-//! Snapshots that name the other region, in buckets that have no other replication. They share the lab of [`super::loss`].
+//! Snapshots that are replicated to the other region, in buckets without other replication. They
+//! share the lab of [`super::loss`].
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::support::cluster::Role;
 use crate::support::lab::{Lab, Site, eventually, wait_until};
 use crate::support::xml::Element;
 
-/// Begins the names of these buckets.
+/// The name prefix of these buckets.
 pub(super) const PREFIX: &str = "snapshots-of-";
 
 type State = BTreeMap<&'static str, Body>;
@@ -45,7 +46,7 @@ impl Replicated {
         it.assert_on_drives(lab, &state);
         it.v1 = state.clone();
 
-        // A region's own worker fetches its copies.
+        // Stop the other region's worker, which is the one that fetches its copies.
         lab.each(other, &[Role::Worker], |worker| assert!(worker.stop()));
         let skipped = it.write(lab, &mut state, &["video"]);
         it.write(lab, &mut state, &["manifest", "video"]);
@@ -57,7 +58,8 @@ impl Replicated {
         state.remove("dropped");
         it.snapshot(lab, &it.bucket, "v2");
         it.v2 = state.clone();
-        // From here on, only history holds the bytes that are still to be copied.
+        // From here on, the bytes that are still to be copied belong only to the snapshot's
+        // history.
         let later = it.write(lab, &mut state, &["manifest", "video", "added"]);
         lab.admin(home, &["snapshot", "create", &it.bucket, "v3"]);
         it.assert_v2_stays_pending(lab);
@@ -120,7 +122,8 @@ impl Replicated {
         });
     }
 
-    /// Two later snapshots of an empty bucket become complete, so the worker has had its turns for `v2`.
+    /// Checks that `v2` stays incomplete. Two later snapshots of an empty bucket complete first,
+    /// which proves that the worker has tried `v2`.
     fn assert_v2_stays_pending(&self, lab: &Lab) {
         let empty = format!("{}-empty", self.bucket);
         lab.client(self.home).create_bucket(&empty);
@@ -154,7 +157,7 @@ impl Replicated {
         }
     }
 
-    /// After the home region has been forgotten.
+    /// Restores the bucket in the other region. The home region must have been forgotten.
     pub(super) fn restore_in_the_other_region(&self, lab: &Lab) {
         let (client, bucket) = (lab.client(self.other), &self.bucket);
         for name in [bucket, &alias(bucket, "v3")] {

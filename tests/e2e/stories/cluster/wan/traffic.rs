@@ -1,7 +1,7 @@
-//! How many bytes cross the links between regions when nothing fails.
+//! Measures how many bytes cross the links between regions when nothing fails.
 //!
-//! A busy machine can make a node so late that a read asks another one as well. That is a fault, so a measurement
-//! above its limit is repeated.
+//! On a busy machine a node can be so slow that a read is hedged to another node. That is not the
+//! fault-free case, so a measurement above its limit is repeated.
 
 use super::bodies::Body;
 use super::{ASYNC, await_copies, retry};
@@ -79,8 +79,8 @@ pub(super) fn a_remote_range_costs_the_range(lab: &Lab) {
     }
 }
 
-/// A gateway that is used to fast local reads must not take remote nodes for late, and ask twice. It remembers 64 reads
-/// of fragments, and each of these requests makes four.
+/// Trains the gateway on fast local reads, which must not make it hedge remote reads. It remembers
+/// 64 fragment reads, and each of these requests makes four.
 fn read_locally(lab: &Lab) {
     for _ in 0..16 {
         retry(

@@ -25,7 +25,7 @@ impl Version {
         }
     }
 
-    /// The version that a write was answered with.
+    /// Returns the version that a write's response names.
     pub(super) fn written(bucket: &str, key: &str, answer: &Response) -> Self {
         Self::new(
             bucket,
@@ -61,7 +61,8 @@ pub(super) fn list(client: &Client, bucket: &str) -> Result<BTreeSet<Version>, S
     }
 }
 
-/// Reads each version, and returns those that are answered with `refusal`. The others must match their ETags.
+/// Reads each version, and returns those that fail with the status `refusal`. The others must match
+/// their ETags.
 pub(super) fn unreadable(
     client: &Client,
     versions: &BTreeSet<Version>,

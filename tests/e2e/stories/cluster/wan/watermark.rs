@@ -15,7 +15,7 @@ use super::clients::{Acknowledged, Clients, StopOnDrop};
 use super::items;
 use crate::support::lab::{Lab, Site, try_admin};
 
-/// See the module.
+/// Checks the reported watermarks against the drives.
 pub(super) struct Auditor {
     workers: Vec<SocketAddr>,
     /// Each region with its drives and the latest scan of them.
@@ -42,8 +42,8 @@ impl Auditor {
         }
     }
 
-    /// Audits the reports of all workers while `faults` runs. Each is asked by a thread of its own, because one that is
-    /// cut off keeps its caller waiting.
+    /// Audits the reports of all workers while `faults` runs. Each worker is queried by its own
+    /// thread, because a partitioned worker blocks its caller.
     pub(super) fn during(&mut self, clients: &Clients, faults: impl FnOnce()) {
         let is_stopped = &AtomicBool::new(false);
         let workers = self.workers.clone();
@@ -99,7 +99,7 @@ impl fmt::Display for Auditor {
     }
 }
 
-/// `None` if the status promises nothing for the bucket.
+/// Returns the bucket's watermark in `site`, or `None` if the status reports none.
 fn watermark(status: &Value, site: Site, bucket: &str) -> Option<SystemTime> {
     let entry = |list: &str| {
         items(&status[list]).find(|it| it["region"] == site.name() && it["bucket"] == bucket)

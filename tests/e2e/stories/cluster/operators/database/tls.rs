@@ -1,4 +1,5 @@
-//! A URL verifies PostgreSQL's certificate as it does in libpq, or is refused.
+//! The TLS options of a database URL verify PostgreSQL's certificate as in libpq, or the URL is
+//! rejected.
 
 use std::fs;
 use std::net::TcpListener;
@@ -17,7 +18,8 @@ fn openssl(folder: &Path, words: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Two authorities, `right.crt` and `wrong.crt`, and two certificates from the first, `v3.crt` and `v1.crt`.
+/// Creates two CAs, `right.crt` and `wrong.crt`, and two certificates signed by the first, `v3.crt`
+/// and `v1.crt`.
 fn make_certificates(folder: &Path) {
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     for name in ["right", "wrong"] {
@@ -34,7 +36,8 @@ fn make_certificates(folder: &Path) {
     openssl(folder, &format!("{sign} -out v1.crt"));
 }
 
-/// A server with that certificate, and its URL up to the parameters. It is on IPv6 if this machine has it.
+/// Starts PostgreSQL with `certificate`, on IPv6 if available. Also returns its URL without
+/// parameters.
 fn start(certificates: &Path, certificate: &str) -> (postgres::Server, String) {
     let folder = new_folder("pg-tls");
     for (from, to) in [(certificate, "crt"), ("db.key", "key")] {

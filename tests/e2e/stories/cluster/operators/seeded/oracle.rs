@@ -1,9 +1,8 @@
-//! Compares each report that says "safe" with the truth: at risk, the watermark, `x-holdfast-durable-in`,
-//! `region plan` and readiness.
+//! Checks each report that claims data is safe against the files on the drives. The reports are the
+//! at-risk count, the watermark, `x-holdfast-durable-in`, `region plan` and readiness.
 //!
-//! The truth comes from the files on the drives. Reading an object instead would report its missing
-//! fragments, and so correct the very report that is being checked. Objects are stored as whole copies, so that
-//! each fragment can be recognised.
+//! Objects are not read, because a read would report its missing fragments and so correct the
+//! report under test. They are stored as full copies, so that each fragment can be recognised.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -31,16 +30,17 @@ pub(super) struct Write {
     pub(super) at: SystemTime,
 }
 
-/// Everything that was acknowledged, oldest first.
+/// All acknowledged writes, oldest first.
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// Each has a key of its own.
+    /// Objects that each have their own key.
     pub(super) objects: Mutex<Vec<Write>>,
-    /// Versions of the hot key. `None` is a time that no answer has confirmed: the write may have happened.
+    /// Versions of the hot key with their acknowledgement times. `None` means that the outcome is
+    /// unknown.
     pub(super) hot: Mutex<Vec<(Body, Option<SystemTime>)>>,
 }
 
-/// A region as it is at the moment.
+/// The current state of a region.
 pub(super) struct Region {
     pub(super) name: &'static str,
     pub(super) client: Client,
@@ -89,7 +89,7 @@ fn check_copies(region: &Region, other: &Region, ledger: &Ledger) -> Result<(), 
     let replication = try_admin(region.admin, &["replication", "status"])?;
     let durable = objects.iter().map(|it| is_durable_in(region, it.body));
     let durable = durable.collect::<Result<Vec<bool>, String>>()?;
-    // After the reports: a copy that they count must be there already.
+    // Scan after fetching the reports, because any copy that they count must already exist.
     let contents = Contents::of(region);
 
     let complete_until = watermark(&replication, region.name);
@@ -112,8 +112,9 @@ fn check_copies(region: &Region, other: &Region, ledger: &Ledger) -> Result<(), 
     Ok(())
 }
 
-/// The region must have the last version of the hot key that the watermark covers, or a later one. This is not
-/// retried: a watermark that is too new is false at once. Returns whether it covered any version.
+/// Checks that the region has the last hot key version that the watermark covers, or a later one.
+/// Does not retry, because a watermark must be true when it is reported. Returns whether it covered
+/// any version.
 pub(super) fn audit_hot_key(region: &Region, ledger: &Ledger) -> bool {
     let Ok(status) = try_admin(region.admin, &["replication", "status"]) else {
         return false;
@@ -171,7 +172,7 @@ fn is_listed(plan: &Value, key: &str) -> bool {
     versions.any(|it| it["key"] == key)
 }
 
-/// `None` if the status promises nothing.
+/// Returns the region's watermark, or `None` if the status reports none.
 fn watermark(status: &Value, region: &str) -> Option<SystemTime> {
     let entry = |list: &str| items(&status[list]).find(|it| it["region"] == region);
     let ms = match (entry("unsearched"), entry("owed")) {

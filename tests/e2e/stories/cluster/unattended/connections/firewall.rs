@@ -1,4 +1,5 @@
-//! A proxy in front of PostgreSQL that delays requests or forgets connections. Those stay open at both ends, and carry nothing more.
+//! A proxy in front of PostgreSQL that delays requests or forgets connections. A forgotten
+//! connection stays open at both ends but forwards nothing.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -64,7 +65,7 @@ impl Firewall {
         *self.trigger.lock().unwrap() = text;
     }
 
-    /// Also applies to the requests that it is holding back.
+    /// Sets the delay of requests, including those that are already being delayed.
     pub(super) fn delay_requests(&self, delay: Duration) {
         *self.delay.lock().unwrap() = delay;
     }

@@ -9,12 +9,12 @@ use std::thread;
 
 use crate::support::server::postgres;
 
-/// A fault at the COMMIT of this number, counted from 1. The database executes that COMMIT.
+/// A fault at the COMMIT with this number, counted from 1. The database executes that COMMIT.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fault {
-    /// Its connection is cut instead of the reply.
+    /// The connection is cut before the reply.
     LostReply(usize),
-    /// It is acknowledged, and all later commands are cut as they begin.
+    /// The COMMIT is acknowledged, and all later commands are cut off as they begin.
     OutageAfter(usize),
 }
 
@@ -96,7 +96,7 @@ impl Proxy {
     }
 }
 
-/// Copies until a side closes, or a piece does not pass.
+/// Forwards data until either side closes or `passes` rejects a chunk.
 fn copy(mut from: impl Read, mut to: impl Write, mut passes: impl FnMut(&[u8]) -> bool) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(len @ 1..) = from.read(&mut buffer) {
