@@ -1,4 +1,4 @@
-//! Authorization: whether the caller of an admin request has the route's action.
+//! Authorization: checks that the caller of an admin request is allowed the route's action.
 
 use std::sync::Arc;
 
@@ -20,12 +20,13 @@ const RESOURCE: &str = "*";
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) identity: Arc<Identity>,
-    /// `None` if it is unknown. A Deny about the origin then applies, and an Allow does not.
+    /// The origin of the request, or `None` if unknown. A Deny with a condition on the origin then
+    /// applies, and such an Allow does not.
     pub(crate) origin: Option<Origin>,
     pub(crate) now_ms: u64,
     /// The region that clients know the store by.
     pub(crate) region: String,
-    /// Takes the decisions for the audit log.
+    /// Collects the access decisions for the audit log.
     pub(crate) trail: Trail,
 }
 
@@ -51,7 +52,7 @@ impl Conditions for Caller {
     }
 }
 
-/// Decides a request before its handler runs.
+/// Authorizes a request before its handler runs.
 pub(crate) fn authorize(route: &Route, request: &Checked) -> Result<(), AdminError> {
     let caller = match (&request.caller, request.openness) {
         (Some(caller), _) => caller,
@@ -61,7 +62,7 @@ pub(crate) fn authorize(route: &Route, request: &Checked) -> Result<(), AdminErr
     authorize_caller(route, caller)
 }
 
-/// The actions of all routes that `identity` may call from `origin`.
+/// Returns the actions of all routes that `identity` may call from `origin`.
 #[must_use]
 pub fn allowed_actions(
     identity: &Arc<Identity>,
@@ -81,7 +82,8 @@ pub fn allowed_actions(
     allowed.map(|route| route.action).collect()
 }
 
-/// A root key with a limit has no admin actions, whatever the limit allows.
+/// Returns whether `identity` is a root key with a limit. Such a key has no admin actions, whatever
+/// the limit allows.
 pub(crate) const fn is_for_s3_only(identity: &Identity) -> bool {
     identity.user.is_none() && identity.key_limit.is_some()
 }
@@ -119,7 +121,7 @@ pub(crate) fn has_all_rights(identity: &Identity) -> bool {
     everything.is_some_and(|everything| covers(identity, &everything.document).is_ok())
 }
 
-/// What was verified before the request was routed.
+/// The body and the caller of a request, as verified before routing.
 #[derive(Clone)]
 pub(crate) struct Checked {
     pub(crate) body: Bytes,

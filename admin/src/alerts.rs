@@ -1,8 +1,9 @@
-//! Alerts: a webhook gets each finding when it begins and when it ends.
+//! Alerts: posts each finding to a webhook when it begins and when it ends.
 //!
-//! Every gateway and worker computes the findings in rounds, because some are known to only one process. `tracker`
-//! keeps those that last. `ledger` is the record of them that all processes share, so that each is posted once.
-//! `reporter` runs the rounds, with or without the database. Delivery is at least once.
+//! Every gateway and worker computes the findings periodically, because some findings are known to
+//! only one process. `tracker` keeps the findings that persist. `ledger` is the record that all
+//! processes share, so that each finding is posted once. `reporter` runs the rounds, with or
+//! without the database. Delivery is at least once.
 
 mod hidden;
 pub(crate) mod ledger;
@@ -25,19 +26,21 @@ use crate::state::Admin;
 
 /// The settings of a process's alerts.
 pub struct AlertSettings {
-    /// The webhook.
+    /// The client that posts to the webhook.
     pub poster: Poster,
-    /// How long a finding lasts before it begins, and is absent before it ends.
+    /// How long a finding must be present before its alert begins, and absent before its alert
+    /// ends.
     pub delay: Duration,
     /// The machine's name.
     pub host: String,
     /// The URL at which other processes reach the admin listener; `None` for `serve`.
     pub address: Option<String>,
-    /// Keeps a copy of the shared record, for a restart without the database.
+    /// The file with a copy of the shared record, for a restart without the database.
     pub file: PathBuf,
 }
 
-/// Posts alerts until it is dropped. Until it watches something, it reports a missing database.
+/// Posts alerts until it is dropped. Until a worker or gateway is watched, it reports a missing
+/// database.
 pub struct Alerts {
     source: Arc<OnceLock<Source>>,
     webhook: Arc<Webhook>,
@@ -45,7 +48,7 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    /// Needs a Tokio runtime.
+    /// Starts the background task. Needs a Tokio runtime.
     #[must_use]
     pub fn start(settings: AlertSettings) -> Self {
         let AlertSettings {

@@ -1,5 +1,6 @@
-//! What `holdfast admin apply` brought about last: by this it knows a change that somebody made by hand
-//! since then, and leaves it. The store only keeps it, and does not go by it.
+//! Stores the values that `holdfast admin apply` last applied. The command uses this record to
+//! detect later manual changes and leave them in place. The server only stores the record and never
+//! acts on it.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::applied::{AppliedChange, AppliedView};
@@ -11,7 +12,8 @@ use crate::route::{Call, Reply, handlers};
 handlers!(Catalog: show, change);
 
 const SETTING: &str = "applied";
-/// A thousand nodes and ten thousand buckets are below. It is one value in the metadata.
+/// Maximum size of the record, which is one value in the metadata. A thousand nodes and ten
+/// thousand buckets fit.
 const MAX_BYTES: usize = 1 << 20;
 
 async fn show(catalog: &Catalog, _: &Call<api::GetApplied>) -> Reply<AppliedView> {

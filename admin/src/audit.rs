@@ -1,6 +1,7 @@
-//! Reads audit events: of live requests, and of one past request.
+//! Reads audit events, for tracing live requests and for looking up one past request.
 //!
-//! A process knows only its own events. A gateway adds those of the other gateways and the workers (see `front`).
+//! A process knows only its own events. A gateway adds those of the other gateways and the workers
+//! (see `front`).
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::audit::{FoundEventView, TraceView, advanced, process_of};
@@ -58,8 +59,8 @@ async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<Trac
     })
 }
 
-/// Leaves out other callers' requests to buckets whose listing is denied. Hiding their keys would not be enough,
-/// because the filter `key` could guess them.
+/// Removes other callers' requests to buckets that `caller` is denied listing. Hiding only the
+/// object keys would not be enough, because the `key` filter could be used to guess them.
 async fn visible(
     catalog: &Catalog,
     caller: &Caller,
@@ -78,7 +79,8 @@ async fn visible(
     Ok(visible)
 }
 
-/// A request that failed before it was routed has its bucket only in the path.
+/// Returns the buckets that an event refers to. A request that failed before routing has its bucket
+/// only in the path.
 fn buckets_of(event: &AuditEvent) -> Vec<BucketName> {
     let in_path = match event.service {
         AuditService::S3 => event.path.strip_prefix('/'),

@@ -16,9 +16,9 @@ use subtle::ConstantTimeEq;
 use super::access::is_for_s3_only;
 use super::error::AdminError;
 
-/// The longest body: a key with its description is far below.
+/// Maximum size of a request body. A request to create a key with its description is far smaller.
 pub(super) const MAX_BODY_LEN: usize = 64 << 10;
-/// How long a body may take to arrive.
+/// Timeout for receiving a request body.
 const BODY_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Checks the signature of the head; returns the signer and the hash that the body must have.
@@ -35,7 +35,7 @@ pub(super) async fn authenticate(
     }
     match (authenticated.method, authenticated.payload) {
         (AuthMethod::Header, PayloadMode::Signed(hash)) => Ok((identity, hash)),
-        // A presigned address is a secret in a log; an unsigned body could be anyone's.
+        // A presigned URL would leave a credential in logs, and an unsigned body could be forged.
         _ => Err(AdminError::denied(
             "admin requests must be signed in the Authorization header, with the body's SHA-256 \
              in x-amz-content-sha256",
@@ -49,7 +49,8 @@ where
     B: Body<Data = Bytes> + Send,
     B::Error: std::fmt::Display,
 {
-    // `Limited` needs an error that can be boxed; ours only needs to be shown.
+    // `Limited` needs an error that can be boxed. The error is only displayed, so a string
+    // suffices.
     let body = std::pin::pin!(body.map_err(|error| error.to_string()));
     let limited = Limited::new(body, MAX_BODY_LEN);
     let collected = tokio::time::timeout(BODY_DEADLINE, limited.collect())

@@ -1,6 +1,6 @@
-//! Backups of the metadata, restore points, and the end of the wait after a restore.
+//! Handlers for metadata backups, restore points, and the confirmation of a restore.
 //!
-//! [`Backups`] takes them; what is said of them is here.
+//! [`Backups`] takes the backups. This module parses the requests and builds the responses.
 
 mod bucket;
 mod file;
@@ -65,7 +65,7 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetBackup>) -> Reply<DoneView
     done("the backup is forgotten: data that only it referred to may now be deleted")
 }
 
-/// Takes a restored metadata for compared with the drives.
+/// Confirms that the restored metadata has been compared with the drives.
 async fn confirm(admin: &Admin, call: &Call<api::ConfirmRestore>) -> Reply<DoneView> {
     let named = Vec::from_iter(
         call.params
@@ -136,7 +136,7 @@ async fn publish(admin: &Admin, points: &[RestorePoint]) {
     }
 }
 
-/// A restore point as the API and the commands show it.
+/// Converts a restore point to the form that the API and the commands show.
 #[must_use]
 pub fn restore_point_view(point: &RestorePoint) -> RestorePointView {
     RestorePointView {

@@ -77,7 +77,7 @@ async fn remove(
     all_limits(catalog).await
 }
 
-/// The two regions of a request's path.
+/// Resolves the two regions in a request's path, which must differ.
 async fn regions(catalog: &Catalog, from: &str, to: &str) -> Result<(Region, Region), AdminError> {
     let known = catalog.regions().await?;
     let (from, to) = (find_region(&known, from)?, find_region(&known, to)?);

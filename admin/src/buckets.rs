@@ -1,4 +1,5 @@
-//! Buckets: listed with what they hold, made with a policy, given another one.
+//! Handlers that list buckets with their usage, create and delete them, and change their storage
+//! policy.
 
 use std::collections::BTreeMap;
 
@@ -26,10 +27,10 @@ use crate::route::{Call, Reply, deleted, done, handlers, page_limit};
 
 handlers!(Catalog: list, create, delete, set_policy, set_streamed_uploads, release_audit_bucket);
 
-/// Buckets on one page: each costs a read of its totals.
+/// Maximum number of buckets per page. Each bucket costs a query for its totals.
 const MAX_BUCKETS: usize = 100;
 
-/// A page: `?prefix=TEXT&after=NAME&limit=N`.
+/// Lists one page of buckets: `?prefix=TEXT&after=NAME&limit=N`.
 async fn list(catalog: &Catalog, call: &Call<api::ListBuckets>) -> Reply<BucketsView> {
     let limit = page_limit(call.params.limit.as_deref(), MAX_BUCKETS, MAX_BUCKETS)?;
     let after = call.params.after.clone();
@@ -37,7 +38,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListBuckets>) -> Reply<Buckets
     if prefix.contains(char::is_control) {
         return Err(AdminError::invalid("`prefix` has a control character"));
     }
-    // One more than asked for says whether there is another page.
+    // Fetch one extra bucket to learn whether there is another page.
     let found = catalog
         .metadata
         .buckets(prefix, after.as_deref(), limit + 1);
@@ -52,7 +53,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListBuckets>) -> Reply<Buckets
     Ok(BucketsView { buckets, next })
 }
 
-/// The name of a new bucket.
+/// Parses the name of a new bucket.
 pub(crate) fn parse_name(name: &str) -> Reply<BucketName> {
     BucketName::parse(name).map_err(|_| {
         AdminError::invalid(format!(
@@ -73,7 +74,8 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<Done
         access.block = None;
     }
     if let Some(account) = &change.account {
-        // Acting in another account takes the same right as for its users and policies.
+        // Creating a bucket in another account requires the same right as managing that account's
+        // users and policies.
         catalog.iam_session(call.caller()?, Some(account)).await?;
         access.owner = account_limits::find(catalog, account).await?.id;
     }
@@ -159,7 +161,7 @@ async fn set_streamed_uploads(
 }
 
 impl Catalog {
-    /// A bucket with what it holds, and what it may.
+    /// Builds the view of a bucket, with its usage, limits and access settings.
     pub(crate) async fn bucket_view(&self, bucket: Bucket) -> Result<BucketView, AdminError> {
         let mut usage = self.metadata.bucket_usage(bucket.id).await?;
         if let Some(import) = self.metadata.imports(Some(bucket.id)).await?.pop() {
@@ -196,7 +198,8 @@ impl Catalog {
     }
 }
 
-/// Adds the objects that a bucket serves from the source of its import. It is an estimate, from the last listing there.
+/// Adds the objects that a bucket still serves from its import's source. The figure is an estimate
+/// from the source's last listing.
 pub(crate) fn with_uncopied(usage: Usage, import: &Import) -> Usage {
     let job = &import.job;
     if job.phase.is_detached() || job.was_copied {
@@ -212,7 +215,7 @@ pub(crate) fn with_uncopied(usage: Usage, import: &Import) -> Usage {
     }
 }
 
-/// Whether the bucket's objects are in MinIO's files only, because their copy has not begun.
+/// Returns whether the bucket's objects exist only in MinIO's files, because copying has not begun.
 pub(crate) fn is_served_in_place(import: &Import) -> bool {
     let volume = import.job.source.volume.as_ref();
     volume.is_some_and(|it| !it.has_fit && it.released_ms.is_none())

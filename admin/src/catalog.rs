@@ -1,6 +1,7 @@
-//! The part of the admin API that needs only the metadata's rows: identities, keys, buckets and their limits.
+//! The part of the admin API that needs only the metadata: identities, keys, buckets and their
+//! limits.
 //!
-//! A gateway answers these requests itself, so that a key can be revoked while no worker runs.
+//! A gateway handles these requests itself, so that a key can be revoked while no worker runs.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -20,32 +21,32 @@ use crate::open::MetricsReaders;
 use crate::outcomes::RequestHealth;
 use crate::traffic::TrafficHistory;
 
-/// What every process that serves the admin API has.
+/// The state that every process with an admin API has.
 pub struct Catalog {
-    /// What does not change.
+    /// Values that are fixed while the process runs.
     pub facts: AdminFacts,
     /// The database.
     pub metadata: Metadata,
     /// The S3 operations.
     pub operations: Gateway,
-    /// Holds requests to rate limits.
+    /// The manager that enforces rate limits.
     pub rate_limits: Arc<RateLimitKeeper>,
-    /// Checks signatures for [`crate::ADMIN_SERVICE`].
+    /// The verifier of signatures for [`crate::ADMIN_SERVICE`].
     pub verifier: Verifier,
     /// The recent S3 traffic of this process.
     pub traffic: Arc<TrafficHistory>,
     /// The audit log of this process.
     pub audit: AuditLog,
-    /// The latest failure of this process to get a key of SSE-KMS.
+    /// The latest failure of this process to get an SSE-KMS key.
     pub kms_failure: RecentFailure,
     /// The OpenID Connect providers as this process sees them.
     pub issuers: Arc<Issuers>,
-    /// What time it is.
+    /// The source of the current time.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Catalog {
-    /// All regions, the first one first.
+    /// Returns all regions, starting with the store's first region.
     pub(crate) async fn regions(&self) -> Result<Vec<Region>, AdminError> {
         let added = self.metadata.regions().await?.into_iter();
         let first = std::iter::once(self.facts.first_region.clone());
@@ -53,7 +54,7 @@ impl Catalog {
     }
 }
 
-/// The region that a request names, among those of [`Catalog::regions`].
+/// Looks up the region that a request names in the result of [`Catalog::regions`].
 pub(crate) fn find_region(known: &[Region], name: &str) -> Result<Region, AdminError> {
     let found = known.iter().find(|it| it.as_str() == name).cloned();
     found.ok_or_else(|| {
@@ -63,29 +64,29 @@ pub(crate) fn find_region(known: &[Region], name: &str) -> Result<Region, AdminE
     })
 }
 
-/// What does not change while the process runs.
+/// Values that are fixed while the process runs.
 #[derive(Debug, Clone)]
 pub struct AdminFacts {
     /// The program's version.
     pub version: &'static str,
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// The first region.
+    /// The store's first region.
     pub first_region: Region,
-    /// This region.
+    /// The region of this process.
     pub region: Region,
     /// The default layout.
     pub layout: Layout,
-    /// The access key that must not be removed: it would come back at the next start.
+    /// The root access key. It can't be deleted, because the next start would create it again.
     pub root_access_key: String,
-    /// Who may read the metrics without a signature.
+    /// The clients that may read the metrics without a signature.
     pub metrics_readers: MetricsReaders,
-    /// The handle of its HTTPS certificate.
+    /// The handle to the process's HTTPS certificate.
     pub https: https::Https,
-    /// The handle of its recent results.
+    /// The handle to the results of the process's recent requests.
     pub requests: RequestHealth,
-    /// When the process began to serve.
+    /// The monotonic time at which the process began to serve.
     pub began: Instant,
-    /// The same as the clock showed it.
+    /// The wall-clock time at which the process began to serve.
     pub began_at: SystemTime,
 }

@@ -1,4 +1,4 @@
-//! Whether the clock is trusted.
+//! Handlers that show whether the server's clock is trusted, and confirm it.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::clock::ClockView;
@@ -23,8 +23,8 @@ async fn look(admin: &Admin, _: &Call<api::GetClock>) -> Reply<ClockView> {
     Ok(clock_view(admin.metadata.clock_status()))
 }
 
-/// Trusts what it shows. Whoever asks has a clock that agrees with this one, or their signature would be
-/// too old.
+/// Marks the clock's current time as trusted. The caller's clock must roughly agree with it, or the
+/// request's signature would have been refused.
 async fn confirm(admin: &Admin, _: &Call<api::ConfirmClock>) -> Reply<ClockView> {
     let before = admin.metadata.clock_status();
     let now = admin.metadata.confirm_clock().await?;

@@ -1,4 +1,4 @@
-//! The drives: as they are, and how their set changes while it serves ([`DriveSet`]).
+//! Handlers that list the drives and change the set of drives while the store runs ([`DriveSet`]).
 
 pub(crate) mod below_quorum;
 mod departure;
@@ -39,8 +39,8 @@ async fn add(admin: &Admin, call: &Call<api::AddDrive>) -> Reply<AddedView> {
     Ok(added)
 }
 
-/// Without a parameter the drive was drained. `?lost=tell` only says what the loss of a dead one means;
-/// `?lost=accept` accepts it.
+/// Removes a drive. Without a parameter the drive must have been drained. For a dead drive,
+/// `?lost=tell` only reports the effect of the loss, and `?lost=accept` accepts the loss.
 async fn remove(admin: &Admin, call: &Call<api::RemoveDrive>) -> Reply<RemovedView> {
     let how = match call.params.lost.as_deref() {
         None => Leaving::Drained,
@@ -89,13 +89,13 @@ fn drive(id: &str) -> Result<DriveId, AdminError> {
 }
 
 impl Admin {
-    /// All drives, with what another worker has just changed of them.
+    /// Returns all drives, including changes that another worker has just made.
     pub(crate) async fn drives_now(&self) -> Vec<Drive> {
         self.upkeep.drives.host.see_changes().await;
         self.drives.drives()
     }
 
-    /// All drives, by their nodes and folders.
+    /// Returns the views of all drives, sorted by node and folder.
     pub(crate) async fn drive_views(&self) -> Vec<DriveView> {
         let mut drives = self.drives_now().await;
         drives.sort_by(|a, b| (&a.node, &a.path).cmp(&(&b.node, &b.path)));

@@ -1,4 +1,4 @@
-//! What an admin request that fails is told.
+//! The error responses of the admin API.
 
 use bytes::Bytes;
 use holdfast_admin_api::error::{ErrorDetail, ErrorView};
@@ -14,7 +14,7 @@ use http_body_util::Full;
 
 use crate::response::json;
 
-/// A refusal or a failure, as it is sent.
+/// The status, code and message of a refused or failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AdminError {
     pub(crate) status: StatusCode,
@@ -59,7 +59,8 @@ impl AdminError {
         }
     }
 
-    /// The same failure of a request that has committed something, or may have.
+    /// Adds to a 503 that the request may have taken effect. For requests that may have committed a
+    /// change.
     pub(crate) fn after_commit(mut self) -> Self {
         if self.status == StatusCode::SERVICE_UNAVAILABLE
             && !self.message.contains(MAY_HAVE_TAKEN_EFFECT)
@@ -69,7 +70,8 @@ impl AdminError {
         self
     }
 
-    /// Only the message of a 403 is noted. Others may repeat a part of the body, which can hold a secret.
+    /// Records the error in the audit trail. Only the message of a 403 is recorded, because other
+    /// messages may quote the body, which can hold a secret.
     pub(crate) fn note(&self, trail: &Trail) {
         trail.error(self.code);
         if self.status == StatusCode::FORBIDDEN {
@@ -90,7 +92,8 @@ impl AdminError {
 }
 
 impl From<AuthError> for AdminError {
-    /// Whoever is not authenticated gets 403, whatever the reason; the reason is in the words.
+    /// Maps every authentication failure to 403, with the reason in the message. A failure to read
+    /// the keys is a 503.
     fn from(error: AuthError) -> Self {
         if let AuthError::Store(cause) = &error {
             tracing::error!("admin requests can't be authenticated: {error}");

@@ -56,7 +56,8 @@ use holdfast_admin_api::findings::{Code, Finding, Verdict};
 use self::facts::Facts;
 pub use self::facts::Sources;
 
-/// A worker manages only the drives and data of its own region, and the reader may be in another.
+/// Prefixes the next step with the region to run it in. A worker manages only its own region, and
+/// the operator may be connected to another.
 fn name_region_of_commands(finding: &mut Finding) {
     let is_regional = matches!(
         finding.code,
@@ -82,7 +83,7 @@ fn name_region_of_commands(finding: &mut Finding) {
     }
 }
 
-/// All findings, the most urgent first.
+/// Computes all findings, the most urgent first.
 pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     let mut findings = database_disks::findings(facts);
     findings.extend(database::findings(facts));

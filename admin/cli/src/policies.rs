@@ -188,7 +188,7 @@ pub struct ReencodeArgs {
     watch: bool,
 }
 
-/// A rule as it is written on the command line.
+/// Parses a rule in its command-line syntax.
 fn rule(text: &str) -> Result<RuleView, String> {
     let mut rule = RuleView {
         prefix: String::new(),
@@ -351,7 +351,8 @@ impl Admin {
                 };
                 let request = api::StartReencode::new(bucket).with(&start);
                 let answer = self.client.call(request).await?;
-                // A dry run is about its result, which is there as soon as all is counted.
+                // A dry run is watched even without `--watch`, because its result is ready only
+                // when the counting ends.
                 if !args.watch && (self.json || !args.dry_run) {
                     return self.print(&answer, reencode);
                 }
@@ -499,7 +500,7 @@ fn check(view: &PolicyCheckView) -> String {
     text
 }
 
-/// What a re-encode's words ask for.
+/// The action that the arguments of `bucket reencode` request.
 #[derive(Debug, PartialEq, Eq)]
 enum Asked<'a> {
     StatusOfAll,
@@ -518,7 +519,8 @@ fn asked(args: &ReencodeArgs) -> anyhow::Result<Asked<'_>> {
             bail!("name the bucket: admin bucket reencode NAME {order}")
         }
         (bucket, None) => return Ok(Asked::Begin(bucket)),
-        // Before the name an order is an order, even if a bucket is called so.
+        // A first argument that names an action is taken as the action, even if a bucket has that
+        // name.
         (order, Some(bucket)) if is_order(order) => Asked::Order(order, bucket),
         (bucket, Some(order)) if is_order(order) => Asked::Order(order, bucket),
         (bucket, Some(other)) => bail!(

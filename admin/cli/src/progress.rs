@@ -14,26 +14,26 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 
-/// How far a command is.
+/// The progress of a command.
 #[derive(Debug, Clone, Default)]
 pub struct Position {
     /// The current step. The bar and its rate start again when this changes.
     pub step: String,
     pub done: u64,
-    /// 0 if unknown.
+    /// The total amount of work, or 0 if unknown.
     pub total: u64,
     pub unit: Unit,
-    /// Shown after the figures.
+    /// Text shown after the figures.
     pub note: String,
 }
 
-/// What `done` and `total` count.
+/// The unit of `done` and `total`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Unit {
     #[default]
     Items,
     Bytes,
-    /// Only their ratio has a meaning, so no rate is shown.
+    /// Only the ratio of `done` to `total` is meaningful, so no rate is shown.
     Fraction,
 }
 
@@ -99,7 +99,7 @@ impl Progress {
         *self.source.lock() = Box::new(move || position.clone());
     }
 
-    /// Returns when the bar is erased.
+    /// Stops the display, and returns once the bar is erased.
     pub fn stop(&self) {
         let mut drawer = self.drawer.lock();
         if let Some((stop, thread)) = drawer.take() {
@@ -154,7 +154,7 @@ fn style(position: &Position) -> ProgressStyle {
     style.progress_chars("#-")
 }
 
-/// Such as `25 %, 50/s, 3m left`. Leaves out the figures that are not known.
+/// Formats the figures, such as `25 %, 50/s, 3m left`. Unknown figures are left out.
 fn figures(position: &Position, per_second: f64, elapsed: Duration) -> String {
     let Position {
         done, total, unit, ..
@@ -188,7 +188,8 @@ fn figures(position: &Position, per_second: f64, elapsed: Duration) -> String {
     parts.join(", ")
 }
 
-/// Also the delay before the first bar, so a quick command shows none.
+/// Interval between redraws. It is also the delay before the first bar, so a quick command shows
+/// none.
 pub const REDRAW_EVERY: Duration = Duration::from_millis(500);
 
 /// Ten seconds between plain lines.

@@ -1,4 +1,4 @@
-//! `holdfast admin bucket quota` and `holdfast admin iam account quota`: how much may be stored.
+//! `holdfast admin bucket quota` and `holdfast admin iam account quota`: set storage quotas.
 
 use clap::Args;
 use holdfast_admin_api::api;
@@ -43,7 +43,7 @@ impl QuotaArgs {
 }
 
 impl Admin {
-    /// Sets the quota to what is given: a limit that is left out is none.
+    /// Replaces a bucket's quota. An omitted limit is removed.
     pub(super) async fn set_quota(&self, args: BucketQuotaArgs) -> anyhow::Result<()> {
         let request = api::SetBucketQuota::new(args.name).with(&args.quota.quota());
         let answer = self.client.call(request).await?;
@@ -57,7 +57,7 @@ impl Admin {
     }
 }
 
-/// A quota in words; `-` for none.
+/// Formats a quota for a table, with `-` for no quota.
 pub(super) fn short(quota: &QuotaView) -> String {
     match (quota.bytes, quota.objects) {
         (None, None) => "-".to_owned(),

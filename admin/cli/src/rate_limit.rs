@@ -1,5 +1,5 @@
-//! `holdfast admin bucket rate-limit` and `holdfast admin key rate-limit`: how much is let through
-//! in a second.
+//! `holdfast admin bucket rate-limit` and `holdfast admin key rate-limit`: limit the requests and
+//! bytes per second.
 
 use clap::Args;
 use holdfast_admin_api::api;
@@ -45,7 +45,7 @@ pub(super) struct RateArgs {
 }
 
 impl Admin {
-    /// Sets a bucket's limit to what is given: what is left out is not limited.
+    /// Replaces a bucket's rate limit. An omitted limit is removed.
     pub(super) async fn limit_bucket(&self, args: BucketRateArgs) -> anyhow::Result<()> {
         let request = api::SetBucketRateLimit::new(args.name).with(&args.rate.limit());
         let answer = self.client.call(request).await?;
@@ -54,7 +54,7 @@ impl Admin {
         })
     }
 
-    /// Sets a key's limit to what is given: what is left out is not limited.
+    /// Replaces a key's rate limit. An omitted limit is removed.
     pub(super) async fn limit_key(&self, args: KeyRateArgs) -> anyhow::Result<()> {
         let request = api::SetKeyRateLimit::new(args.access_key).with(&args.rate.limit());
         let answer = self.client.call(request).await?;
@@ -73,7 +73,7 @@ impl RateArgs {
     }
 }
 
-/// A limit in a table; `-` for none.
+/// Formats a rate limit for a table, with `-` for no limit.
 pub(super) fn short(limit: &RateLimitView) -> String {
     let parts: Vec<String> = [
         limit.requests_per_second.map(|n| format!("{n}/s")),

@@ -1,4 +1,5 @@
-//! `holdfast admin region` and `replication`: the regions there are, and what each is still to get.
+//! `holdfast admin region` and `replication`: manage the regions and show their replication
+//! backlog.
 
 mod outage;
 mod restore;
@@ -72,18 +73,18 @@ pub struct ForgetArgs {
     yes: bool,
 }
 
-/// What `region plan` has found, for programs.
+/// The JSON output of `region plan`.
 #[derive(Debug, Serialize)]
 struct Plan {
     region: String,
     looked_at: u64,
-    /// What would be lost, by bucket.
+    /// The objects that would be lost, by bucket.
     buckets: Vec<PlanOfBucket>,
     /// See [`AloneView::offline_drives`].
     offline_drives: u64,
-    /// `None` from a worker of a release that does not tell.
+    /// `None` if the request for it failed, as with a worker whose release lacks that route.
     outage: Option<OutageView>,
-    /// The points in other regions of the buckets in `buckets`.
+    /// The safe points that the buckets in `buckets` have in other regions.
     safe_points: Vec<SafePointView>,
 }
 
@@ -91,25 +92,25 @@ struct Plan {
 struct PlanOfBucket {
     bucket: String,
     count: u64,
-    /// How many of them can't be read even now.
+    /// Number of these versions that are already unreadable.
     already_lost: u64,
-    /// Those that only snapshots, history windows or forks hold.
+    /// Number of these versions that only snapshots, history windows or forks hold.
     in_history: u64,
     bytes: u64,
-    /// With `--list`.
+    /// Filled only with `--list`.
     versions: Vec<AloneVersionView>,
 }
 
-/// What `region forget` has done, for programs.
+/// The JSON output of `region forget`.
 #[derive(Debug, Default, Serialize)]
 struct Forgotten {
-    /// In this run.
+    /// Number of blobs that this run processed.
     blobs: u64,
-    /// In this run and in earlier ones.
+    /// Number of losses in this run and in earlier runs.
     lost: u64,
-    /// The beginning of `replication lost`.
+    /// The first page of `replication lost`.
     versions: Vec<PendingVersionView>,
-    /// The safe points that were kept, also those of earlier losses.
+    /// The safe points that were kept, including those of earlier losses.
     loss_points: Vec<LossPointView>,
 }
 
@@ -177,14 +178,16 @@ impl Admin {
         }
     }
 
-    /// Looks at all objects, a stretch at a time, and says how far it is.
+    /// Scans all objects in batches, with a progress bar, and prints what losing the region would
+    /// cost.
     async fn plan(&self, PlanArgs { name, list }: PlanArgs) -> anyhow::Result<()> {
         let regions = self.fetch(api::ListRegions).await?;
         if !regions.regions.iter().any(|region| region.name == name) {
             bail!("there is no region {name}: see `holdfast admin region list`");
         }
         let buckets = self.all_buckets().await?.buckets;
-        // Only the progress bar needs these, so a caller without the right to list them gets a plan too.
+        // Only the progress bar needs the histories, so a caller that may not list them still gets
+        // a plan.
         let histories = self.all_histories().await.unwrap_or_default();
         let counts = buckets.iter().map(|bucket| bucket.objects.count);
         let all = counts.chain(histories.iter().map(|it| it.kept.count)).sum();
@@ -234,7 +237,7 @@ impl Admin {
             }
         }
         progress.stop();
-        // A caller without the right to read them gets a plan too.
+        // A caller that may not read the replication status still gets a plan.
         let replication = self.fetch(api::GetReplication::new()).await.ok();
         let as_of_ms = replication.as_ref().map_or(0, |it| it.as_of_ms);
         let losing = BTreeSet::from_iter(plan.buckets.iter().map(|it| &it.bucket));
@@ -277,7 +280,7 @@ impl Admin {
         }
     }
 
-    /// A stretch at a time, until the region is forgotten. It can be cut anywhere, and repeated.
+    /// Forgets a region in batches. The command can be interrupted at any point and repeated.
     async fn forget(&self, ForgetArgs { name, yes }: ForgetArgs) -> anyhow::Result<()> {
         if !yes {
             let list = false;
@@ -302,7 +305,7 @@ impl Admin {
         all.lost = all.lost.max(total_lost.unwrap_or(0));
         progress.stop();
         if all.lost > 0 {
-            // The region is gone even if this key may not list the losses.
+            // Ignore errors: the region is forgotten even if this key may not list the losses.
             let first = api::ListLostVersions::new().limit(Some(LOSSES_SHOWN));
             let page = self.fetch(first.request()).await;
             all.versions = page.map(|it| it.versions).unwrap_or_default();
@@ -314,7 +317,8 @@ impl Admin {
         })
     }
 
-    /// For people page by page, as they come: there may be many. For programs as one list.
+    /// Prints a list of versions. Text is printed page by page, because the list may be long. JSON
+    /// is printed as one list.
     async fn listed(
         &self,
         page_after: impl Fn(Option<String>) -> ApiRequest<PendingView>,
@@ -396,7 +400,7 @@ fn regions(view: &RegionsView) -> String {
 /// The version id under which the admin API lists a version that only history holds.
 const IN_HISTORY: &str = "in-history";
 
-/// The first lines of a report on losses.
+/// Formats the effect on the metadata, with which a loss report begins.
 pub(super) fn describe_metadata(losses: &[MetadataLossView]) -> String {
     let mut text = String::new();
     for loss in losses {

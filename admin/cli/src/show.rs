@@ -1,4 +1,4 @@
-//! Responses of the admin API as tables.
+//! Formats responses of the admin API as tables.
 
 use comfy_table::{Cell, CellAlignment, Table, presets};
 use holdfast_admin_api::buckets::{BucketView, BucketsView};
@@ -13,13 +13,13 @@ use holdfast_types::DriveClass;
 
 use crate::dates::{day, minute};
 
-/// The loss that the store survives.
+/// Formats the drive losses that the store survives.
 pub(crate) fn promise(view: Option<&ProtectionView>) -> String {
     let lines = view.into_iter().flat_map(ProtectionView::lines);
     lines.map(|line| line + "\n").collect()
 }
 
-/// `admin ready`.
+/// Formats the output of `admin ready`.
 pub(super) fn ready(view: &ReadyView) -> String {
     let word = |yes: bool| if yes { "yes" } else { "no" };
     let mut text = format!(
@@ -33,7 +33,7 @@ pub(super) fn ready(view: &ReadyView) -> String {
     text
 }
 
-/// `admin drive list`.
+/// Formats the output of `admin drive list`.
 pub(super) fn drives(view: &DrivesView) -> String {
     let table = drive_table(&view.drives);
     let unwell = view.drives.iter().filter(|it| !it.reason.is_empty());
@@ -42,7 +42,7 @@ pub(super) fn drives(view: &DrivesView) -> String {
     format!("{table}{reasons}{}", super::upkeep::advice(&view.drives))
 }
 
-/// `admin bucket list`.
+/// Formats the output of `admin bucket list`.
 pub(super) fn buckets(view: &BucketsView) -> String {
     let mut columns = vec![
         "BUCKET",
@@ -83,7 +83,7 @@ pub(super) fn buckets(view: &BucketsView) -> String {
     format!("{table}\n")
 }
 
-/// `admin bucket show`.
+/// Formats the output of `admin bucket show`.
 pub(super) fn bucket(bucket: &BucketView) -> String {
     let mut rows = vec![
         ("bucket", bucket.name.clone()),
@@ -128,9 +128,9 @@ fn confinement(bucket: &BucketView) -> String {
     }
 }
 
-/// `admin key list`.
+/// Formats the output of `admin key list`.
 pub(super) fn keys(view: &KeysView) -> String {
-    // A store that uses no accounts, users or expiry has the shorter table of earlier releases.
+    // The last three columns are omitted if the store uses no accounts, users or expiry.
     let first = AccountId::FIRST.to_string();
     let has_owners = view
         .keys
@@ -171,7 +171,7 @@ pub(super) fn keys(view: &KeysView) -> String {
     format!("{table}\n")
 }
 
-/// `admin master-key list`.
+/// Formats the output of `admin master-key list`.
 pub(super) fn master_keys(view: &MasterKeysView) -> String {
     let is_lacked = view.keys.iter().any(|key| !key.lacked_by.is_empty());
     let columns = ["MASTER KEY", "STATE", "CREATED", "PROTECTS", "MISSING ON"];
@@ -191,7 +191,7 @@ pub(super) fn master_keys(view: &MasterKeysView) -> String {
     format!("{table}\n")
 }
 
-/// `admin master-key rotate`.
+/// Formats the output of `admin master-key rotate`.
 pub(super) fn new_master_key(view: &MasterKeyView) -> String {
     format!(
         "master key {} is now the current key; existing data keys are rewrapped in the background\n",
@@ -199,7 +199,7 @@ pub(super) fn new_master_key(view: &MasterKeyView) -> String {
     )
 }
 
-/// `admin key create`.
+/// Formats the output of `admin key create`.
 pub(super) fn new_key(view: &NewKeyView) -> String {
     format!(
         "access key  {}\nsecret key  {}\n\nThe secret is not shown again.\n",
@@ -207,13 +207,13 @@ pub(super) fn new_key(view: &NewKeyView) -> String {
     )
 }
 
-/// Fits into 80 columns.
+/// Formats the drives as a table that fits into 80 columns.
 pub(super) fn drive_table(drives: &[DriveView]) -> String {
     let mut columns = vec!["DRIVE", "STATE", "CAPACITY", "FREE", "PATH"];
     let has_classes = drives.iter().any(|it| !it.class.is_default());
     columns.extend(has_classes.then_some("CLASS"));
     let mut table = headed(&columns);
-    // Those of one machine need no name of it.
+    // The node's name is omitted if all drives are on one node.
     let has_nodes = drives.iter().any(|it| it.node != drives[0].node);
     for drive in drives {
         let id = short(&drive.id);
@@ -234,7 +234,7 @@ pub(super) fn drive_table(drives: &[DriveView]) -> String {
     format!("{}\n", table.trim_fmt())
 }
 
-/// `4+2`, or `4+2 on hdd` for another drive class than `default`.
+/// Formats a layout as `4+2`, or as `4+2 on hdd` for a drive class other than `default`.
 pub(super) fn on_class(layout: &str, class: &DriveClass) -> String {
     match class.is_default() {
         true => layout.to_owned(),
@@ -242,7 +242,7 @@ pub(super) fn on_class(layout: &str, class: &DriveClass) -> String {
     }
 }
 
-/// As much of a drive's id as names it.
+/// Returns the first 8 characters of a drive's id, which commands accept as its name.
 fn short(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }

@@ -21,12 +21,14 @@ use super::Admin;
 use super::client::{Answer, Client, Connection};
 use crate::progress::Progress;
 
-/// The full status normally arrives sooner, even if it has to wait for a database server that hangs.
+/// Time after which the status counts as slow. It normally arrives sooner, even if one database
+/// server hangs.
 const SLOW_AFTER: Duration = Duration::from_secs(4);
-/// A server needs about 3 s for its findings if the database hangs.
+/// Timeout for the findings. A server needs about 3 s for them if the database hangs.
 const FINDINGS_DEADLINE: Duration = Duration::from_secs(6);
 
-/// A server says for 20 s that it is starting. This limit is for one that keeps restarting.
+/// How long to wait for a starting server. A server reports that state for only 20 s, so this limit
+/// matters if it keeps restarting.
 const START_DEADLINE: Duration = Duration::from_secs(30);
 const START_POLL: Duration = Duration::from_millis(500);
 
@@ -40,7 +42,7 @@ pub struct StatusArgs {
     check: bool,
 }
 
-/// What is printed instead of the full status.
+/// The output when the full status is unavailable.
 #[derive(Debug, Serialize)]
 struct PartialStatus {
     verdict: Verdict,
@@ -54,7 +56,8 @@ impl Admin {
         connection: &dyn Connection,
     ) -> anyhow::Result<()> {
         let unsigned = Client::new(connection, None)?;
-        // Programs that parse the full status wait for a failover, as for any other request.
+        // With `--json` alone, programs expect the full status, so wait out a failover as for any
+        // other request.
         let may_stop_early = args.check || !self.json;
         let answer = tokio::select! {
             answer = self.status_after_start() => answer,
@@ -77,7 +80,7 @@ impl Admin {
         let error = answer.good().err().map(|it| it.to_string());
         let error = error.unwrap_or_default();
         let findings = open_findings(&unsigned).await;
-        // Unless the server knows of a wrong clock, it is this machine's.
+        // If the server reports no clock skew of its own, this machine's clock is wrong.
         if is_refused
             && !findings
                 .iter()
@@ -89,7 +92,8 @@ impl Admin {
         self.partial_status(args, findings, &error)
     }
 
-    /// A server that is starting, as after an upgrade, has no verdict yet.
+    /// Fetches the status. Waits while the server is starting, such as after an upgrade, because it
+    /// has no verdict yet.
     async fn status_after_start(&self) -> anyhow::Result<Answer<StatusView>> {
         let (began, mut progress) = (Instant::now(), None);
         loop {
@@ -129,7 +133,8 @@ impl Admin {
     }
 }
 
-/// Ends if the status is slow and the server can't use its database, with the server's findings if it shares them.
+/// Completes only if the status is slow and the server can't use its database. Returns the server's
+/// findings if it shares them.
 async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
     let is_outage = |finding: &Finding| match finding.code {
         Code::NoDatabaseLeader
@@ -144,11 +149,12 @@ async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
     };
     sleep(SLOW_AFTER).await;
     let Some(mut findings) = open_findings(unsigned).await else {
-        // Another machine gets no findings, so only time tells a slow status from one that never comes.
+        // A client on another machine gets no findings, so only a timeout can detect a status that
+        // never arrives.
         sleep(4 * SLOW_AFTER).await;
         return None;
     };
-    // A lock is reported only when it is some seconds old.
+    // Keep polling, because a database lock is reported only after a few seconds.
     while !findings.iter().any(is_outage) {
         sleep(SLOW_AFTER).await;
         findings = open_findings(unsigned).await.unwrap_or_default();
@@ -162,7 +168,7 @@ async fn open_findings(unsigned: &Client) -> Option<Vec<Finding>> {
     answer.ok()?.ok()?.json().ok()?.findings
 }
 
-/// Adds the failure of the status itself, unless a critical finding explains it.
+/// Adds a finding for the failed status request, unless a critical finding explains the failure.
 fn explained(findings: Option<Vec<Finding>>, error: &str) -> Vec<Finding> {
     let next_step = match findings {
         Some(_) => {

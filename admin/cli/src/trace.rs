@@ -29,7 +29,7 @@ pub struct TraceArgs {
 }
 
 impl Admin {
-    /// Runs until it is interrupted. Notices go to standard error.
+    /// Prints requests until the command is interrupted. Notices go to standard error.
     pub(super) async fn trace(&self, args: TraceArgs) -> anyhow::Result<()> {
         let bucket = args
             .bucket
@@ -81,7 +81,7 @@ impl Admin {
     }
 }
 
-/// The resource comes last, because it may contain spaces.
+/// Formats one request. The resource comes last, because it may contain spaces.
 pub(super) fn line(event: &AuditEvent) -> String {
     let or_dash = |it: Option<String>| it.unwrap_or_else(|| "-".to_owned());
     let operation = if event.operation.is_empty() {
@@ -110,7 +110,7 @@ pub(super) fn line(event: &AuditEvent) -> String {
     ))
 }
 
-/// Such as `user/ann`; `-` if the request was not authenticated.
+/// Returns the sender, such as `user/ann`, or `-` if the request was not authenticated.
 fn sender(event: &AuditEvent) -> &str {
     if event.share.is_some() {
         return "share-link";

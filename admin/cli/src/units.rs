@@ -1,4 +1,5 @@
-//! Sizes and durations as people write them, for flags, variables, the configuration and the cluster file.
+//! Parses human-readable sizes and durations in flags, variables, the configuration and the cluster
+//! file.
 
 use std::time::Duration;
 
@@ -68,10 +69,10 @@ pub fn seconds(text: &str) -> Result<u64, String> {
     Ok(duration.as_secs())
 }
 
-/// Enough to name every byte of a pebibyte.
+/// Maximum number of decimals in a size: enough to give a size in PiB to the byte.
 const MAX_DECIMALS: usize = 18;
 
-/// `4096`, `4KiB`, `1.5MiB`, `10MB`.
+/// Parses a size such as `4096`, `4KiB` or `10MB`, up to the maximum size of an S3 object.
 pub fn object_size(text: &str) -> Result<u64, String> {
     let size = units::size(text)?;
     if size > MAX_OBJECT_LEN {
@@ -80,7 +81,7 @@ pub fn object_size(text: &str) -> Result<u64, String> {
     Ok(size)
 }
 
-/// S3's own limits.
+/// S3's limit on the size of an object.
 const MAX_OBJECT_LEN: u64 = 5 << 40;
 
 #[cfg(test)]

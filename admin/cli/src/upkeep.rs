@@ -218,9 +218,9 @@ impl Admin {
         }
     }
 
-    /// The id of the one drive that is meant by a name.
+    /// Resolves a drive's name to its id.
     async fn drive_named(&self, name: &str) -> anyhow::Result<DriveId> {
-        // Also of a drive that was removed, which is in no list.
+        // A full id is accepted without a lookup, because a removed drive is in no list.
         if let Ok(id) = name.parse() {
             return Ok(id);
         }
@@ -244,7 +244,7 @@ impl Admin {
         bail!("nothing was changed: add --yes to declare the drive lost")
     }
 
-    /// Which drive is waited for before what it holds is owed, if one is.
+    /// Returns a line that names the offline drive that repair is waiting for, or an empty string.
     async fn waited_for(&self) -> anyhow::Result<String> {
         let view = self.fetch(api::ListWorkers).await?;
         let mut lost = view.workers.iter().filter(|it| it.name == "lost-drives");
@@ -272,8 +272,8 @@ impl Admin {
     }
 }
 
-/// The drive whose folder it is, else the one whose id begins with `name`: `2` is more likely a folder
-/// that was misspelt than an id.
+/// Finds the drive whose folder is `name`, or else the drive whose id begins with `name`. A short
+/// name such as `2` is not matched against ids, because it is more likely a misspelt folder.
 fn one_named<'a>(drives: &'a [DriveView], name: &str) -> anyhow::Result<&'a DriveView> {
     let name = name.trim_end_matches('/');
     let is_folder = |drive: &&DriveView| {
@@ -296,12 +296,12 @@ fn one_named<'a>(drives: &'a [DriveView], name: &str) -> anyhow::Result<&'a Driv
     }
 }
 
-/// How much of a drive's id names it, at least: tables show as much.
+/// Minimum length of an id prefix that names a drive. Tables show that many characters.
 const LEAST_OF_ID: usize = 8;
 
-/// `admin worker list`.
+/// Formats the output of `admin worker list`.
 fn workers(view: &WorkersView) -> String {
-    // One process runs all of them, as a rule: then one line says so.
+    // Usually one process runs all workers. One line then replaces the RUN BY column.
     let is_elsewhere = |worker: &WorkerView| worker.lease.as_ref().is_some_and(|it| !it.here);
     let names_runners = view.workers.iter().any(is_elsewhere);
     let mut names = vec!["WORKER", "STATE", "PACE", "DONE", "ETA", "DOING"];
@@ -338,7 +338,8 @@ fn workers(view: &WorkersView) -> String {
     }
 }
 
-/// Which process runs it, and for how long; nothing where every process may.
+/// Formats which process runs the worker, and for how long. The text is empty for a worker without
+/// a lease.
 fn run_by(worker: &WorkerView, alias: Option<&str>) -> String {
     match &worker.lease {
         Some(lease) => {
@@ -358,7 +359,7 @@ fn doing(worker: &WorkerView) -> String {
     }
 }
 
-/// `admin repair status`.
+/// Formats the output of `admin repair status`.
 fn repair(view: &RepairView) -> String {
     let mut text = format!(
         "repair is {}, at {} % of the time",
@@ -458,7 +459,7 @@ fn stake(stake: &Stake) -> String {
     text
 }
 
-/// What an operator can do about drives that are not as they should be.
+/// Formats the next steps for drives that are draining or unhealthy.
 pub(super) fn advice(drives: &[DriveView]) -> String {
     let mut text = String::new();
     for drive in drives {
@@ -527,10 +528,10 @@ fn bar(progress: &ProgressView) -> String {
     format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_LEN - full))
 }
 
-/// The drives of `holdfast serve` have this node, which commands do not name.
+/// The node name of the drives of `holdfast serve`. Commands omit `--node` for it.
 const NODE_OF_SERVE: &str = "local";
 
-/// Characters of a bar.
+/// Width of a progress bar in characters.
 const BAR_LEN: usize = 30;
 
 #[cfg(test)]
@@ -580,7 +581,7 @@ mod tests {
             ("", "no drive"),
             ("03", "no drive"),
             ("1", "no drive"),
-            // More likely a folder that was misspelt than a drive.
+            // A short name is more likely a misspelt folder than an id.
             ("0a11", "no drive"),
             ("02", "2 drives"),
         ] {

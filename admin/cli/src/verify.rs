@@ -1,4 +1,4 @@
-//! `holdfast admin verify`: a verification of the store that is being served.
+//! `holdfast admin verify`: verifies a running store.
 
 pub mod show;
 
@@ -28,7 +28,7 @@ pub struct AdminVerifyArgs {
     pub(crate) stop: bool,
 }
 
-/// How long it may be out of reach.
+/// How long the verifying process may be unreachable.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Admin {
@@ -68,7 +68,8 @@ impl Admin {
         }
     }
 
-    /// How it stands a little later. Who verifies is busy, and may leave a question or two unanswered.
+    /// Waits briefly and fetches the verification's state. Failed requests are retried, because the
+    /// verifying process is busy and may miss a few.
     async fn look_again(&self) -> anyhow::Result<VerifyView> {
         let asked = Instant::now();
         loop {
@@ -102,7 +103,7 @@ impl DepthArgs {
     }
 }
 
-/// Prints the report; fails if something is broken.
+/// Prints the report, and fails if it lists broken items.
 pub fn tell(report: &Report, json: bool) -> anyhow::Result<()> {
     if json {
         crate::out(&format!("{}\n", serde_json::to_string(report)?))?;

@@ -1,4 +1,4 @@
-//! `holdfast admin webhook`: who is told what happens in buckets.
+//! `holdfast admin webhook`: manages the webhooks that receive bucket events.
 
 use std::path::PathBuf;
 
@@ -185,7 +185,7 @@ impl LettersChosen {
     }
 }
 
-/// `admin webhook letters`.
+/// Formats the output of `admin webhook letters`.
 fn letters(view: &DeadLettersView) -> String {
     let mut table = headed(&["LETTER", "EVENT", "OBJECT", "FAILED", "STATE", "REASON"]);
     for letter in &view.dead_letters {
@@ -209,7 +209,7 @@ fn letters(view: &DeadLettersView) -> String {
     format!("{table}\n{}", more.unwrap_or_default())
 }
 
-/// `admin webhook list`.
+/// Formats the output of `admin webhook list`.
 fn list(view: &WebhooksView) -> String {
     let mut table = headed(&[
         "WEBHOOK", "URL", "STATE", "SENT", "WAITING", "DEAD", "SKIPPED",
@@ -231,7 +231,7 @@ fn list(view: &WebhooksView) -> String {
     format!("{table}\n{hint}")
 }
 
-/// Says where to ask if the server has no status of a delivery.
+/// Names the process to query if this server has no delivery status.
 fn unknown_hint(is_unknown: bool, delivered_by: Option<&str>) -> String {
     match delivered_by {
         _ if !is_unknown => String::new(),
@@ -243,7 +243,7 @@ fn unknown_hint(is_unknown: bool, delivered_by: Option<&str>) -> String {
     }
 }
 
-/// `admin webhook status`.
+/// Formats the output of `admin webhook status`.
 fn status(view: &WebhookStatusView) -> String {
     let webhook = &view.webhook;
     let delivery = webhook.delivery.clone().unwrap_or_default();
@@ -314,5 +314,5 @@ fn age(since_ms: u64) -> String {
     duration(now.saturating_sub(since_ms / 1000))
 }
 
-/// Of the dead letters; `--json` has more, and their bodies.
+/// Maximum number of dead letters shown. `--json` has more, with their bodies.
 const SHOWN: usize = 10;

@@ -1,4 +1,5 @@
-//! Distinguishes a finding that has ended from one that can't be computed, or that a wider failure includes.
+//! Distinguishes a finding that has ended from a finding that can't be computed or is covered by a
+//! wider failure.
 
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_types::Region;
@@ -7,7 +8,7 @@ use super::tracker::names;
 use crate::findings::facts::Facts;
 use crate::outcomes::explains;
 
-/// Whether `old` may still be true, although it is not among the `current` findings.
+/// Returns whether `old` may still be true, although it is not among the `current` findings.
 pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bool {
     !facts.has_database() || is_uncounted(old, facts) || current.iter().any(|new| hides(new, old))
 }
@@ -34,7 +35,7 @@ fn hides(new: &Finding, old: &Finding) -> bool {
     let (wide, subject) = (&new.subject, &old.subject);
     let is_related = overlaps(wide, subject);
     match (new.code, old.code) {
-        // The same trouble, with more or fewer drives, nodes or workers.
+        // The same problem, now with more or fewer drives, nodes or workers.
         (new, old) if new == old => is_related,
         (_, Code::ReadsFailing | Code::WritesFailing) => {
             explains(new, old.code, subject.region.as_deref())
@@ -74,7 +75,8 @@ fn hides(new: &Finding, old: &Finding) -> bool {
     }
 }
 
-/// These leave out offline processes, and their subject does not name a host.
+/// Returns whether the finding is computed from heartbeats. Such a finding ignores offline
+/// processes, and its subject names no host.
 const fn is_from_heartbeats(code: Code) -> bool {
     matches!(
         code,
@@ -88,7 +90,7 @@ const fn is_from_heartbeats(code: Code) -> bool {
     )
 }
 
-/// A part that a subject leaves out matches any.
+/// Returns whether two subjects overlap. An unset field matches any value.
 fn overlaps(a: &Subject, b: &Subject) -> bool {
     let share = |a: &[String], b: &[String]| {
         a.is_empty() || b.is_empty() || a.iter().any(|it| b.contains(it))

@@ -1,7 +1,9 @@
-//! The record of alerts that all processes share: one setting of the metadata, changed by compare-and-swap.
+//! The record of alerts that all processes share. It is one setting in the metadata, changed by
+//! compare-and-swap.
 //!
-//! An alert is open while it has a *witness*, a process for which its finding has begun and not ended. The messages
-//! to post follow from the record, so no queue grows while the webhook is down.
+//! An alert is open while it has a *witness*: a process for which the finding has begun and not
+//! ended. The messages to post are derived from the record, so no queue grows while the webhook is
+//! down.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,15 +19,15 @@ pub(super) const SETTING: &str = "alerts";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Ledger {
-    /// By the name of each reporting process: when it last registered.
+    /// Time of the last registration, by the name of each reporting process.
     pub(super) reporters: BTreeMap<String, u64>,
-    /// The process that is posting, and since when.
+    /// The process that has claimed the right to post, and the time of its claim.
     pub(super) sender: Option<(String, u64)>,
     pub(super) failure: Option<Failure>,
     alerts: BTreeMap<String, Alert>,
 }
 
-/// The last post, if it failed.
+/// The failure of the most recent post.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failure {
     pub(crate) at_ms: u64,
@@ -38,11 +40,12 @@ struct Alert {
     witnesses: BTreeSet<String>,
     /// The highest level that the webhook has accepted.
     sent: Option<Level>,
-    /// Whether a witness has seen its end. Otherwise the witnesses may only have stopped.
+    /// Whether a witness saw the finding end. Otherwise the witnesses may merely have stopped
+    /// running.
     has_ended: bool,
 }
 
-/// A change that the webhook should get.
+/// A change of an alert that must be posted to the webhook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Event {
     pub(super) id: String,
@@ -60,7 +63,8 @@ pub(super) enum Change {
 }
 
 impl Ledger {
-    /// A record that can't be read counts as empty, so that open alerts are posted again.
+    /// Parses the record. An unreadable record counts as empty, so that open alerts are posted
+    /// again.
     pub(super) fn parse(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
@@ -74,7 +78,7 @@ impl Ledger {
         })
     }
 
-    /// Enters the findings of the process `name`.
+    /// Merges the findings of the process `name` into the record.
     pub(super) fn update(&mut self, name: &str, tracker: &mut Tracker) {
         for (id, alert) in &mut self.alerts {
             if !alert.witnesses.contains(name) {
@@ -106,7 +110,7 @@ impl Ledger {
         }
     }
 
-    /// The most urgent first.
+    /// Returns the events that have not been posted yet, the most urgent first.
     pub(super) fn unsent(&self) -> Vec<Event> {
         let event = |(id, alert): (&String, &Alert)| {
             let change = match (alert.witnesses.is_empty(), alert.sent) {
@@ -134,13 +138,13 @@ impl Ledger {
         events
     }
 
-    /// Notes that the process `name` has delivered an event. Safe to repeat.
+    /// Records that the process `name` has delivered an event. The call is idempotent.
     pub(super) fn mark_sent(&mut self, name: &str, event: &Event) {
         let is_new = !self.alerts.contains_key(&event.id);
         let alert = self.entry(&event.id, &event.problem);
         if event.change.is_open() {
             alert.sent = alert.sent.max(Some(event.problem.level()));
-            // It began while the database was down.
+            // An alert that is new here began while the database was down.
             alert.witnesses.extend(is_new.then(|| name.to_owned()));
         } else if alert.witnesses.is_empty() {
             self.alerts.remove(&event.id);

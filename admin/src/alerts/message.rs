@@ -1,4 +1,5 @@
-//! The webhook's request: one JSON body that chat services show as text, and that programs can read.
+//! Builds and posts the webhook's request: one JSON body that chat services show as text and
+//! programs can parse.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::ledger::{Change, Event};
 
-/// Discord accepts 2,000 characters.
+/// Maximum length of the text. Discord accepts 2,000 characters.
 const MAX_TEXT_LEN: usize = 1900;
 
 pub(crate) struct Webhook {
@@ -18,19 +19,19 @@ pub(crate) struct Webhook {
 }
 
 pub(super) struct Refusal {
-    /// Never contains the URL's path, which is a secret.
+    /// The error message. It never contains the URL's path, which is a secret.
     pub(super) cause: String,
     pub(super) retry_after: Option<Duration>,
 }
 
 impl Webhook {
-    /// Without events it posts a test message.
+    /// Posts `events`, or a test message if there are none.
     pub(super) async fn post(&self, cluster: &str, events: &[Event]) -> Result<(), Refusal> {
         let text = text(&self.host, events);
         let alert =
             |it: &Event| json!({"id": it.id, "state": it.change, "finding": it.problem.finding});
         let alerts: Vec<Value> = events.iter().map(alert).collect();
-        // Slack and its imitators read `text`, and Discord reads `content`.
+        // Slack and compatible services read `text`, and Discord reads `content`.
         let body = json!({"text": text, "content": text, "cluster": cluster, "host": self.host, "alerts": alerts});
         let mut reply = self.poster.post(body.to_string().into()).await;
         // Google Chat refuses fields that it does not know.
@@ -57,7 +58,8 @@ impl Webhook {
     }
 }
 
-/// To fit, it first drops the advice of the less urgent events, and then cuts the list.
+/// Formats the events as text. To fit the limit, it first drops the advice of the less urgent
+/// events, and then truncates the list.
 fn text(host: &str, events: &[Event]) -> String {
     if events.is_empty() {
         return inert(&format!(
@@ -102,7 +104,8 @@ fn headline(event: &Event) -> String {
     }
 }
 
-/// Findings quote users' names and keys. A chat must not read them as mentions or as labelled links.
+/// Escapes chat markup. Findings quote users' names and keys, which a chat must not interpret as
+/// mentions or labelled links.
 fn inert(text: &str) -> String {
     text.replace('<', "‹")
         .replace('>', "›")

@@ -1,9 +1,13 @@
-//! The rounds of one process: compute the findings, update the ledger, and post the changes.
+//! The alert loop of one process. Each round computes the findings, updates the ledger and posts
+//! the changes.
 //!
-//! With the database, any process may post after it has claimed that in the ledger, so one that can't reach the
-//! webhook blocks no other. Without the database, each works on its last copy of the ledger, and the first
-//! registered process that still responds posts. It enters its deliveries when the database returns. The others can't
-//! learn whether it succeeded, so in a long outage each of them posts too, one after another.
+//! With the database, any process may post after claiming that right in the ledger, so a process
+//! that can't reach the webhook does not block the others.
+//!
+//! Without the database, each process uses its last copy of the ledger, and the first registered
+//! process that still responds posts. That process records its deliveries when the database
+//! returns. The others can't learn whether it succeeded, so in a long outage each of them posts
+//! too, one after another.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -28,16 +32,18 @@ use crate::front::GatewayFront;
 use crate::sampled::QUERY_LIMIT;
 use crate::state::Admin;
 
-/// A worker's findings have more detail, so a gateway lets it go first.
+/// Extra rounds that a gateway waits, so that a worker's more detailed finding is posted first.
 const GATEWAY_EXTRA_ROUNDS: u32 = 2;
-/// After this many rounds without the database, a process posts without it.
+/// Number of rounds without the database after which a process posts from its own copy of the
+/// ledger.
 const OUTAGE_ROUNDS: u32 = 2;
 const REGISTER_ROUNDS: u32 = 2 * ROUNDS_PER_DELAY;
-/// A process that has not registered for this long has stopped.
+/// A process that has not registered for this many rounds is considered stopped.
 const EXPIRY_ROUNDS: u32 = 10 * ROUNDS_PER_DELAY;
-/// With a short delay, a restart or a slow post must not look like a stop.
+/// Minimum expiry time, so that with a short delay a restart or a slow post is not mistaken for a
+/// stopped process.
 const MIN_EXPIRY: Duration = Duration::from_secs(60);
-/// Longer than a post takes.
+/// Lifetime of a claim to post. It is longer than a post takes.
 const CLAIM_MS: u64 = 60_000;
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(300);
 const SYNC_LIMIT: Duration = Duration::from_secs(10);
@@ -47,31 +53,33 @@ pub(super) enum Source {
     Gateway(Arc<GatewayFront>),
 }
 
-/// The content of the process's file.
+/// The state that the process saves in its local file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Saved {
-    /// Empty until the process has reached the database for the first time.
+    /// The cluster's id. Empty until the process has reached the database for the first time.
     cluster: String,
     ledger: Ledger,
-    /// Deliveries that the database does not have yet.
+    /// Deliveries that are not yet recorded in the database.
     delivered: Vec<Event>,
 }
 
 pub(super) struct Reporter {
     webhook: Arc<Webhook>,
-    /// `HOST URL`. Only one `serve` uses a store, so its name needs neither.
+    /// The process's name in the ledger: `HOST URL`, or just `serve`, because a store has only one
+    /// such process.
     name: String,
     file: PathBuf,
     period: Duration,
     tracker: Tracker,
     saved: Saved,
     rounds_without_database: u32,
-    /// The start, or the last round without the database.
+    /// Time of the start, or of the last round without the database.
     connected_since: Instant,
-    /// Since when it has left events to other processes, without the database.
+    /// Time since which this process has left pending events to other processes during a database
+    /// outage.
     deferred_since: Option<Instant>,
-    /// A failed post that the database does not have yet.
+    /// The error of a failed post that is not yet recorded in the database.
     failure: Option<String>,
     retry_pause: Duration,
     retry_at: Instant,
@@ -129,7 +137,7 @@ impl Reporter {
                 &it.metadata,
                 GATEWAY_EXTRA_ROUNDS,
             ),
-            // A machine that is being installed waits for the others.
+            // A new machine that is still waiting for the rest of the cluster raises no alert.
             None if self.saved.cluster.is_empty() => return None,
             None => {
                 self.tracker
@@ -142,7 +150,7 @@ impl Reporter {
         self.saved.cluster = process.cluster.to_string();
         let mut findings = evaluate(&facts);
         findings.retain(|it| it.code != Code::AlertWebhookFailing);
-        // Another process may post it.
+        // Name the host, because another process may post the finding.
         let own = format!("the process on {}", self.webhook.host);
         for finding in &mut findings {
             finding.cause = finding.cause.replace("this process", &own);
@@ -154,10 +162,10 @@ impl Reporter {
         Some(metadata)
     }
 
-    /// `None` if the database can't be used.
+    /// Updates the ledger and posts the due events. Returns `None` if the database can't be used.
     async fn report(&mut self, metadata: Option<&Metadata>) -> Option<()> {
         let metadata = metadata.filter(|it| it.can_commit().is_ok())?;
-        // After an outage, another process may still have to enter its deliveries.
+        // After an outage, wait for other processes to record their deliveries before posting.
         let may_post = Instant::now() >= self.retry_at
             && self.connected_since.elapsed() > self.period * ROUNDS_PER_DELAY + QUERY_LIMIT;
         let events = timeout(SYNC_LIMIT, self.sync(metadata, may_post))
@@ -216,7 +224,8 @@ impl Reporter {
         if Duration::from_millis(now_ms.abs_diff(*registered_ms)) > self.period * REGISTER_ROUNDS {
             *registered_ms = now_ms;
         }
-        // No process can register during an outage.
+        // No process can register during a database outage, so expire none until a full period has
+        // passed since.
         let expiry = self.expiry();
         if self.connected_since.elapsed() > expiry {
             ledger.expire(now_ms.saturating_sub(expiry.as_secs() * 1000));
@@ -256,7 +265,8 @@ impl Reporter {
         let address = |name: &str| HttpUrl::parse(name.rsplit_once(' ')?.1).ok();
         let mut probes = Vec::new();
         for name in self.saved.ledger.reporters.keys() {
-            // Two machines may both listen on loopback.
+            // Two machines may both listen on the same loopback address, and probing it would reach
+            // this process.
             if *name < self.name && address(name) != address(&self.name) {
                 probes.extend(address(name).map(responds));
             }
@@ -296,13 +306,14 @@ impl Reporter {
             };
             tokio::task::spawn_blocking(replace).await?
         };
-        // A disk that hangs must not stop the alerts.
+        // A hung disk must not stop the alerts.
         timeout(QUERY_LIMIT, write).await?
     }
 }
 
-/// Whether a process serves this admin listener: the kernel also accepts connections for a frozen one. An HTTPS
-/// listener's refusal is a response too, so this works with expired certificates.
+/// Returns whether a process responds on this admin listener. Connecting is not enough, because the
+/// kernel also accepts connections for a frozen process. An HTTPS listener's refusal counts as a
+/// response, so this works with expired certificates.
 async fn responds(url: HttpUrl) -> bool {
     let exchange = async {
         let mut stream = TcpStream::connect((url.host(), url.port())).await?;

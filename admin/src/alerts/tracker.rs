@@ -1,4 +1,4 @@
-//! Decides when a finding has begun and ended for one process. Time is counted in rounds.
+//! Decides when a finding has begun and ended, as seen by one process. Time is counted in rounds.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::outcomes::explains;
 
 pub(super) const ROUNDS_PER_DELAY: u32 = 4;
-/// A finding that returns this soon after its end is flapping.
+/// A finding that returns within this many rounds of its end is flapping.
 const FLAP_WINDOW: u32 = 60 * ROUNDS_PER_DELAY;
-/// Such a finding must be absent for this long.
+/// Number of rounds for which a flapping finding must be absent before it ends.
 const FLAP_END: u32 = 15 * ROUNDS_PER_DELAY;
 const MAX_JOINED_CAUSES: usize = 8;
 
-/// The severity and the number of findings. An alert is posted again when it rises.
+/// The severity and the number of findings. An alert is posted again when its level rises.
 pub(super) type Level = (Severity, usize);
 
-/// The findings that have one code and subject.
+/// The findings that share one code and subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Problem {
     pub(super) finding: Finding,
@@ -32,14 +32,15 @@ impl Problem {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// It has not lasted long enough.
+    /// The finding has not lasted long enough to begin.
     Pending,
-    /// It has begun, and was found in this round.
+    /// The finding has begun, and was found in this round.
     Present,
-    /// It has begun, and was not found in this round.
+    /// The finding has begun, and was not found in this round.
     Absent,
     Ended,
-    /// A restart has erased the evidence.
+    /// The finding depends on in-memory state that a restart has erased, so it is unknown whether
+    /// it ended.
     Forgotten,
 }
 
@@ -47,9 +48,9 @@ pub(super) enum State {
 pub(super) struct Tracked {
     pub(super) problem: Problem,
     pub(super) state: State,
-    /// Rounds that found it. 0 if it is from before a restart.
+    /// Number of rounds that found the finding. 0 if it dates from before a restart.
     found: u32,
-    /// Rounds in a row that showed its absence.
+    /// Number of consecutive rounds in which the finding was absent.
     absent: u32,
     /// Whether the finding has ended before.
     is_flapping: bool,
@@ -61,7 +62,7 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    /// Continues with a problem that this process reported before its restart.
+    /// Resumes tracking a problem that this process reported before its restart.
     pub(super) fn resume(&mut self, id: &str, problem: &Problem) {
         let tracked = self.entry(id, problem);
         if tracked.state == State::Pending {
@@ -79,8 +80,9 @@ impl Tracker {
         })
     }
 
-    /// Requests have failed for a delay before they become a finding, so it needs no second delay. The exception is the
-    /// end of an outage that was posted, which that finding outlasts by some seconds.
+    /// Returns whether `finding` begins without the usual delay. Failing requests become a finding
+    /// only after a delay, so they need no second delay. The exception is an outage with an open
+    /// alert that explains them, because the request finding outlasts the outage by a few seconds.
     fn is_urgent(&self, finding: &Finding) -> bool {
         let (code, region) = (finding.code, finding.subject.region.as_deref());
         let mut open = self
@@ -90,8 +92,9 @@ impl Tracker {
         code.is_outcome() && !open.any(|it| explains(&it.problem.finding, code, region))
     }
 
-    /// Takes the findings of a round. `is_hidden` says whether a finding may exist although it is not among them.
-    /// Rounds need not find it in a row, so one that flaps quickly begins too.
+    /// Processes the findings of one round. `is_hidden` says whether a finding may still be true
+    /// although it is not among them. The rounds that find a problem need not be consecutive, so a
+    /// finding that flaps quickly begins too.
     pub(super) fn observe(
         &mut self,
         findings: &[Finding],
@@ -165,7 +168,7 @@ const fn is_kept_in_memory(code: Code) -> bool {
     )
 }
 
-/// `findings` has the most urgent first.
+/// Groups the findings by id. `findings` must have the most urgent first.
 fn by_id(findings: &[Finding]) -> BTreeMap<String, Problem> {
     let mut problems = BTreeMap::new();
     for finding in findings {
@@ -182,7 +185,7 @@ fn by_id(findings: &[Finding]) -> BTreeMap<String, Problem> {
     problems
 }
 
-/// The same in all processes, and after a restart.
+/// Returns the alert id of a finding. It is the same in all processes and after a restart.
 fn id(finding: &Finding) -> String {
     let (code, subject) = (finding.code.to_string(), &finding.subject);
     let mut parts = vec![code.as_str()];
@@ -197,7 +200,8 @@ fn id(finding: &Finding) -> String {
     parts.join(":")
 }
 
-/// The single names in a subject. Of `process PID on HOST`, only the host outlasts a restart.
+/// Returns the single-valued fields of a subject. From `process PID on HOST` it takes only the
+/// host, which survives a restart.
 pub(super) fn names(subject: &Subject) -> [Option<&str>; 5] {
     let host = subject
         .process
@@ -216,7 +220,8 @@ pub(super) fn names(subject: &Subject) -> [Option<&str>; 5] {
 mod tests {
     use super::*;
 
-    /// In a round the finding is found (`x`), absent (`.`) or hidden (`?`). Returns whether it is open afterwards.
+    /// Simulates rounds in which the finding is found (`x`), absent (`.`) or hidden (`?`). Returns
+    /// whether its alert is open afterwards.
     fn is_open_after(rounds: &str) -> bool {
         let found = [Finding::new(Severity::Warning, Code::SpaceLow, "", "", "")];
         let mut tracker = Tracker::default();

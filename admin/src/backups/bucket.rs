@@ -1,5 +1,5 @@
-//! A backup in a bucket: an object like any other, and a slip on every drive that says of which blobs
-//! it is made, because without the metadata nobody could tell.
+//! Writes a metadata backup to a bucket as an ordinary object. A manifest on every drive lists the
+//! object's blobs, so that the backup can be found without the metadata.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::keeper::{self, Backups};
 use crate::journal_size;
 use crate::orders::NotDone;
 
-/// The object that a backup becomes.
+/// Returns the bucket and key of a backup. Without `key`, the name is derived from the time.
 pub(super) fn name(
     bucket: BucketName,
     key: Option<ObjectKey>,
@@ -33,7 +33,7 @@ pub(super) fn name(
     Ok(NewObject { bucket, key })
 }
 
-/// `holdfast-metadata-20130524T000000Z-007.image`.
+/// Returns a name such as `holdfast-metadata-20130524T000000Z-007.image`.
 fn timed_name(now_ms: u64) -> String {
     let seconds = Timestamp::from_ms(now_ms).iso8601();
     let seconds = seconds.split('.').next().unwrap_or_default();
@@ -41,19 +41,21 @@ fn timed_name(now_ms: u64) -> String {
     format!("holdfast-metadata-{seconds}Z-{ms:03}.image")
 }
 
-/// How a backup's place is written.
+/// Formats a backup's location as `s3://BUCKET/KEY`.
 pub(super) fn place(object: &NewObject) -> String {
     format!("s3://{}/{}", object.bucket.as_str(), object.key.as_str())
 }
 
 impl Backups {
-    /// Puts an image into a bucket, and slips on the drives.
+    /// Writes an image of the metadata to a bucket, and its manifest to the drives. Returns the
+    /// image's size.
     pub(super) async fn write_object(
         &self,
         object: &NewObject,
         backup: &Backup,
     ) -> Result<u64, NotDone> {
-        // The image is of a moment before the upload begins: it knows nothing of it.
+        // The image is taken before the upload begins, so it does not contain the backup's own
+        // object.
         let image = self.metadata.image(Some(self.cluster), Some(backup.id));
         let image = image.await.map_err(keeper::not_done)?;
         let request_id = backup.id.simple().to_string();
@@ -119,10 +121,11 @@ impl Backups {
         Ok(())
     }
 
-    /// Removes the slips of backups that have expired or were forgotten and whose objects are gone,
-    /// and gives the others to drives that came later. What can't be found out keeps its slip, and
-    /// so does everything while a restored metadata waits to be compared: it does not know what came
-    /// after it.
+    /// Removes the manifests of expired or forgotten backups whose objects are deleted, and copies
+    /// the other manifests to drives that lack them.
+    ///
+    /// A manifest is kept if its state can't be determined. All manifests are kept while a restore
+    /// waits for its confirmation, because restored metadata does not know about later backups.
     pub(super) async fn tidy_slips(&self) {
         if let Err(error) = self.try_tidy().await {
             tracing::debug!("can't remove old backup manifests: {error}");
@@ -146,7 +149,7 @@ impl Backups {
             let shelves = shelves.clone();
             tokio::task::spawn_blocking(move || {
                 if is_needed {
-                    // A drive that does not take it now is asked again the next time.
+                    // A drive that fails now is retried in the next pass.
                     let _most_have_it = slip.post(&shelves);
                 } else {
                     Slips::remove(&shelves, slip.backup);
@@ -157,7 +160,7 @@ impl Backups {
         Ok(())
     }
 
-    /// Whether something refers to the bytes of a slip's object.
+    /// Returns whether the metadata still references the data of a manifest's object.
     async fn is_there(&self, slip: &Slip) -> Result<bool, MetadataError> {
         let Some(first) = slip.pieces.first() else {
             return Ok(false);
@@ -180,7 +183,7 @@ fn piece(slice: &LocatedSlice) -> SlipPiece {
     }
 }
 
-/// An image's bytes. They end well only if the image did.
+/// Streams an image's bytes. The stream ends with an error if producing the image failed.
 fn chunks(image: ImageStream) -> impl Stream<Item = Result<Bytes, S3Error>> + Send {
     stream::unfold(Some(image), |image| async move {
         let mut image = image?;
@@ -195,7 +198,7 @@ fn chunks(image: ImageStream) -> impl Stream<Item = Result<Bytes, S3Error>> + Se
     })
 }
 
-/// What S3 would have answered, as the admin API answers it.
+/// Converts an S3 error to the corresponding admin API error.
 fn not_done(error: S3Error) -> NotDone {
     let text = match error.cause() {
         Some(cause) => format!("{} ({cause})", error.text()),

@@ -1,4 +1,4 @@
-//! A backup in a file of the server's machine.
+//! Writes a metadata backup to a file on the server's machine.
 
 use std::io;
 use std::path::Path;
@@ -11,10 +11,10 @@ use tokio::task::spawn_blocking;
 use super::keeper::Backups;
 use crate::orders::NotDone;
 
-/// Lets only the first of several backups take a name.
+/// Serializes the final renames, so that only the first of several concurrent backups gets a name.
 static RENAMING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Refuses what can't be a new file.
+/// Checks that `file` is an absolute path and does not exist yet.
 pub(super) fn check(file: &Path) -> Result<(), NotDone> {
     if !file.is_absolute() {
         return Err(NotDone::Invalid(
@@ -31,10 +31,12 @@ pub(super) fn check(file: &Path) -> Result<(), NotDone> {
 }
 
 impl Backups {
-    /// Writes the image beside its place, and gives it its name when it is whole and durable.
+    /// Writes the image to a temporary file next to `place`, and renames it once it is complete and
+    /// durable.
     pub(super) async fn write_file(&self, place: &Path, backup: &Backup) -> Result<u64, NotDone> {
         let failed = |error: io::Error| NotDone::Failed(format!("{}: {error}", place.display()));
-        // An interrupted command's backup continues, so its retry writes at the same time.
+        // The name includes the id because a backup continues after its command is interrupted, so
+        // a retry may write concurrently.
         let partial = place.with_added_extension(format!("{}.partial", backup.id));
         let path = place.to_owned();
         let new = spawn_blocking(move || NewFile::create(&path, partial, 0o600)).await;

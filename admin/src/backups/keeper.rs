@@ -1,6 +1,8 @@
-//! Backups of the metadata that an operator asks for: an image in a file of this machine, made
-//! durable under its name only when it is whole, or in a bucket of this very store, with a slip on
-//! every drive that says how to find it when the metadata is lost.
+//! Takes the metadata backups that an operator requests. A backup is an image of the metadata, in
+//! one of two places:
+//!
+//! - A file on this machine, which gets its name only when it is complete and durable.
+//! - A bucket of this store. A manifest on every drive then locates it if the metadata is lost.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,30 +25,31 @@ use crate::orders::{NotDone, WorkerOrder};
 use crate::upkeep::Upkeep;
 use crate::verification::live::LiveVerification;
 
-/// Takes backups of one metadata, and ends the wait after a restore.
+/// Takes backups of the metadata, and confirms a restore.
 #[derive(Clone)]
 pub struct Backups {
-    /// What is backed up.
+    /// The metadata to back up.
     pub metadata: Metadata,
-    /// The metadata's cluster.
+    /// The id of the cluster that the metadata belongs to.
     pub cluster: ClusterId,
-    /// Says whether a restored metadata was compared with the drives.
+    /// The verification, which shows whether restored metadata was compared with the drives.
     pub verification: Arc<LiveVerification>,
-    /// Puts objects into buckets.
+    /// The gateway that writes backups to buckets.
     pub gateway: Gateway,
-    /// What time it is.
+    /// The source of the current time.
     pub clock: Arc<dyn Clock>,
-    /// Orders the inventory once fragments may be judged again.
+    /// Background maintenance, used to reach the drives and to start the inventory after a restore
+    /// is confirmed.
     pub upkeep: Arc<Upkeep>,
 }
 
 impl Backups {
-    /// Where the drives keep slips, which say how to find a backup in a bucket.
+    /// Returns each drive's file store for the manifests that locate backups in buckets.
     pub(super) fn shelves(&self) -> Vec<Arc<dyn Shelf>> {
         self.upkeep.drives.host.shelves(ShelfFolder::Backups)
     }
 
-    /// Takes one, to its end even if nobody waits for it any more.
+    /// Takes a backup. It runs to completion even if the caller stops waiting.
     pub(super) async fn take(
         &self,
         target: BackupTarget,
@@ -59,7 +62,7 @@ impl Backups {
             .map_err(|died| NotDone::Failed(died.to_string()))?
     }
 
-    /// All that are known.
+    /// Lists all recorded backups.
     pub(super) async fn list(&self) -> Result<BackupsView, NotDone> {
         let backups = self.metadata.backups().await.map_err(not_done)?;
         let held = self.metadata.held_by(&backups).await.map_err(not_done)?;
@@ -76,7 +79,7 @@ impl Backups {
         })
     }
 
-    /// Forgets one: what it pinned may be destroyed.
+    /// Forgets a backup, so that the data it pinned can be deleted.
     pub(super) async fn forget(&self, id: Uuid) -> Result<(), NotDone> {
         self.metadata.forget_backup(id).await.map_err(not_done)?;
         self.tidy_slips().await;
@@ -107,7 +110,7 @@ impl Backups {
             .confirm_discarding(named)
             .await
             .map_err(not_done)?;
-        // What nothing needs is noted now rather than at the inventory's next time.
+        // Start the inventory now, so that orphans are found before its next scheduled run.
         if let Err(error) = self.upkeep.order("inventory", WorkerOrder::Run).await {
             tracing::debug!("can't start the inventory now, so it runs on its schedule: {error}");
         }
@@ -126,7 +129,7 @@ impl Backups {
                 (bucket::place(&object), To::Bucket(object))
             }
         };
-        // Recorded first: what it may have is destroyed by nobody from now on.
+        // Record the backup first, so that no data it may refer to is deleted from now on.
         let begun = self.metadata.begin_backup(&place, keep).await;
         let mut backup = begun.map_err(not_done)?;
         let written = match &write {
@@ -141,19 +144,21 @@ impl Backups {
                 Ok(shown(&backup))
             }
             Err(error) => {
-                // A pin without a backup only keeps garbage a while longer.
+                // Ignore a failure: a leftover record only delays the deletion of garbage.
                 let _pinned = self.metadata.forget_backup(backup.id).await;
                 Err(error)
             }
         }
     }
 
-    /// Refuses a bucket that a key with limits may read: a backup has the secrets of all keys.
+    /// Refuses a bucket that a limited key can read, because a backup contains the secrets of all
+    /// keys.
     async fn refuse_if_read(&self, bucket: &str) -> Result<(), NotDone> {
-        // The gateway refuses backups to every other principal; older gateways know only these keys.
+        // Only root keys are checked. The gateway refuses backups to every other principal, and
+        // older gateways know only these keys.
         let keys = self.metadata.keys().await.map_err(not_done)?;
         for key in keys.iter().filter(|key| key.has_root_owner()) {
-            // One that can't be read allows nothing.
+            // A policy that can't be parsed allows nothing.
             let policy = key.policy.as_deref().map(serde_json::from_str::<KeyPolicy>);
             if matches!(policy, Some(Ok(policy)) if policy.reads(bucket)) {
                 return Err(NotDone::Conflict(format!(
@@ -168,7 +173,7 @@ impl Backups {
     }
 }
 
-/// A target that was looked at.
+/// A validated backup target.
 enum To {
     File(PathBuf),
     Bucket(NewObject),
@@ -202,16 +207,16 @@ pub(super) fn not_done(error: MetadataError) -> NotDone {
     }
 }
 
-/// Where a backup shall be put.
+/// The destination of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BackupTarget {
-    /// A new file of the server's machine.
+    /// A new file on the server's machine.
     File(PathBuf),
-    /// A new object of a bucket of this Holdfast.
+    /// A new object in a bucket of this store.
     Bucket {
         /// The bucket.
         bucket: BucketName,
-        /// Its key; `None`: one with the time in it.
+        /// The object's key. `None` selects a name derived from the time.
         key: Option<ObjectKey>,
     },
 }

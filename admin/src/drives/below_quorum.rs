@@ -1,7 +1,8 @@
-//! Changes of the set of drives while SQLite's journal has too few of them, and nothing can be committed.
+//! Changes the set of drives while SQLite's journal is below its quorum of drives, so that nothing
+//! can be committed.
 //!
-//! The offline drives may be running as a store of their own, so only the operator can end this state, by naming a drive as
-//! dead: with `drive replace`, or with `drive remove --lost`.
+//! The offline drives may be running as a separate store. Only the operator can therefore end this
+//! state, by declaring a drive dead with `drive replace` or `drive remove --lost`.
 
 use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, DriveId};
@@ -15,7 +16,7 @@ impl DriveSet {
         journal.filter(|it| it.state == JournalState::Stopped)
     }
 
-    /// Refuses a removal that would leave the journal too few drives for a start.
+    /// Refuses a removal that would leave the journal with too few drives to restart.
     pub(super) fn check_journal_can_spare(&self, drive: DriveId) -> Result<(), NotDone> {
         let journal = self.metadata.journal_status();
         if journal.is_none_or(|it| !it.indispensable.contains(&drive)) {
@@ -31,8 +32,9 @@ impl DriveSet {
         )))
     }
 
-    /// Gives the journal to the replacement of `old`, which is what lets it be recorded. After a crash in between, its folder
-    /// has no fragments and can be used again.
+    /// Opens the replacement of `old` and moves the journal to it before recording it, because
+    /// nothing can be committed until then. After a crash in between, the new folder has no
+    /// fragments and can be used again.
     pub(super) async fn open_then_record(&self, new: &Drive, old: DriveId) -> Result<(), NotDone> {
         self.host.open(new).await?;
         self.host.set_draining(new.id, true);
@@ -49,7 +51,7 @@ impl DriveSet {
         recorded
     }
 
-    /// Lets the journal commit again without a dead drive.
+    /// Lets the journal commit again without the dead drive.
     pub(super) async fn continue_without(&self, dead: DriveId) -> Result<(), NotDone> {
         let Err(reason) = self.metadata.continue_journal_without(dead).await else {
             tracing::warn!(drive = %dead, "the metadata journal continues without a drive that was declared dead");
@@ -76,7 +78,8 @@ impl DriveSet {
     }
 }
 
-/// The next steps for a stopped journal. `path` stands for the folder of a new disk.
+/// Returns the operator's next steps for a stopped journal. `path` stands for the folder of a new
+/// disk.
 pub(crate) fn ways_out(journal: &JournalStatus, drives: &[Drive], path: &str) -> String {
     let Some(dead) = drives.iter().find(|it| journal.missing.contains(&it.id)) else {
         return "Check the drives and the log of Holdfast.".to_owned();

@@ -13,15 +13,16 @@ use super::set::failed;
 use crate::orders::NotDone;
 use crate::placement::{Shortfall, shortfall_in_pools};
 
-/// A region's drives before and after some of them leave.
+/// A region's drives before and after some of them are taken out of use.
 pub(super) struct Departure {
     policies: Vec<Policy>,
     region: Region,
-    /// The classes of the drives that leave. Other pools do not change, whatever they lack.
+    /// The classes of the departing drives. Other pools do not change, so their shortfalls are
+    /// ignored.
     classes: BTreeSet<DriveClass>,
     /// All drives, as if they were healthy and in use.
     before: Vec<Drive>,
-    /// The drives that stay in use, as they are now.
+    /// The drives that stay in use, in their current state.
     staying: Vec<Drive>,
 }
 
@@ -48,17 +49,19 @@ impl Departure {
         })
     }
 
-    /// The same with a drive that is about to be added.
+    /// Adds a drive that is about to join to the drives that stay.
     pub(super) fn with(mut self, new: Drive) -> Self {
         self.staying.push(new);
         self
     }
 
-    /// A drain moves fragments now, so the drives that are online must take complete writes.
+    /// Checks a drain. A drain moves fragments right away, so the remaining online drives must be
+    /// able to store all fragments of a blob.
     pub(super) fn check_drain(&self) -> Result<(), NotDone> {
         for policy in &self.policies {
             let mut policy = policy.clone();
-            // Protection that this region can't give anyway, such as that of a policy for another one.
+            // Ignore protection that this region can't give anyway, such as that of a policy meant
+            // for another region.
             if !self.could_write(&policy) {
                 policy.protect = FailureDomain::Drive;
             }
@@ -73,7 +76,8 @@ impl Departure {
         Ok(())
     }
 
-    /// Stored objects keep the layout of their time, and each of their fragments needs a drive of its own.
+    /// Checks that enough drives remain for the stored objects. An object keeps the layout that it
+    /// was written with, and each of its fragments needs a separate drive.
     pub(super) async fn check_stored(
         &self,
         metadata: &Metadata,
@@ -101,8 +105,9 @@ impl Departure {
         Ok(())
     }
 
-    /// A removal or replacement is for good, so writes must work once the other drives are healthy. It is also how
-    /// dead drives leave, so neither other failures nor debts stand in its way.
+    /// Checks a removal or replacement. It is permanent, so writes must work once the remaining
+    /// drives are healthy. Dead drives leave the same way, so other failures and pending repairs do
+    /// not block it.
     pub(super) fn check_removal(&self) -> Result<(), NotDone> {
         let after: Vec<Drive> = self.staying.iter().map(as_if_well).collect();
         let policies = self.policies.iter();
@@ -147,7 +152,7 @@ mod tests {
             };
             [departure.check_drain(), departure.check_removal()].map(|it| it.is_ok())
         };
-        // One of the two nvme drives is out of use, and there is no tape.
+        // One of the two `nvme` drives is out of use, and there is no `tape` drive.
         assert_eq!(leaves("hdd", &before[1..4]), [true; 2]);
         assert_eq!(leaves("hdd", &before[2..]), [false; 2]);
         assert_eq!(leaves("nvme", &before[..4]), [false; 2]);

@@ -1,4 +1,4 @@
-//! Who has the drives: this process, or storage nodes.
+//! The interface to the host of the drives, which is either this process or a set of storage nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,70 +11,75 @@ use holdfast_types::{Drive, DriveClass, DriveId, Shelf};
 
 use crate::orders::NotDone;
 
-/// What a new drive must not be.
+/// The drive ids, folders and file systems that a new drive must not reuse.
 #[derive(Debug, Clone, Default)]
 pub struct Taken {
     /// Every drive that the store has or had.
     pub known: BTreeSet<DriveId>,
-    /// Drives that it had.
+    /// The drives that were removed from the store.
     pub removed: BTreeSet<DriveId>,
-    /// Drives whose folders and file systems are taken.
+    /// The drives whose folders and file systems are in use.
     pub others: Vec<Drive>,
-    /// The drive that the new one replaces.
+    /// The drive that the new drive replaces.
     pub replaced: Option<DriveId>,
-    /// Whether the metadata has gone back in time, so that the store may have drives that are not in `known`.
+    /// Whether the metadata was restored or rolled back, so that the store may have drives that are
+    /// not in `known`.
     pub is_incomplete: bool,
 }
 
-/// What a change of the set of drives is done with, and what only the machine with the drives knows.
+/// The operations that change the set of drives, and the information that only the drives' machine
+/// has.
 #[async_trait]
 pub trait DriveHost: Send + Sync + 'static {
-    /// Sees what another process may just have changed of the set.
+    /// Reloads the set of drives, which another process may just have changed.
     async fn see_changes(&self) {}
 
-    /// Checks now whether the drives are still there, where that is possible.
+    /// Checks immediately whether the drives are still present, if the host supports that.
     async fn check_drives(&self) {}
 
-    /// The number of disks that these drives are on, if some are known to share one.
+    /// Returns the number of disks that hold `drives`, or `None` if no two drives are known to
+    /// share a disk.
     fn shared_disks(&self, drives: &[Drive]) -> Option<usize> {
         let surplus = self.surplus_drives(drives);
         (surplus > 0).then(|| drives.len().saturating_sub(surplus).max(1))
     }
 
-    /// How many more these drives are than the disks that they are on.
+    /// Returns the number of `drives` minus the number of disks that hold them.
     fn surplus_drives(&self, drives: &[Drive]) -> usize;
 
-    /// The drives as they are now.
+    /// Returns the drives in their current state.
     fn drives(&self) -> Vec<Drive>;
 
-    /// The room on the file systems of `drives`, which are all there are, each counted once.
+    /// Returns the capacity and free space of the drives' file systems, counting each file system
+    /// once. `drives` must list all drives.
     fn space(&self, drives: &[Drive]) -> Space;
 
-    /// Free bytes on the file systems of each node's drives, each counted once.
+    /// Returns the free bytes of each node's drives, counting each file system once.
     fn free_by_node(&self) -> BTreeMap<String, u64>;
 
-    /// Makes a drive of a folder, or takes up one that was made of it and never recorded.
+    /// Formats a folder as a drive, or reuses a drive that was formatted there but never recorded.
     async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, NotDone>;
 
-    /// Takes a drive into use that was made and is recorded.
+    /// Starts to use a drive that was formatted and recorded.
     async fn open(&self, drive: &Drive) -> Result<(), NotDone>;
 
-    /// Parts with a drive that is recorded as removed. Nothing on it is touched.
+    /// Stops using a drive that is recorded as removed. Its files are left untouched.
     async fn close(&self, drive: DriveId);
 
-    /// Has a drive take nothing new, or take it again.
+    /// Stops or resumes placing new fragments on a drive.
     fn set_draining(&self, drive: DriveId, is_draining: bool);
 
-    /// Uses the class that was just recorded for a drive.
+    /// Applies the class that was just recorded for a drive.
     async fn set_class(&self, drive: DriveId, class: DriveClass);
 
     /// Starts a scrub cycle on every drive.
     async fn request_scrub(&self) -> Result<(), NotDone>;
 
-    /// Each drive's counters, and how far its scrub is.
+    /// Returns each drive's counters and scrub progress.
     async fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)>;
 
-    /// A folder of small files on each drive, for threads that may block.
+    /// Returns each drive's store of small files in the given folder. The stores are for threads
+    /// that may block.
     fn shelves(&self, _: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
         Vec::new()
     }

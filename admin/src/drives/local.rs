@@ -1,4 +1,4 @@
-//! The drives of this process.
+//! Manages the drives that this process accesses directly.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -21,36 +21,37 @@ use tokio_util::sync::CancellationToken;
 use super::host::{DriveHost, Taken};
 use crate::orders::{NotDone, SCRUB};
 
-/// See the module.
+/// The host of the drives that this process accesses directly.
 pub struct LocalDrives {
-    /// Takes what the scrubs find.
+    /// The metadata, in which scrubs record damage.
     pub metadata: Metadata,
-    /// Has the drives.
+    /// The fragment store that holds the drives.
     pub store: Arc<LocalStore>,
-    /// Each drive's scrub is one of them.
+    /// The background workers, which include one scrub per drive.
     pub workers: Workers,
-    /// Which drives share a file system.
+    /// The record of which drives share a file system.
     pub file_systems: Arc<FileSystems>,
     /// The scrubs' clock.
     pub clock: Arc<dyn Clock>,
-    /// Whose drives they are.
+    /// The cluster that the drives belong to.
     pub cluster: ClusterId,
-    /// Where new ones are.
+    /// The region of new drives.
     pub region: Region,
-    /// See `region`.
+    /// The zone of new drives.
     pub zone: String,
-    /// See `region`.
+    /// The node of new drives.
     pub node: String,
-    /// The data folder, which no drive may be around.
+    /// The data folder. A drive's folder must not contain it.
     pub data: PathBuf,
-    /// Makes a new drive reachable from the data folder, for a start whose metadata does not know it. Blocks on the disks.
+    /// Links a new drive from the data folder, so that a start finds it even if the metadata does
+    /// not know it. Blocks on disk I/O.
     pub link: fn(&Path, &FoundDrive),
-    /// Of each drive's scrub, to end it.
+    /// The token that cancels each drive's scrub.
     pub scrubs: Mutex<HashMap<DriveId, CancellationToken>>,
 }
 
 impl LocalDrives {
-    /// Scrubs a drive of the store from now on.
+    /// Starts the continuous scrub of one of the store's drives.
     pub fn start_scrub(&self, drive: DriveId) {
         let Some(scrub) = self.store.scrub(drive, &self.clock) else {
             return;
@@ -100,7 +101,7 @@ impl DriveHost for LocalDrives {
             may_adopt: taken.is_incomplete,
         };
         let made = tokio::task::spawn_blocking(move || new.make());
-        // What is made of the folder after that is taken up by the next try.
+        // If formatting finishes after the timeout, the next attempt reuses the folder.
         let made = tokio::time::timeout(MAKE_PATIENCE, made).await;
         let FoundDrive { id, path } = made
             .map_err(|_| NotDone::Failed(format!("{} is not responding", path.display())))?
@@ -136,7 +137,7 @@ impl DriveHost for LocalDrives {
         self.start_scrub(drive.id);
         let (link, data, id, path) = (self.link, self.data.clone(), config.id, config.path);
         let linked = tokio::task::spawn_blocking(move || link(&data, &FoundDrive { id, path }));
-        // Otherwise the next start links it.
+        // If this times out, the next start links the drive.
         let _in_time = tokio::time::timeout(LINK_WAIT, linked).await;
         Ok(())
     }
@@ -175,9 +176,9 @@ impl DriveHost for LocalDrives {
     }
 }
 
-/// How long it may take to make a drive of a folder.
+/// Timeout for formatting a folder as a drive.
 const MAKE_PATIENCE: Duration = Duration::from_secs(60);
-/// Another drive may hang.
+/// Timeout for linking a new drive, because another drive may hang.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 
 fn not_made(error: NewDriveError) -> NotDone {

@@ -1,4 +1,4 @@
-//! The drives of storage nodes.
+//! Manages the drives of storage nodes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,13 +17,13 @@ use super::host::{DriveHost, Taken};
 use crate::nodes::ownership::{Move, moved_drives};
 use crate::orders::NotDone;
 
-/// See the module.
+/// The host of the drives on storage nodes.
 pub struct NodeDrives {
-    /// Says which drives there are.
+    /// The metadata, which lists the drives.
     pub metadata: Metadata,
-    /// Reaches the nodes.
+    /// The client of the storage nodes.
     pub store: RemoteStore,
-    /// Whose drives they are.
+    /// The cluster that the drives belong to.
     pub cluster: ClusterId,
 }
 
@@ -57,7 +57,8 @@ impl DriveHost for NodeDrives {
         views.map(|view| view.surplus_drives).sum()
     }
 
-    /// As the nodes say, which know what their drives share.
+    /// Sums the space that the nodes report. Each node knows which of its drives share a file
+    /// system.
     fn space(&self, _: &[Drive]) -> Space {
         let nodes = self.store.nodes().into_iter();
         let spaces = nodes.filter_map(|(_, view)| Some(view.ok()?.space));
@@ -81,10 +82,11 @@ impl DriveHost for NodeDrives {
             ));
         };
         let member = self.member(node)?;
-        // As the node names it: without a slash at the end.
+        // Remove a trailing slash, to match the path that the node reports.
         let path: PathBuf = PathBuf::from(&new.path).components().collect();
         let path = path.display().to_string();
-        // Its disk may just not be mounted: a drive made of the mount point would be on the wrong one.
+        // Refuse the folder of a known drive. Its disk may merely be unmounted, and a new drive at
+        // the mount point would be on the wrong disk.
         let mut others = taken.others.iter();
         let is_here = |other: &&Drive| other.node == *node && other.path == path;
         if let Some(other) = others.find(is_here) {
@@ -138,7 +140,7 @@ impl DriveHost for NodeDrives {
                 drive.id
             )));
         }
-        // Naming the folder of a recorded drive says that its disk was moved here.
+        // Naming the folder of a recorded drive confirms that its disk was moved to this node.
         let shown = std::slice::from_ref(&drive);
         moved_drives(&self.metadata, &self.store, shown, Move::Confirmed).await?;
         Ok(drive)
@@ -174,7 +176,7 @@ impl DriveHost for NodeDrives {
         self.see_changes().await;
     }
 
-    /// Nodes keep slips for others, and nothing else.
+    /// Nodes store backup manifests for other processes, and no other small files.
     fn shelves(&self, folder: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
         match folder {
             ShelfFolder::Backups => self.store.slips(),
@@ -182,7 +184,8 @@ impl DriveHost for NodeDrives {
         }
     }
 
-    /// Every process reads it from the metadata; this one at once.
+    /// Reloads the drive list immediately. Every process reads the draining state from the
+    /// metadata.
     fn set_draining(&self, _: DriveId, _: bool) {
         let (metadata, store) = (self.metadata.clone(), self.store.clone());
         tokio::spawn(async move {

@@ -1,9 +1,9 @@
-//! Parts with replaced drives that do not come back, once nothing is on them any more.
+//! Removes replaced drives that stay offline, once no fragment is placed on them.
 //!
-//! `drive replace` of a drive that can't be read only says that it is to be emptied: what it has is
-//! made anew on others, and if it returns before that is done, what it holds counts. Empty drives stay
-//! for as long as any drive may be away before it is taken for lost: one that was drained may just be
-//! on its way to another slot.
+//! `drive replace` of an unreadable drive only marks it as draining. Its fragments are rebuilt on
+//! other drives, and if it returns before that is done, its fragments are used. An empty drive is
+//! kept for as long as any drive may be offline before it counts as lost, because a drained drive
+//! may just be moving to another slot.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,18 +18,18 @@ use holdfast_types::DriveId;
 use super::set::DriveSet;
 use crate::orders::{Leaving, NotDone};
 
-/// The worker that does it.
+/// The worker that removes empty drives that stay offline.
 pub struct RetireDrives {
     drives: Arc<DriveSet>,
     drain: DrainHandle,
     gone_after: Duration,
-    /// Since when each drive can't be read.
+    /// The time at which each drive was first seen unreadable.
     since: HashMap<DriveId, Instant>,
     retired: u64,
 }
 
 impl RetireDrives {
-    /// Takes drives for lost that could not be read for `gone_after`.
+    /// Creates the worker. A drive counts as lost once it has been unreadable for `gone_after`.
     #[must_use]
     pub fn new(drives: Arc<DriveSet>, drain: DrainHandle, gone_after: Duration) -> Self {
         Self {
@@ -41,7 +41,8 @@ impl RetireDrives {
         }
     }
 
-    /// Drives that are empty, as far as the metadata knows, and have been away for long enough.
+    /// Returns the drives that are empty according to the metadata and have been offline long
+    /// enough.
     fn due(&mut self) -> Vec<DriveId> {
         let now = Instant::now();
         let before = std::mem::take(&mut self.since);
@@ -65,7 +66,7 @@ impl Worker for RetireDrives {
         "retire-drives"
     }
 
-    /// A drive is one process's.
+    /// Returns true, because one process manages each drive.
     fn is_regional(&self) -> bool {
         true
     }
@@ -78,7 +79,8 @@ impl Worker for RetireDrives {
         for drive in self.due() {
             match self.drives.remove(drive, Leaving::Drained).await {
                 Ok(_) => self.retired += 1,
-                // Something was placed there since it was counted: it is moved first.
+                // A fragment was placed on the drive since it was counted. The drain moves it
+                // first.
                 Err(NotDone::Conflict(_) | NotDone::NotFound(_)) => {}
                 Err(error) => return Err(WorkError::Waiting(error.to_string())),
             }

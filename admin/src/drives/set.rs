@@ -1,9 +1,9 @@
-//! The set of drives while it serves: one more, one less, one in another's place.
+//! Adds, removes and replaces drives while the store runs.
 //!
-//! Each change is one order at a time, and durable in an order that a crash can cut anywhere: a new
-//! drive is formatted, then recorded with its folder, then used; a drive that leaves is recorded as
-//! removed, then let go. A folder that was formatted and never recorded is taken up by the next try.
-//! Nothing on a drive is ever touched that this store did not write.
+//! Changes run one at a time, and their steps are ordered so that a crash at any point is safe. A
+//! new drive is formatted, then recorded with its folder, then used. A departing drive is recorded
+//! as removed, then closed. A folder that was formatted but never recorded is reused by the next
+//! attempt. Files on a drive that this store did not write are never touched.
 
 mod adoption;
 
@@ -24,32 +24,34 @@ use super::host::{DriveHost, Taken};
 use crate::journal_size;
 use crate::orders::{Leaving, NotDone};
 
-/// How long a removal waits for the journal to leave the drive: less than clients wait for the response.
+/// How long a removal waits for the journal to move off the drive. It is less than the clients'
+/// timeout.
 const JOURNAL_MOVE: Duration = Duration::from_secs(20);
 
-/// What a change of the set concerns.
+/// Changes the set of drives.
 pub struct DriveSet {
-    /// Records the drives.
+    /// The metadata, which records the drives.
     pub metadata: Metadata,
-    /// Has them.
+    /// The host of the drives.
     pub host: Arc<dyn DriveHost>,
-    /// A change wakes some of them.
+    /// The background workers, some of which a change wakes.
     pub workers: Workers,
-    /// `None` with SQLite.
+    /// The drives of the metadata journal. `None` with SQLite.
     pub journal: Option<holdfast_replication::journal::JournalDrives>,
-    /// One change at a time.
+    /// The lock that serializes changes.
     pub changing: Mutex<()>,
 }
 
 impl DriveSet {
-    /// Begins a change, with the set as it is now. It ends with what is returned.
+    /// Takes the lock for a change and reloads the set of drives. The change ends when the guard is
+    /// dropped.
     async fn begin(&self) -> MutexGuard<'_, ()> {
         let one = self.changing.lock().await;
         self.host.see_changes().await;
         one
     }
 
-    /// Makes a drive of an empty folder and takes it into use.
+    /// Formats an empty folder as a drive and starts to use it.
     pub(crate) async fn add(&self, new: &AddDrive) -> Result<AddedView, NotDone> {
         let _one = self.begin().await;
         if let Some(journal) = self.stopped_journal() {
@@ -71,8 +73,9 @@ impl DriveSet {
         })
     }
 
-    /// Moves a drive to another pool. Its fragments would take their blobs along, so it must have none. A write that
-    /// has already chosen the drive may still leave one there, which the worker `spread` moves.
+    /// Moves a drive to another pool. The drive must be empty, because its fragments would put
+    /// their blobs into the new pool. A write that has already chosen the drive may still leave a
+    /// fragment there, which the worker `spread` moves.
     pub(crate) async fn set_class(
         &self,
         id: DriveId,
@@ -108,7 +111,8 @@ impl DriveSet {
         Ok(())
     }
 
-    /// Empties all of these drives or none, or takes them into use again.
+    /// Starts to drain all of `drives` or none of them. If `is_wanted` is false, returns them to
+    /// use instead.
     pub(crate) async fn drain(&self, drives: &[DriveId], is_wanted: bool) -> Result<(), NotDone> {
         let _one = self.begin().await;
         let mut in_use = Vec::new();
@@ -130,7 +134,8 @@ impl DriveSet {
         };
         check().await?;
         self.set_duties(drives, DriveDuty::Draining).await?;
-        // Another worker may have accepted a drain meanwhile. The later of the two sees both.
+        // Check again, because another worker may have accepted a drain meanwhile. The later check
+        // sees both drains.
         let checked = check().await;
         if checked.is_err() {
             self.set_duties(&in_use, DriveDuty::InUse).await?;
@@ -138,8 +143,8 @@ impl DriveSet {
         checked
     }
 
-    /// Makes a drive of an empty folder; the old one is emptied. One that can't be read is not given
-    /// up: what it has is made anew, and it goes when that is done (`retire.rs`).
+    /// Formats an empty folder as a drive, and drains `old`. An unreadable drive is not removed at
+    /// once: its fragments are rebuilt, and then `retire.rs` removes it.
     pub(crate) async fn replace(&self, old: DriveId, new: &AddDrive) -> Result<AddedView, NotDone> {
         let _one = self.begin().await;
         let record = self.record(old).await?;
@@ -191,7 +196,8 @@ impl DriveSet {
         })
     }
 
-    /// The new drive of the same command, if a crash came after that was recorded: it is in the dead drive's folder, or empty.
+    /// Returns the drive that the same command recorded before a crash, if any. That drive is in
+    /// the dead drive's folder, or empty.
     async fn interrupted_replacement(
         &self,
         old: &DriveRecord,
@@ -214,7 +220,7 @@ impl DriveSet {
         Ok((is_in_its_place || placed.fragments == 0).then_some(found))
     }
 
-    /// Parts with a drive for good, if no object is lost with it.
+    /// Removes a drive permanently, unless an object would be lost with it.
     pub(crate) async fn remove(
         &self,
         drive: DriveId,
@@ -251,7 +257,8 @@ impl DriveSet {
             if self.stopped_journal().is_some() && !self.state(drive).readable() {
                 self.continue_without(drive).await?;
             }
-            // A drain moves only the fragments that the database knows. A dead drive is of no use to a point.
+            // A drain moves only the fragments that the database knows, and a restore point may
+            // need others. A dead drive is of no use to a restore point.
             if self.state(drive).readable() {
                 let resource = format!("drive {drive}");
                 self.metadata
@@ -292,7 +299,8 @@ impl DriveSet {
             None => self.stake_of(drive).await?,
         };
         if how == Leaving::Lost {
-            // While the store is read-only, no policy can be changed first, and no object deleted.
+            // While the store is read-only, skip the policy check: the operator can't change a
+            // policy or delete an object first.
             match self.stopped_journal() {
                 Some(_) => self.continue_without(drive).await?,
                 None => self.departure(&[drive]).await?.check_removal()?,
@@ -311,14 +319,14 @@ impl DriveSet {
         Ok(view(how == Leaving::Lost, Some(at_stake)))
     }
 
-    /// What the loss of a drive would mean.
+    /// Computes the effect of losing a drive.
     async fn look_at_stake(&self, drive: DriveId) -> Result<Stake, NotDone> {
         let drives = self.host.drives();
         let at_stake = stake(&self.metadata, &drives, drive).await;
         at_stake.map_err(|error| NotDone::Failed(error.to_string()))
     }
 
-    /// The same; refused where it means the loss of data.
+    /// Computes the effect of losing a drive, and fails if data would be lost.
     pub(crate) async fn stake_of(&self, drive: DriveId) -> Result<Stake, NotDone> {
         let at_stake = self.look_at_stake(drive).await?;
         if at_stake.lost() > 0 {
@@ -331,10 +339,11 @@ impl DriveSet {
         Ok(at_stake)
     }
 
-    /// Formats, records and opens a drive. `instead_of` may have had the folder.
+    /// Formats, records and opens a drive. Its folder may be that of the replaced drive
+    /// `instead_of`.
     async fn take_in(&self, new: &AddDrive, instead_of: Option<DriveId>) -> Result<Drive, NotDone> {
         let records = self.metadata.drive_records().await.map_err(failed)?;
-        // One that was replaced and is away has no folder any more, whatever is mounted there.
+        // A replaced drive that is offline no longer claims its folder, whatever is mounted there.
         let is_leaving = |drive: &Drive| {
             let mut records = records.iter();
             let record = records.find(|record| record.id == drive.id);
@@ -381,7 +390,8 @@ impl DriveSet {
         let recorded = self.metadata.upsert_drives(vec![made.clone()]);
         recorded.await.map_err(not_recorded)?;
         if let Err(error) = self.host.open(made).await {
-            // Nothing was ever placed there: the next try makes another drive of it.
+            // Nothing was placed on the drive, so mark it removed. The next attempt formats the
+            // folder as a new drive.
             let all = [DriveDuty::InUse];
             let undone = self
                 .metadata
@@ -430,7 +440,8 @@ impl DriveSet {
         Departure::of(&self.metadata, self.host.drives(), leaving).await
     }
 
-    /// A new drive of another class can't stand in for the old one, and one on another node may not.
+    /// Checks that `new` can replace `old`. It must have the same class, and on another node it
+    /// must still satisfy the policies.
     async fn check_replacement(&self, old: &Drive, new: &AddDrive) -> Result<(), NotDone> {
         if let Some(class) = new.class.as_ref().filter(|class| **class != old.class) {
             return Err(NotDone::Conflict(format!(
@@ -457,7 +468,8 @@ impl DriveSet {
         let records = self.metadata.drive_records().await.map_err(failed)?;
         let found = records.into_iter().find(|record| record.id == drive);
         let found = found.ok_or_else(|| NotDone::NotFound(format!("there is no drive {drive}")))?;
-        // What is on the drives of another region is not known here, and would seem to be nothing.
+        // This worker does not know the contents of another region's drives, which would appear
+        // empty.
         let here = self.metadata.region();
         match &found.drive {
             Some(known) if known.region != *here => Err(NotDone::Conflict(format!(

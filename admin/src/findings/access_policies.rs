@@ -22,7 +22,8 @@ const PLACES: [(PolicyPlace, &str); 5] = [
     (PolicyPlace::Key, "the limit of key"),
 ];
 
-/// Of each severity, this many policies get a finding of their own. The others share one.
+/// Maximum number of policies per severity that get their own finding. The remaining policies share
+/// one finding.
 const MAX_SINGLE: usize = 10;
 
 /// The result of checking all policies.
@@ -59,7 +60,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// Checks all policies again only after a change of the records that requests are authorized by.
+/// Caches the policy check, and repeats it only after the records that authorize requests have
+/// changed.
 #[derive(Default)]
 pub(super) struct PolicySource {
     pub(super) sampled: Sampled<PolicyFacts>,

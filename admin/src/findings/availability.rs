@@ -9,7 +9,8 @@ use holdfast_types::Region;
 use super::facts::Facts;
 use super::text::listed;
 
-/// Puts the unreadable objects first, in place of the census's count of blobs. Adds the damage in other regions.
+/// Puts the finding about unreadable objects first, replacing the census's count of blobs. Adds
+/// findings for reduced redundancy in other regions.
 pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     let Some(counted) = facts.availability() else {
         return;
@@ -27,7 +28,7 @@ pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     }
 }
 
-/// The effect of an offline region on reads.
+/// Describes the effect of an offline region on reads.
 pub(super) fn reads_without(facts: &Facts, region: &Region) -> String {
     let only_there = format!("Objects that are stored only in {region} can't be read");
     match facts.availability().map(|it| &it.unreadable) {

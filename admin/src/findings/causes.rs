@@ -1,7 +1,8 @@
 //! Groups the findings by their likely cause: a region, a machine, a drive or the database.
 //!
-//! Findings are taken in the order of [`Kind`]. Each joins the first group that explains it, or begins a new one. No
-//! finding is dropped, so a wrong guess costs only the place in the list. Alerts and metrics use the ungrouped findings.
+//! Findings are processed in the order of [`Kind`]. Each finding joins the first group that
+//! explains it, or starts a new group. No finding is dropped, so a wrong guess affects only its
+//! position in the list. Alerts and metrics use the ungrouped findings.
 
 use std::cmp::Reverse;
 
@@ -14,12 +15,12 @@ use super::requests::{self, Suspect};
 use super::runbooks::runbook;
 use super::{database, database_age, database_disks};
 
-/// Causes come before their effects.
+/// The categories of findings, ordered so that causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// The database has less than the drives.
+    /// The database lacks records of data that the drives hold.
     LostMetadata,
-    /// A named reason why the database fails now, such as a lock or a full disk.
+    /// A specific reason why the database is failing, such as a lock or a full disk.
     DatabaseFault,
     DatabaseOutage,
     Region,
@@ -27,7 +28,7 @@ enum Kind {
     /// Nodes that no process on another machine reaches.
     Outage,
     Link,
-    /// Nodes that run, although the responding process does not reach them.
+    /// Nodes that are running, but that the responding process can't reach.
     Unreached,
     OfflineDrive,
     UnwritableDrive,
@@ -35,7 +36,7 @@ enum Kind {
     Process,
     SlowStorage,
     DatabaseServer,
-    /// A named reason why the database will fail.
+    /// A specific reason why the database will fail later.
     DatabaseRisk,
     DatabaseSymptom,
     Failover,
@@ -45,20 +46,20 @@ enum Kind {
     Requests,
     Background,
     DatabaseSetup,
-    /// Stands alone.
+    /// A finding that is never grouped.
     Other,
 }
 
 struct Entry {
     finding: Finding,
     kind: Kind,
-    /// The machines of its process, its database server or else its nodes.
+    /// The machine of the finding's process or database server, or else its nodes.
     machines: Vec<String>,
-    /// For [`Kind::Requests`], by the name of the process.
+    /// For [`Kind::Requests`], the failures with the name of each process.
     failures: Vec<(String, RequestFailure)>,
 }
 
-/// The same findings, each cause followed by its group. The most urgent group is first.
+/// Orders the findings so that each cause is followed by its group. The most urgent group is first.
 pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
     let mut entries = Vec::from_iter(findings.into_iter().map(|it| Entry::new(facts, it)));
     // Of the two ends of a broken link, the one that has lost more nodes is the likelier cause.
@@ -78,7 +79,8 @@ pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
     groups.into_iter().flat_map(listed).collect()
 }
 
-/// A symptom may follow from any member. Other findings must follow from the cause, or unrelated faults would be chained.
+/// Returns whether `entry` joins `group`. A symptom may follow from any member. Other findings must
+/// follow from the group's cause, or unrelated faults would be chained.
 fn belongs_to(entry: &Entry, group: &[Entry]) -> bool {
     let is_symptom = (Kind::DatabaseSymptom..=Kind::Background).contains(&entry.kind);
     let members = if is_symptom { group } else { &group[..1] };
@@ -99,7 +101,8 @@ fn listed(group: Vec<Entry>) -> Vec<Finding> {
     findings
 }
 
-/// Readers follow only the next step of the cause, so it must be right for the whole group.
+/// Merges essential advice of `effect` into `cause`. Operators follow only the cause's next step,
+/// so it must be right for the whole group.
 fn adopt_advice(cause: &mut Finding, effect: &Finding) {
     match (effect.code, effect.severity) {
         // A store without a journal refuses the usual commands.
@@ -233,7 +236,8 @@ impl Entry {
             Kind::Link | Kind::Crashes | Kind::Process => {
                 let process = self.finding.subject.process.as_ref();
                 let is_own = effect.failures.iter().any(|it| Some(&it.0) == process);
-                // Otherwise the fault of one gateway would explain a failure at all of them.
+                // Require all failures to be on this machine, or one gateway's fault would explain
+                // a failure at all gateways.
                 is_own
                     && (code == Code::KeyServiceFailing
                         || is_subset(&effect.machines, &self.machines))
@@ -288,7 +292,8 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::SeveralDatabaseLeaders => {
             Kind::DatabaseOutage
         }
-        // No other server's fault explains an unsafe setting. It does explain a commit that timed out.
+        // An unsafe setting is a cause in itself. A commit that timed out, in contrast, can be
+        // explained by another server's fault.
         Code::MetadataReadOnly if database::has_unsafe_setting(facts) => Kind::DatabaseOutage,
         Code::RegionOffline => Kind::Region,
         Code::ProcessRestarting => Kind::Crashes,
@@ -336,7 +341,8 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         Code::DatabaseSettings | Code::DatabaseInOneRegion | Code::DatabaseLarge => {
             Kind::DatabaseSetup
         }
-        // It is critical days before writes stop, and must not be blamed for another outage meanwhile.
+        // This finding is critical days before writes stop, and must not be blamed for another
+        // outage meanwhile.
         Code::DatabaseWraparound if !database_age::stops_writes(facts) => Kind::DatabaseRisk,
         code if !code.to_string().starts_with("database-") => Kind::Other,
         _ if finding.severity == Severity::Critical => Kind::DatabaseFault,
@@ -344,7 +350,8 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
     }
 }
 
-/// A process on a node's own machine reaches it without the network.
+/// Returns whether a process on another machine reaches all of `nodes`. A process on a node's own
+/// machine does not count, because it needs no network.
 fn is_reached(facts: &Facts, nodes: &[String]) -> bool {
     facts.online_processes().into_iter().any(|process| {
         let machine = facts.machine_of_row(process);
@@ -352,7 +359,7 @@ fn is_reached(facts: &Facts, nodes: &[String]) -> bool {
     })
 }
 
-/// False for an empty `part`.
+/// Returns whether `part` is a non-empty subset of `all`.
 fn is_subset(part: &[String], all: &[String]) -> bool {
     !part.is_empty() && part.iter().all(|it| all.contains(it))
 }

@@ -20,9 +20,12 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     processes.iter().filter_map(of_process).collect()
 }
 
-/// Whether an offline node is known to run: a process has reached it since another lost it, or its own process misses it.
+/// Returns whether the machine of an offline node is known to be running. That is so if one process
+/// reaches the node while another is cut off from it, or if a live process on the node's own
+/// machine can't reach it.
 pub(super) fn is_running_unreached(facts: &Facts, node: &str) -> bool {
-    /// Less than the time after which a process reports that it is cut off.
+    /// Maximum age of a heartbeat. It is less than the time after which a process reports that it
+    /// is cut off.
     const RECENT_MS: u64 = 10_000;
     let rows = facts.records.iter().flat_map(|it| &it.processes);
     let rows = rows.filter(|it| it.seen_ms_ago <= RECENT_MS);
@@ -34,7 +37,8 @@ pub(super) fn is_running_unreached(facts: &Facts, node: &str) -> bool {
     })
 }
 
-/// Leaves out what the finding of an offline node or region covers.
+/// Returns the running nodes that `process` can't reach. Offline nodes and regions are left out,
+/// because they have their own findings.
 fn unreachable_nodes(facts: &Facts, process: &ClusterProcess) -> Vec<String> {
     if facts.is_offline(process.region.as_ref().unwrap_or(&facts.first_region)) {
         return Vec::new();

@@ -12,7 +12,8 @@ use super::text::listed;
 use super::{database_access, database_age, failover};
 use crate::drives::below_quorum::ways_out;
 
-/// Four segments of PostgreSQL's log: far more than a standby that keeps up is behind.
+/// Maximum lag of a standby: four segments of PostgreSQL's log, far more than a healthy standby
+/// lags.
 pub(super) const LAG_LIMIT_BYTES: u64 = 64 << 20;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -20,7 +21,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = database_access::findings(facts);
     let is_explained =
         Verdict::of(&findings) == Verdict::Critical || database_age::stops_writes(facts);
-    // Each of these names the servers that cause it.
+    // Each of these findings names the servers that cause it.
     let no_leader = no_leader(facts, &servers).filter(|_| !is_explained);
     match no_leader.or_else(|| no_standby(facts, &servers)) {
         Some(mut outage) => {
@@ -61,7 +62,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// A probe can fail while open connections work, so a query must have failed too.
+/// Reports that no leader is reachable. A probe can fail while open connections still work, so a
+/// query must have failed too.
 fn no_leader(facts: &Facts, servers: &[DatabaseStatus]) -> Option<Finding> {
     let has_leader = servers.iter().any(|it| it.role == DatabaseRole::Leader);
     (!servers.is_empty() && !has_leader && facts.records.is_err()).then(|| {
@@ -118,19 +120,21 @@ fn no_standby(facts: &Facts, servers: &[DatabaseStatus]) -> Option<Finding> {
     })
 }
 
-/// True if the leader has not reported its setting.
+/// Returns whether the leader's setting lets `standby` confirm commits. Also true if the leader has
+/// not reported the setting.
 pub(super) fn may_confirm_commits(leader: &ServerProbe, standby: &str) -> bool {
     let vitals = leader.vitals.as_ref();
     vitals.is_none_or(|it| it.may_confirm_commits(standby))
 }
 
-/// The errors about settings are those of `settings.rs` and `standby_rule.rs` in the metadata's engine.
+/// Returns whether writes are refused because of an unsafe PostgreSQL setting. Those errors come
+/// from `settings.rs` and `standby_rule.rs` in the metadata engine.
 pub(super) fn has_unsafe_setting(facts: &Facts) -> bool {
     let error = facts.write_error.as_ref();
     error.is_some_and(|it| it.starts_with("PostgreSQL's "))
 }
 
-/// What the metadata says about itself, when the probe has no explanation.
+/// Reports the metadata's own error, for failures that the database probe does not explain.
 fn refusal(facts: &Facts) -> Option<Finding> {
     let next_step = match facts.database {
         Some(_) => "Correct the cause named above. PostgreSQL's log has more detail.",
@@ -213,12 +217,12 @@ fn stalled_advice(facts: &Facts) -> String {
 }
 
 fn unwell_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
-    // The finding about the takeover says how the other site's server returns.
+    // After a takeover, its finding already explains how to bring back the other site's server.
     let probe = facts.database.as_ref()?;
     if probe.single_site().is_some() {
         return None;
     }
-    // `database_access.rs` reports a server that runs and can't be used.
+    // `database_access.rs` reports a server that is running but can't be used.
     let mut failing = probe
         .servers
         .iter()
@@ -296,8 +300,9 @@ fn several_leaders(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-/// The leader that every standby follows, if the other leaders need one to commit. The newest timeline proves nothing:
-/// a standby that was promoted by mistake has it, and lacks later writes.
+/// Returns the leader that every standby follows, provided that the other leaders can't commit
+/// without a standby. The newest timeline proves nothing: a standby that was promoted by mistake
+/// has it, but lacks later writes.
 fn only_confirmed_leader(probe: &DatabaseProbe) -> Option<&str> {
     let (mut followed, mut standby_count) = (None, 0);
     for server in &probe.servers {
@@ -357,7 +362,8 @@ fn journal(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-/// No drive can be added while the journal is stopped, so its finding has the only next step.
+/// Redirects the next step of `WritesUnavailable` to the journal's finding, because no drive can be
+/// added while the journal is stopped.
 pub(super) fn amend(facts: &Facts, findings: &mut [Finding]) {
     let writes = findings
         .iter_mut()

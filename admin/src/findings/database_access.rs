@@ -1,4 +1,5 @@
-//! Findings about a PostgreSQL server that runs, and that Holdfast can't use: a refused connection, a lock, an empty database.
+//! Findings about a running PostgreSQL server that Holdfast can't use: a refused connection, a lock
+//! or an empty database.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding};
@@ -17,13 +18,13 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// One for each kind of error.
+/// Returns one finding for each kind of connection error.
 fn connection_failures(facts: &Facts) -> Vec<Finding> {
     let servers = Vec::from_iter(facts.database.iter().flat_map(|it| &it.servers));
     let has_leader = (servers.iter()).any(|it| matches!(it.state, ServerState::Leader { .. }));
     let mut groups: Vec<(ConnectFailure, Vec<&ServerProbe>)> = Vec::new();
     for server in servers {
-        // A standby that the URL leaves out only has to reach the leader.
+        // Skip a standby that is not in the URL. It only has to reach the leader.
         let Some(failure) = server.failure.filter(|_| server.is_in_url) else {
             continue;
         };

@@ -1,4 +1,5 @@
-//! Findings about what PostgreSQL accumulates when it is left alone: old transaction ids, retained log and rows.
+//! Findings about an unmaintained PostgreSQL server: old transaction ids, retained log and too many
+//! rows.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding};
@@ -9,13 +10,15 @@ use holdfast_metadata::{DatabaseProbe, ServerProbe};
 use super::database::server_subject;
 use super::facts::Facts;
 
-/// PostgreSQL assigns no transaction id at this age.
+/// The transaction id age at which PostgreSQL stops assigning new ids.
 pub(super) const STOP_AGE: u64 = (1 << 31) - 3_000_001;
-/// Leaves three days at 1,000 transactions a second.
+/// The age at which the finding becomes critical. It leaves three days at 1,000 transactions a
+/// second.
 const CRITICAL_AGE: u64 = 1_850_000_000;
-/// A vacuum of a large table takes hours after PostgreSQL has begun it.
+/// Transactions allowed beyond the freeze age, because vacuuming a large table takes hours.
 const VACUUM_ALLOWANCE: u64 = 300_000_000;
-/// A slot that is in use follows within seconds.
+/// The age at which a slot or prepared transaction counts as blocking the vacuum. A slot that is in
+/// use catches up within seconds.
 const BLOCKER_AGE: u64 = 10_000_000;
 
 /// The recommended limit for one leader: see `docs/sizing.md`.
@@ -41,7 +44,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings.into_iter().map(about_leader).collect()
 }
 
-/// Whether the age of transaction ids explains why writes fail.
+/// Returns whether the age of transaction ids explains why writes fail.
 pub(super) fn stops_writes(facts: &Facts) -> bool {
     let vitals = facts.database.as_ref().and_then(DatabaseProbe::vitals);
     vitals.is_some_and(|(_, it)| it.oldest.age >= STOP_AGE)
@@ -56,7 +59,7 @@ fn wraparound(leader: &str, vitals: &Vitals) -> Option<Finding> {
         "PostgreSQL is running out of transaction ids: its database {database} has not been vacuumed for {} transactions",
         millions(age)
     );
-    // A vacuum gets past a younger one.
+    // Ignore a younger blocker, because a vacuum can make progress despite it.
     let blocker = vitals.vacuum_blocker.as_ref();
     let next_step = match blocker.filter(|it| it.age > vitals.freeze_age.min(age / 2)) {
         Some(blocker) => {
@@ -92,7 +95,8 @@ fn wraparound(leader: &str, vitals: &Vitals) -> Option<Finding> {
     ))
 }
 
-/// `old_transaction.rs` reports sessions and standbys.
+/// Reports a replication slot or prepared transaction that blocks the vacuum. `old_transaction.rs`
+/// reports sessions and standbys.
 fn blocked_vacuum(leader: &str, vitals: &Vitals) -> Option<Finding> {
     let blocker = vitals.vacuum_blocker.as_ref()?;
     let has_no_session = matches!(
@@ -114,7 +118,8 @@ fn blocked_vacuum(leader: &str, vitals: &Vitals) -> Option<Finding> {
     })
 }
 
-/// Behind one host name only its slot shows a standby. Servers that are listed are probed themselves.
+/// Reports a disconnected standby by its slot, which is the only sign of it when all servers share
+/// one host name. Servers that are listed separately are probed directly.
 fn missing_standby(probe: &DatabaseProbe, leader: &str, slot: &ReplicationSlot) -> Option<Finding> {
     let name = &slot.name;
     (probe.servers.len() == 1 && slot.is_physical && !slot.is_active).then(|| {
@@ -128,7 +133,8 @@ fn missing_standby(probe: &DatabaseProbe, leader: &str, slot: &ReplicationSlot) 
     })
 }
 
-/// With a monitor, Patroni manages the slots and limits their log, and the disk has a finding of its own.
+/// Reports a slot that retains too much log. With a monitor, Patroni manages the physical slots and
+/// limits their log, and the disk has its own finding.
 fn retained_log(leader: &ServerProbe, vitals: &Vitals, slot: &ReplicationSlot) -> Option<Finding> {
     let is_managed = leader.monitor_report.is_some() && slot.is_physical;
     let holder = Holder::Slot {

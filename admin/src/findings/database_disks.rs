@@ -1,7 +1,7 @@
 //! Findings about the disks of the database machines.
 //!
-//! A machine's monitor reports low space to every server, so the report outlasts the machine's own PostgreSQL: see
-//! `packaging/database/holdfast_database/disk.py`.
+//! A machine's monitor reports low space to every server, so the report stays available if the
+//! machine's own PostgreSQL stops. See `packaging/database/holdfast_database/disk.py`.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use holdfast_metadata::DatabaseProbe;
 
 use super::facts::Facts;
 
-/// As in `disk.py`.
+/// Free space below which a disk counts as full, as in `disk.py`.
 const FULL_MIB: u64 = 256;
 
 struct Disk {
@@ -32,7 +32,7 @@ pub(super) fn count_full(probe: &DatabaseProbe) -> usize {
         .count()
 }
 
-/// By the machine's name.
+/// Returns the disks that are low on space, by the machine's name.
 fn low_disks(probe: &DatabaseProbe) -> BTreeMap<&str, Disk> {
     let reports = probe.servers.iter().flat_map(|it| &it.monitor_report);
     reports

@@ -1,4 +1,5 @@
-//! The snapshot that findings are computed from. Gathering it takes at most [`QUERY_LIMIT`], whatever hangs.
+//! The snapshot that findings are computed from. Gathering it takes at most [`QUERY_LIMIT`], even
+//! if a component hangs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -44,7 +45,7 @@ use crate::sampled::{QUERY_LIMIT, Sampled};
 use crate::unreadable::{Availability, AvailabilitySource};
 use crate::writability::{PolicyCache, Writability};
 
-/// What any gateway or worker knows, with or without a database.
+/// The state that any gateway or worker can observe, with or without a database.
 #[derive(Debug, Clone)]
 pub(crate) struct Facts {
     pub(crate) now_ms: u64,
@@ -52,7 +53,7 @@ pub(crate) struct Facts {
     pub(crate) region: Region,
     pub(crate) first_region: Region,
     pub(crate) is_cluster: bool,
-    /// Of all regions.
+    /// The drives of all regions.
     pub(crate) drives: Vec<Drive>,
     pub(crate) nodes: Vec<NodeStatus>,
     /// The host in each node's address, by the node's name.
@@ -63,30 +64,31 @@ pub(crate) struct Facts {
     pub(crate) certificates: PeerFacts,
     pub(crate) writability: Writability,
     pub(crate) missing_keys: Vec<String>,
-    /// Of this process. Others report theirs with their heartbeats.
+    /// This process's audit log failure. Other processes report this and the next four fields in
+    /// their heartbeats.
     pub(crate) audit_failure: Option<AuditFailure>,
-    /// Likewise.
+    /// This process's recent failure to get an SSE-KMS key.
     pub(crate) kms_failure: Option<String>,
-    /// Likewise.
+    /// This process's failures with OpenID Connect providers.
     pub(crate) provider_failures: Vec<ProviderFailure>,
-    /// Likewise.
+    /// This process's report of a slow database.
     pub(crate) slow_database: Option<SlowDatabase>,
-    /// Likewise.
+    /// This process's HTTPS certificate.
     pub(crate) https: Option<HttpsReport>,
-    /// Results of requests that are newer than the heartbeats.
+    /// Reports on request results that are newer than the heartbeats.
     pub(crate) direct_reports: Reports,
-    /// Why the metadata refuses reads.
+    /// The reason why the metadata refuses reads.
     pub(crate) read_error: Option<String>,
-    /// Why the metadata refuses writes.
+    /// The reason why the metadata refuses writes.
     pub(crate) write_error: Option<String>,
-    /// `None` with SQLite.
+    /// The probe of the PostgreSQL servers. `None` with SQLite.
     pub(crate) database: Option<DatabaseProbe>,
     pub(crate) database_warnings: Vec<String>,
     pub(crate) journal: Option<JournalStatus>,
     pub(crate) clock: ClockStatus,
-    /// Or why they could not be read in time.
+    /// The facts from the metadata, or the reason why they could not be read in time.
     pub(crate) records: Result<Records, String>,
-    /// `None` for a caller that was not authenticated, and in a gateway.
+    /// The facts from background work. `None` for an unauthenticated caller, and in a gateway.
     pub(crate) background: Option<Background>,
 }
 
@@ -96,7 +98,7 @@ pub(crate) struct Records {
     pub(crate) alert_failure: Option<Failure>,
     pub(crate) processes: Vec<SeenProcess>,
     pub(crate) added_regions: Vec<Region>,
-    /// With the time of the declaration.
+    /// The regions that are declared down, each with the time of the declaration.
     pub(crate) regions_down: Vec<(Region, u64)>,
     pub(crate) reconcile_pending_since_ms: Option<u64>,
     pub(crate) lost_versions: u64,
@@ -106,15 +108,15 @@ pub(crate) struct Records {
     pub(crate) rolled_back: BTreeSet<DriveId>,
     /// Drives that are being drained or replaced.
     pub(crate) draining: BTreeSet<DriveId>,
-    /// Those of them that hold no fragments any more.
+    /// The draining drives that no longer hold fragments.
     pub(crate) drained: BTreeSet<DriveId>,
     /// See [`Facts::without_replaced_drives`].
     pub(crate) replaced: Vec<Drive>,
     /// The newest complete backup.
     pub(crate) last_backup: Option<Backup>,
-    /// Empty with SQLite.
+    /// The metadata journal of each region. Empty with SQLite.
     pub(crate) journals: Vec<RegionJournal>,
-    /// By region.
+    /// The recovery drills, by region.
     pub(crate) drills: BTreeMap<String, DrillRecord>,
     pub(crate) oldest_transaction: Option<OldestTransaction>,
     pub(crate) losses: Losses,
@@ -123,11 +125,11 @@ pub(crate) struct Records {
 /// Facts from the background work of this region.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Background {
-    /// The last census.
+    /// The result of the last census, which counts the blobs at risk.
     pub(crate) risk: Option<Risk>,
     /// Whether a drive has failed or restarted since that census.
     pub(crate) is_risk_outdated: bool,
-    /// Of all regions. `None` while it is being counted.
+    /// The availability of the data in all regions. `None` while it is being counted.
     pub(crate) availability: Option<Availability>,
     pub(crate) offline_seconds: HashMap<DriveId, u64>,
     pub(crate) drive_gone_seconds: u64,
@@ -143,10 +145,10 @@ pub(crate) struct Background {
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
     pub(crate) access_policies: PolicyFacts,
-    /// Those that `holdfast server` has made at its start.
+    /// The findings that `holdfast server` produced at startup.
     pub(crate) of_start: Vec<holdfast_admin_api::findings::Finding>,
     pub(crate) passed_denies: PassedDenies,
-    /// Of all regions.
+    /// The old copies on the drives of all regions.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
     pub(crate) secret_warnings: Vec<String>,
     pub(crate) sample_ages_seconds: BTreeMap<String, u64>,
@@ -155,7 +157,7 @@ pub(crate) struct Background {
 
 /// State that only the findings need.
 pub struct Sources {
-    /// The findings that the start of the process has made.
+    /// The findings that the process produced at startup.
     pub of_start: parking_lot::Mutex<Vec<holdfast_admin_api::findings::Finding>>,
     pub(super) timer: RepairTimer,
     /// Set if this process posts alerts.
@@ -196,9 +198,9 @@ impl Sources {
 pub(crate) struct Observer<'a> {
     pub(crate) process: &'a AdminFacts,
     pub(crate) metadata: &'a Metadata,
-    /// Of all regions.
+    /// The drives of all regions.
     pub(crate) drives: Vec<Drive>,
-    /// `None` for `serve`.
+    /// The client of the storage nodes. `None` for `serve`.
     pub(crate) nodes: Option<&'a RemoteStore>,
     pub(crate) policies: &'a PolicyCache,
     pub(crate) master_keys: &'a MasterKeys,
@@ -258,7 +260,8 @@ impl Observer<'_> {
 }
 
 impl Records {
-    /// The queries run together, because each may cost a round trip to another region.
+    /// Reads the records. The queries run concurrently, because each may cost a round trip to
+    /// another region.
     async fn read(metadata: &Metadata) -> Result<Self, MetadataError> {
         let (
             processes,
@@ -325,7 +328,7 @@ impl Records {
 }
 
 impl Facts {
-    /// Whether the findings that need the database can be computed.
+    /// Returns whether the findings that need the database can be computed.
     pub(crate) fn has_database(&self) -> bool {
         self.records.is_ok()
             && holdfast_admin_api::findings::Verdict::of(&super::database::findings(self))
@@ -340,7 +343,7 @@ impl Facts {
         self.background.as_ref()?.availability.as_ref()
     }
 
-    /// The first region, the added ones, and any other that has drives.
+    /// Returns the first region, the added regions, and any other region that has drives.
     pub(crate) fn regions(&self) -> BTreeSet<&Region> {
         let added = self.records.iter().flat_map(|it| &it.added_regions);
         let with_drives = self.drives.iter().map(|drive| &drive.region);
@@ -355,7 +358,7 @@ impl Facts {
         self.nodes.iter().filter(is_there).collect()
     }
 
-    /// Whether the region has drives, and none of its storage nodes responds.
+    /// Returns whether the region has drives and none of its storage nodes responds.
     pub(crate) fn is_offline(&self, region: &Region) -> bool {
         let nodes = self.nodes_in(region);
         nodes.iter().any(|node| node.drives > 0) && nodes.iter().all(|node| !node.online)
@@ -366,13 +369,13 @@ impl Facts {
         down.find(|it| it.0 == *region).map(|it| it.1)
     }
 
-    /// `3 h 2 min`, for a time in the past.
+    /// Formats the time elapsed since `then_ms`, such as `3 h 2 min`.
     pub(super) fn age(&self, then_ms: u64) -> String {
         holdfast_admin_api::units::duration(self.now_ms.saturating_sub(then_ms) / 1000)
     }
 }
 
-/// The nodes of all regions, by name.
+/// Returns the status of the nodes of all regions, ordered by name.
 pub(crate) fn node_statuses(store: &RemoteStore, drives: &[Drive]) -> Vec<NodeStatus> {
     let views = store.nodes();
     let status = |name: String| {

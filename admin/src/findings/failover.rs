@@ -19,7 +19,8 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
     if let Some(server) = probe.single_site() {
         return Some(single_site(server));
     }
-    // Once the other region has left the plan, the servers have no names that the setting could match.
+    // Once the other region has been removed from the cluster's plan, the servers have no names
+    // that the takeover setting could match.
     let leader = probe
         .servers
         .iter()
@@ -130,7 +131,8 @@ fn single_site(server: &ServerProbe) -> Finding {
     )
 }
 
-/// The next step in an outage of two sites without a witness, which no failover will end.
+/// Returns the next step for an outage of two sites without a witness, which automatic failover
+/// can't end.
 pub(super) fn takeover_advice(facts: &Facts) -> Option<String> {
     let [first, second] = facts.database.as_ref()?.servers.as_slice() else {
         return None;
@@ -153,7 +155,7 @@ pub(super) fn takeover_advice(facts: &Facts) -> Option<String> {
     ))
 }
 
-/// The next step for a standby that its monitor rebuilds, or tries to.
+/// Returns the next step for a standby that its monitor is rebuilding or has failed to rebuild.
 pub(super) fn rebuild_advice(facts: &Facts, name: &str) -> Option<String> {
     let mut servers = facts.database.as_ref()?.servers.iter();
     let step = match reported(servers.find(|it| it.name == name)?, "rebuild")? {
@@ -171,7 +173,7 @@ pub(super) fn reported<'a>(server: &'a ServerProbe, key: &str) -> Option<&'a str
     words.find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
 }
 
-/// How many members work, and how many there are.
+/// Returns the number of working etcd members and the total number.
 pub(super) fn etcd_members(server: &ServerProbe) -> Option<(usize, usize)> {
     let (working, members) = reported(server, "etcd")?.split_once('/')?;
     Some((working.parse().ok()?, members.parse().ok()?))
@@ -181,7 +183,7 @@ pub(super) fn etcd_members(server: &ServerProbe) -> Option<(usize, usize)> {
 mod tests {
     use super::*;
 
-    /// The reports of the leader and two standbys.
+    /// Returns the code of the finding for the monitor reports of the leader and two standbys.
     fn code(reports: [&str; 3]) -> Option<Code> {
         let server = |(index, report): (usize, &str)| ServerProbe {
             failure: None,

@@ -13,12 +13,13 @@ use crate::sampled::QUERY_LIMIT;
 use crate::state::Admin;
 
 impl Admin {
-    /// The drives of all regions, as this process sees them.
+    /// Returns the drives of all regions, as this process sees them.
     pub(crate) fn drives_of_all_regions(&self) -> Vec<Drive> {
         self.drive_lister()()
     }
 
-    /// [`Self::drives_of_all_regions`] for a background task.
+    /// Returns a closure that does the same as [`Self::drives_of_all_regions`], for a background
+    /// task.
     pub(crate) fn drive_lister(&self) -> impl Fn() -> Vec<Drive> + Send + use<> {
         let (nodes, own, region) = (
             self.nodes.clone(),
@@ -47,7 +48,7 @@ impl Admin {
         }
     }
 
-    /// All facts, with those of the background work.
+    /// Gathers all facts, including those of the background work.
     pub(crate) async fn gather_facts(&self) -> Facts {
         let (facts, background) = tokio::join!(self.observer().gather(), self.background());
         Facts {

@@ -1,7 +1,8 @@
 //! Facts and findings about snapshots and history windows.
 //!
-//! The metadata does not record when a cut became due, or when a copy was requested. So this process remembers when it
-//! first saw each wait. A wait is never overstated, and a restart or rare requests for the status only delay a finding.
+//! The metadata does not record when a cut (a consistent state of a bucket) became due, or when a
+//! copy was requested. This process therefore remembers when it first saw each wait. A wait is
+//! never overstated: a restart or infrequent status requests only delay a finding.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,28 +21,31 @@ use super::text::listed;
 use crate::sampled::{QUERY_LIMIT, Sampled};
 use crate::snapshots;
 
-/// A cut normally takes about a second. A failover of the worker's lease takes less than this.
+/// Time after which a cut is late. A cut normally takes about a second, and a failover of the
+/// worker's lease takes less than this limit.
 const CUT_LATE_MS: u64 = 60_000;
 
 const COPY_LATE_MS: u64 = 3_600_000;
 
-/// Pending copies are looked for in this many buckets, with one query each, and in this many snapshots of each.
+/// Maximum number of buckets checked for pending copies, at one query each. `NEWEST_SNAPSHOTS`
+/// limits the snapshots per bucket.
 const MAX_BUCKETS: usize = 1000;
 const NEWEST_SNAPSHOTS: usize = 100;
 
 /// The state of history in all buckets.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HistoryFacts {
-    /// By bucket name.
+    /// The histories, ordered by bucket name.
     pub(crate) histories: Arc<Vec<History>>,
-    /// The buckets that wait for a cut, each with the milliseconds that it has waited at least.
+    /// The buckets that wait for a cut, each with a lower bound of the wait in milliseconds.
     pub(crate) due_cuts: Vec<(String, u64)>,
     pub(crate) pending_copies: Vec<PendingCopy>,
     pub(crate) points: PointFacts,
 }
 
 impl HistoryFacts {
-    /// The versions that only history holds; `None` if no bucket has history.
+    /// Returns the total of the versions that only history holds, or `None` if no bucket has
+    /// history.
     pub(crate) fn kept(&self) -> Option<Kept> {
         self.histories.iter().map(|it| it.kept).reduce(|a, b| Kept {
             versions: a.versions + b.versions,
@@ -55,7 +59,7 @@ impl HistoryFacts {
 pub(crate) struct PendingCopy {
     pub(crate) bucket: String,
     pub(crate) region: Region,
-    /// A lower bound.
+    /// A lower bound of the time that the copy has been pending.
     pub(crate) waited_ms: u64,
 }
 
@@ -63,12 +67,13 @@ pub(crate) struct PendingCopy {
 #[derive(Default)]
 pub(super) struct HistorySource {
     pub(super) histories: Sampled<HistoryFacts>,
-    /// Sampled apart, because its queries may be slow enough to be run seldom.
+    /// Sampled separately, because these queries may be so slow that they run only rarely.
     pub(super) copies: Sampled<Vec<PendingCopy>>,
     pub(super) points: Sampled<PointFacts>,
-    /// By bucket and the time of its last cut.
+    /// Waits for cuts, keyed by the bucket and the time of its last cut.
     due_cuts: Arc<Waits<(String, Option<u64>)>>,
-    /// By bucket, region and the cut of the newest snapshot that is complete there.
+    /// Waits for copies, keyed by the bucket, the region and the cut of the newest snapshot that is
+    /// complete there.
     pending_copies: Arc<Waits<(String, Region, Option<u64>)>>,
 }
 
@@ -164,8 +169,9 @@ async fn read_copies(
         .collect())
 }
 
-/// For each region with pending copies, the earliest time at which one is known to have been pending. A schedule
-/// requests its copies when it takes a snapshot. Another snapshot may be much older than the request.
+/// Returns, for each region with pending copies, the earliest time at which a copy is known to have
+/// been pending. A schedule requests its copies when it takes a snapshot. Any other snapshot may be
+/// much older than the request for its copy.
 fn pending_since(history: &History, snapshots: &[Snapshot], now_ms: u64) -> BTreeMap<Region, u64> {
     let mut regions = BTreeMap::new();
     for snapshot in snapshots {
@@ -181,7 +187,8 @@ fn pending_since(history: &History, snapshots: &[Snapshot], now_ms: u64) -> BTre
     regions
 }
 
-/// The start of each wait that the last observation found. A key changes when the awaited work makes progress.
+/// The start time of each wait that the last observation found. A key changes when the awaited work
+/// makes progress.
 struct Waits<K>(Mutex<BTreeMap<K, u64>>);
 
 impl<K> Default for Waits<K> {
@@ -191,7 +198,8 @@ impl<K> Default for Waits<K> {
 }
 
 impl<K: Ord + Clone> Waits<K> {
-    /// Takes the current waits, each with the earliest time known to the caller. Returns their lengths.
+    /// Records the current waits, each with the earliest start time known to the caller. Returns
+    /// their durations.
     fn observe(&self, current: impl IntoIterator<Item = (K, u64)>, now_ms: u64) -> Vec<(K, u64)> {
         let mut known = self.0.lock();
         let earliest = |(key, since_ms): (K, u64)| {
@@ -204,7 +212,8 @@ impl<K: Ord + Clone> Waits<K> {
     }
 }
 
-/// One finding covers all buckets, so that the number of findings and series does not grow with them.
+/// Returns the history findings. Each finding covers all buckets, so that the number of findings
+/// and metric series does not grow with the buckets.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let Some(background) = &facts.background else {
         return Vec::new();
@@ -213,7 +222,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(full(history));
     findings.extend(late_cuts(history));
     findings.extend(safe_points::findings(&history.points, facts));
-    // An offline region's own finding includes its copies.
+    // An offline region's own finding covers its pending copies.
     let online = facts
         .regions()
         .into_iter()

@@ -20,7 +20,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.into_iter().flatten().collect()
 }
 
-/// One finding, about the most urgent certificate: one command replaces all.
+/// Returns a single finding, about the most urgent certificate, because one command replaces all
+/// certificates.
 fn expiring(facts: &Facts, processes: &[&ClusterProcess]) -> Option<Finding> {
     let mut by_dates: BTreeMap<(u64, u64), BTreeSet<&str>> = BTreeMap::new();
     for process in processes {

@@ -15,19 +15,20 @@ use super::facts::Facts;
 use super::minio_volume;
 use crate::links::views::{import_view, missing_worker, route_view};
 
-/// For rules without `ReplicationTime`.
+/// The replication objective of rules without `ReplicationTime`.
 const DEFAULT_OBJECTIVE_SECONDS: u64 = 15 * 60;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LinkFacts {
     pub(crate) routes: Vec<RouteView>,
-    /// Those that still read from their source.
+    /// The imports that still read from their source.
     pub(crate) imports: Vec<ImportView>,
-    /// The open conflicts of each of these imports, by bucket.
+    /// The number of open conflicts of each of these imports, by bucket.
     pub(crate) import_differences: Vec<(String, u64)>,
     /// The volumes on which MinIO has run since they were copied.
     pub(crate) used_volumes: BTreeSet<String>,
-    /// The buckets that their volume lacks, each with whether it is served without the volume.
+    /// The buckets that are missing from their MinIO volume, each with whether it can be served
+    /// without the volume.
     pub(crate) lost_sources: Vec<(String, bool)>,
     /// The buckets on whose volume MinIO has run again during their import.
     pub(crate) returned: BTreeSet<String>,

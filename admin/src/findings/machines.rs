@@ -6,7 +6,7 @@ use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use super::facts::Facts;
 
 impl Facts {
-    /// The machine of the process with this name, which is `process PID on HOST`.
+    /// Returns the machine of a process, whose name has the form `process PID on HOST`.
     pub(super) fn machine_of(&self, process: &str) -> String {
         match self.rows_of(process).next() {
             Some(row) => self.machine_of_row(row),
@@ -15,7 +15,8 @@ impl Facts {
         .to_owned()
     }
 
-    /// The same, with the port of its admin listener if another process there has the same role.
+    /// Returns the machine of a process, with the port of its admin listener if another process
+    /// there has the same role.
     pub(super) fn place_of(&self, process: &str) -> String {
         let Some(row) = self.rows_of(process).next() else {
             return host_in_name(process).to_owned();
@@ -34,7 +35,7 @@ impl Facts {
         }
     }
 
-    /// Such as `the gateway and worker on m2`.
+    /// Describes a process, such as `the gateway and worker on m2`.
     pub(super) fn describe_process(&self, process: &str) -> String {
         let has = |role| self.rows_of(process).any(|it| it.role == role);
         let roles = match (has(ProcessRole::Gateway), has(ProcessRole::Worker)) {
@@ -46,7 +47,7 @@ impl Facts {
         format!("the {roles} on {}", self.place_of(process))
     }
 
-    /// The storage node that shares a machine with this database server.
+    /// Returns the storage node that shares a machine with this database server.
     pub(super) fn node_of_server(&self, server: &ServerProbe) -> Option<&str> {
         let named = self.node_hosts.get_key_value(&server.name);
         named
@@ -67,7 +68,8 @@ impl Facts {
             .unwrap_or_else(|| host_in_name(&row.name))
     }
 
-    /// `None` if several nodes have this host, because they can be stopped separately.
+    /// Returns the node on `host`. Returns `None` if several nodes share the host, because they can
+    /// be stopped separately.
     fn node_at(&self, host: &str) -> Option<&str> {
         let all = self.node_hosts.iter();
         let mut there = all.filter(|(name, own)| *name == host || *own == host);
@@ -80,7 +82,7 @@ fn host_in_name(process: &str) -> &str {
     process.rsplit(' ').next().unwrap_or(process)
 }
 
-/// Of `HOST:PORT` or a URL.
+/// Returns the host of `HOST:PORT` or of a URL.
 fn host_in_address(address: &str) -> &str {
     let address = address.split_once("://").map_or(address, |it| it.1);
     let host = address.rsplit_once(':').map_or(address, |it| it.0);

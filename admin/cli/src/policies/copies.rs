@@ -1,4 +1,4 @@
-//! A policy's copies in other regions, as they are written on the command line and shown.
+//! Parses and formats a policy's copies in other regions.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use holdfast_types::DriveClass;
 
 use crate::units::{self, object_size};
 
-/// A region as it is named on the command line.
+/// Parses `REGION[=LAYOUT][@CLASS]`.
 pub(crate) fn region_copy(text: &str) -> Result<PolicyRegionView, String> {
     let (text, drive_class) = match text.split_once('@') {
         Some((text, class)) => (text, Some(drive_class(class)?)),
@@ -42,7 +42,7 @@ pub(crate) fn region_copy_text(copy: &PolicyRegionView) -> String {
     text
 }
 
-/// `prefix=raw/,tag=KEY=VALUE,from=1MiB,below=1GiB,class=STANDARD`.
+/// Parses a filter such as `prefix=raw/,tag=KEY=VALUE,from=1MiB,below=1GiB,class=STANDARD`.
 pub(super) fn filter(text: &str) -> Result<ObjectFilter, String> {
     let mut filter = ObjectFilter::default();
     let mut seen = Vec::new();
@@ -81,7 +81,7 @@ pub(super) fn filter(text: &str) -> Result<ObjectFilter, String> {
     Ok(filter)
 }
 
-/// A recovery point objective in seconds; 0 is none.
+/// Parses a recovery point objective in seconds. 0 means no objective.
 pub(crate) fn objective(text: &str) -> Result<u64, String> {
     match text.trim() {
         "0" | "none" => Ok(0),
@@ -89,7 +89,7 @@ pub(crate) fn objective(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The lines of `policy show`.
+/// Formats the lines of `policy show` about copies in other regions.
 pub(super) fn describe(policy: &PolicyView) -> String {
     let mut text = String::new();
     for named in &policy.regions {
@@ -112,7 +112,7 @@ pub(super) fn describe(policy: &PolicyView) -> String {
     text
 }
 
-/// Which objects a filter selects, in words.
+/// Describes the objects that a filter selects.
 pub(super) fn describe_filter(filter: &ObjectFilter) -> String {
     let mut words = vec![match filter.prefix.as_str() {
         "" => "all keys".to_owned(),

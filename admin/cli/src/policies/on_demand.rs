@@ -1,4 +1,4 @@
-//! A policy's rules for copies on demand, as they are written on the command line and shown.
+//! Parses and formats a policy's rules for copies on demand.
 
 use holdfast_admin_api::policies::DemandRuleView;
 use holdfast_admin_api::units::bytes;
@@ -7,7 +7,7 @@ use holdfast_types::Region;
 
 use crate::units;
 
-/// `region=west,reads=3,budget=500GiB`.
+/// Parses a rule such as `region=west,reads=3,budget=500GiB`.
 pub(super) fn rule(text: &str) -> Result<DemandRuleView, String> {
     const FORM: &str = "give region, reads and budget once each: region=west,reads=3,budget=500GiB";
     let parts: Vec<_> = text.split(',').map(|it| it.split_once('=')).collect();
@@ -25,7 +25,7 @@ pub(super) fn rule(text: &str) -> Result<DemandRuleView, String> {
     })
 }
 
-/// A number from 1 on, or `never`.
+/// Parses a number of reads: at least 1, or `never`.
 pub(crate) fn reads(text: &str) -> Result<u32, String> {
     match text.parse() {
         Err(_) if text == "never" => Ok(DemandRule::NEVER),
@@ -37,7 +37,7 @@ pub(crate) fn reads(text: &str) -> Result<u32, String> {
     }
 }
 
-/// Exact and sorted, so that two lists can be compared.
+/// Formats the rules with exact numbers and in sorted order, so that two lists can be compared.
 pub(crate) fn rules_text(rules: &[DemandRuleView]) -> String {
     let text = |rule: &DemandRuleView| {
         let (region, reads, budget) = (&rule.region, rule.reads, rule.budget_bytes);
@@ -48,7 +48,7 @@ pub(crate) fn rules_text(rules: &[DemandRuleView]) -> String {
     format!("[{}]", texts.join(", "))
 }
 
-/// A line of `policy show`.
+/// Formats a rule as a line of `policy show`.
 pub(super) fn describe(rule: &DemandRuleView) -> String {
     if rule.reads == DemandRule::NEVER {
         return format!(

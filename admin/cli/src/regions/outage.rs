@@ -1,4 +1,5 @@
-//! `holdfast admin region down`: for each bucket the operator chooses between availability and the promise.
+//! `holdfast admin region down`: for each bucket, the operator chooses whether writes continue
+//! without the region or stop to honour the commit mode.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, stdin};
@@ -33,7 +34,7 @@ pub struct DownArgs {
 }
 
 impl Admin {
-    /// What an outage of a region means.
+    /// Fetches the effects of an outage of `region`.
     pub(super) async fn outage(&self, region: &str) -> anyhow::Result<OutageView> {
         self.fetch(api::GetRegionOutage::new(region)).await
     }
@@ -57,7 +58,7 @@ impl Admin {
 }
 
 impl DownArgs {
-    /// What the flags have chosen.
+    /// Returns the choice for each bucket that the flags cover.
     fn choices(&self, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Outage>> {
         if let Some(both) = self.go_on.iter().find(|it| self.stop.contains(it)) {
             bail!("bucket {both} is given with both --continue and --stop");
@@ -77,7 +78,7 @@ impl DownArgs {
     }
 }
 
-/// Asks about each bucket whose own policy waits for the region.
+/// Prompts the operator for each bucket whose own policy makes writes wait for the region.
 fn ask(region: &str, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Outage>> {
     let mut choices = BTreeMap::new();
     for PromiseView { bucket, commit, .. } in &outage.buckets {
@@ -105,7 +106,7 @@ fn ask(region: &str, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Out
     Ok(choices)
 }
 
-/// How the other regions would take over, for `region plan`.
+/// Describes how the other regions would take over, for `region plan`.
 pub(super) fn describe_takeover(outage: &OutageView) -> String {
     const FAILOVER: &str =
         "writes and strong reads wait for its failover (with Patroni: its `ttl` and about 5 s)";
@@ -121,9 +122,10 @@ pub(super) fn describe_takeover(outage: &OutageView) -> String {
     )
 }
 
-/// What the writes of each bucket do while the region is down.
+/// Describes what happens to each bucket's writes while the region is down.
 fn describe(outage: &OutageView) -> String {
-    // Their own policy does not wait for the region. Only a request that names a storage class can.
+    // The policy of these buckets does not wait for the region. Only a request that names a storage
+    // class can.
     let is_by_class = |it: &PromiseView| it.commit.is_none() && it.writes == Outage::Stop;
     let mut table = headed(&["BUCKET", "COMMIT", "WRITES WHILE THE REGION IS DOWN"]);
     for promise in outage.buckets.iter().filter(|it| !is_by_class(it)) {

@@ -1,7 +1,8 @@
-//! `holdfast admin replication restore`: brings objects back after the loss of a region.
+//! `holdfast admin replication restore`: restores objects after the loss of a region.
 //!
-//! The server chooses each key's object. First come the keys of each bucket's `loss-TIME` snapshots, and then all other lost
-//! objects. Both go a page at a time, so the command can be interrupted and repeated.
+//! The server chooses the object to restore for each key. The keys of each bucket's `loss-TIME`
+//! snapshots come first, then all other lost objects. Both passes work a page at a time, so the
+//! command can be interrupted and repeated.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -19,7 +20,7 @@ use serde::Serialize;
 use crate::Admin;
 use crate::progress::{Position, Progress};
 
-/// Objects that are listed for people.
+/// Maximum number of objects in the text output.
 const OBJECTS_SHOWN: usize = 100;
 
 #[derive(Debug, Args)]
@@ -41,18 +42,19 @@ pub struct RestoreArgs {
     dry_run: bool,
 }
 
-/// The output of `--json`. That of a dry run says what the real run would do.
+/// The output of `--json`. For a dry run, it describes what the real run would do.
 #[derive(Debug, Default, Serialize)]
 struct Restored {
     restored: u64,
-    /// By bucket and key, the undeleted ones too.
+    /// The restored and undeleted objects, by bucket and key.
     objects: Vec<ReturnedObjectView>,
     failed: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     points: Vec<FromPoint>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     of_earlier_losses: Vec<LossPointView>,
-    /// The buckets and keys that a dry run has counted. It finds them again in later passes, and the real run does not.
+    /// The buckets and keys that a dry run has counted. Unlike a real run, a dry run finds them
+    /// again in later passes.
     #[serde(skip)]
     counted: BTreeSet<(String, String)>,
 }
@@ -64,7 +66,7 @@ struct FromPoint {
     restored: u64,
     undeleted: u64,
     left_deleted: u64,
-    /// With `--dry-run`.
+    /// Filled only with `--dry-run`.
     keys: Vec<String>,
 }
 
@@ -135,13 +137,15 @@ impl Admin {
             progress.set(all.position());
             next = page.next.map(|it| request.after(Some(it)));
         }
-        // A key that a snapshot's pass could not restore has failed again.
+        // A key that could not be restored from a snapshot fails again in this pass, so remove the
+        // duplicates.
         all.failed.sort();
         all.failed.dedup();
         Ok(())
     }
 
-    /// The list of lost objects names the survivor of each.
+    /// Previews the restore of the other lost objects. The list of lost objects names the surviving
+    /// fallback of each.
     async fn preview_others(
         &self,
         args: &RestoreArgs,

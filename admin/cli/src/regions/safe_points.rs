@@ -1,4 +1,4 @@
-//! Safe points in the reports about regions.
+//! Formats safe points for the reports about regions.
 
 use comfy_table::Cell;
 use holdfast_admin_api::regions::ReplicationView;
@@ -8,10 +8,10 @@ use holdfast_model::point::time_text;
 
 use crate::show::{headed, number};
 
-/// Rows of a table. `--json` has all.
+/// Maximum number of rows in a table. `--json` has all rows.
 const SHOWN: usize = 20;
 
-/// The last part of `replication status`.
+/// Formats the last part of `replication status`.
 pub(super) fn describe(view: &ReplicationView) -> String {
     let mut text = kept(&view.loss_points);
     if !view.safe_points.is_empty() {
@@ -23,7 +23,8 @@ pub(super) fn describe(view: &ReplicationView) -> String {
     text
 }
 
-/// The part of `region plan` on the buckets that would lose objects.
+/// Formats the part of `region plan` that lists the surviving safe points of the buckets that would
+/// lose objects.
 pub(super) fn surviving(points: &[SafePointView], now_ms: u64) -> String {
     let Some(first) = points
         .iter()
@@ -39,7 +40,7 @@ pub(super) fn surviving(points: &[SafePointView], now_ms: u64) -> String {
     )
 }
 
-/// One line for each point that a loss has named.
+/// Formats one line for each safe point that was kept as a snapshot when a region was lost.
 pub(super) fn kept(points: &[LossPointView]) -> String {
     let line = |it: &LossPointView| {
         format!(
@@ -62,7 +63,7 @@ fn except_lost(lost: u64) -> String {
     }
 }
 
-/// The point's time as `time` formats it, and what the point lacks.
+/// Formats a safe point's time with `time`, followed by the data that the point lacks.
 pub(crate) fn state(point: &SafePointView, time: impl FnOnce(u64) -> String) -> String {
     let mut text = match (point.as_of_ms, point.dropped_ms) {
         (Some(as_of_ms), _) => time(as_of_ms),
@@ -97,7 +98,7 @@ fn table(points: &[SafePointView], now_ms: u64) -> String {
             Cell::new(&point.bucket),
             Cell::new(&point.region),
             Cell::new(age),
-            // A bucket's points share their bytes.
+            // A bucket's safe points share their data, so its size is shown only once.
             number(if buckets.insert(&point.bucket) {
                 bytes(point.kept.bytes)
             } else {

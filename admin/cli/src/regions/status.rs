@@ -1,4 +1,4 @@
-//! `holdfast admin replication status`, for people.
+//! The text output of `holdfast admin replication status`.
 
 use std::collections::BTreeSet;
 
@@ -75,7 +75,8 @@ pub(super) fn describe(view: &ReplicationView) -> String {
     unreadable(view.unreadable.as_ref()) + &lines.join("\n") + "\n" + &safe_points::describe(view)
 }
 
-/// The first paragraph of a report about regions. Empty if no unreadable object was found.
+/// Formats the first paragraph of a report about regions. It is empty if no unreadable object was
+/// found.
 pub(super) fn unreadable(view: Option<&UnreadableView>) -> String {
     let headline = view.and_then(UnreadableView::headline);
     headline.map_or_else(String::new, |it| {

@@ -38,17 +38,17 @@ pub struct ChangesArgs {
     follow: bool,
 }
 
-/// How many keys differ in each way.
+/// Number of keys with each kind of difference.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Totals {
     pub(super) added: u64,
     pub(super) changed: u64,
     pub(super) removed: u64,
-    /// Changed keys that have `protections`.
+    /// Number of changed keys that have `protections`.
     pub(super) protected: u64,
 }
 
-/// What [`Admin::walk_diff`] prints of each key.
+/// Selects how [`Admin::walk_diff`] prints each key.
 #[derive(Clone, Copy)]
 pub(super) enum Listing {
     Nothing,
@@ -163,7 +163,7 @@ fn diff_line(entry: &DiffEntryView) -> String {
     key_line(change, size.unwrap_or(0), &entry.key)
 }
 
-/// The key comes last, because it may contain spaces.
+/// Formats the line for one key. The key comes last, because it may contain spaces.
 pub(super) fn key_line(what: &str, size: u64, key: &str) -> String {
     format!("{what:7}  {:>8}  {}\n", bytes(size), printable(key))
 }

@@ -70,7 +70,7 @@ pub enum ForkCommand {
 struct Job {
     start: ApiRequest<DoneView>,
     step: &'static str,
-    /// The objects that it has to process; 0 if unknown.
+    /// Number of objects to process, or 0 if unknown.
     total: u64,
     result: String,
 }
@@ -169,7 +169,7 @@ impl Admin {
     }
 }
 
-/// `films at v1`.
+/// Formats a fork's origin, such as `films at v1`.
 fn origin(fork: &ForkView) -> String {
     match &fork.base {
         Some(base) => format!("{base} at {}", fork.point),

@@ -58,7 +58,7 @@ impl SetArgs {
         settings.feed_seconds = OrOff::or_keep(self.feed, settings.feed_seconds);
         match (settings.window_seconds, self.lock_window) {
             (None, Some(_)) => bail!("there is no window to lock: give --window too"),
-            // The server refuses this while the lock lasts.
+            // The server refuses to remove the window while its lock lasts.
             (None, None) => settings.window_locked_until_ms = None,
             (Some(_), Some(seconds)) => {
                 let until_ms = now_ms().saturating_add(seconds.saturating_mul(1000));
@@ -91,7 +91,7 @@ impl Admin {
         }
     }
 
-    /// All pages, as one list.
+    /// Fetches all pages of histories as one list.
     pub(crate) async fn all_histories(&self) -> anyhow::Result<Vec<HistoryView>> {
         let list = |after| api::ListHistories::new().after(after).request();
         self.all_pages(list, |it| (it.histories, it.next)).await

@@ -75,7 +75,7 @@ impl Admin {
         }
     }
 
-    /// Sends a request that only reads, and repeats it during a restart or a failover.
+    /// Sends a read-only request, and retries it during a restart or a failover.
     pub(super) async fn poll<V: DeserializeOwned>(
         &self,
         request: impl Fn() -> ApiRequest<V>,
@@ -127,13 +127,14 @@ impl OrOff {
         }
     }
 
-    /// The new value of a setting, for a flag that may be absent.
+    /// Returns the flag's value, or `current` if the flag is absent.
     pub(super) fn or_keep(flag: Option<Self>, current: Option<u64>) -> Option<u64> {
         flag.map_or(current, |it| it.0)
     }
 }
 
-/// A duration with its unit. `--window 7` would keep seven seconds of history where seven days were meant.
+/// Parses a duration, which must have a unit. Otherwise `--window 7` would keep seven seconds of
+/// history where seven days were meant.
 pub(super) fn seconds(text: &str) -> Result<u64, String> {
     match text.trim().parse::<u64>() {
         Ok(number) => Err(format!("give a unit, such as {number}d or {number}s")),

@@ -39,7 +39,7 @@ pub struct CreateArgs {
     _signing: SigningRegion,
 }
 
-/// The region of `@REGION`.
+/// Parses `@REGION` and returns the region.
 fn safe_point(text: &str) -> Result<String, &'static str> {
     let region = text.strip_prefix('@').filter(|it| !it.is_empty());
     region
@@ -125,7 +125,7 @@ impl Admin {
         self.print_value(&all, |all| listing(bucket, all))
     }
 
-    /// All pages, as one list.
+    /// Fetches all pages of snapshots as one list.
     pub(crate) async fn all_snapshots(&self, bucket: &str) -> anyhow::Result<Vec<SnapshotView>> {
         let list = |after| api::ListSnapshots::new(bucket).after(after).request();
         self.all_pages(list, |it| (it.snapshots, it.next)).await
@@ -228,7 +228,7 @@ pub(super) fn describe(snapshot: &SnapshotView) -> String {
     fields(&lines)
 }
 
-/// `west complete, north pending`.
+/// Formats the state of a snapshot's copies, such as `west complete, north pending`.
 fn regions(snapshot: &SnapshotView) -> String {
     let state = |copy: &SnapshotCopyView| match copy.complete_ms {
         Some(_) => format!("{} complete", copy.region),
@@ -247,7 +247,7 @@ fn listing(bucket: &str, all: &SnapshotsView) -> String {
     }
 }
 
-/// The first column is what commands take as a point.
+/// Formats the automatic snapshots. The first column is the name that commands accept as a point.
 fn automatic_table(view: &AutomaticSnapshotsView) -> Option<String> {
     let mut table = headed(&["AUTOMATIC", "KIND", "AS OF"]);
     if let Some(from_ms) = view.window_from_ms {

@@ -72,7 +72,7 @@ impl Admin {
             None => self.fetch(api::GetRestore::new(bucket)).await?,
             Some(point) if !args.yes => return self.preview_restore(&args, &point).await,
             Some(point) => {
-                // The warning must not keep a restore from starting.
+                // A failure to compute the warning must not prevent the restore.
                 match self.planned_changes(&args, &point).await {
                     Ok(totals) => eprint!("{}", protection_warning(&totals, args.old_access)),
                     Err(error) => eprintln!(
@@ -104,7 +104,7 @@ impl Admin {
         }
     }
 
-    /// `None` if the command is about an existing restore.
+    /// Returns the point to restore, or `None` if the command refers to an existing restore.
     async fn point_of(&self, args: &RestoreArgs) -> anyhow::Result<Option<String>> {
         let Some(region) = &args.newest_in else {
             return Ok(args.point.clone());
@@ -178,7 +178,8 @@ impl Admin {
     }
 }
 
-/// Empty if no object was restricted since.
+/// Formats a warning about objects whose tags, encryption or ACL changed since the point. It is
+/// empty if there are none.
 fn protection_warning(totals: &Totals, old_access: bool) -> String {
     let objects = count(totals.protected, "object");
     let effect = match old_access {
@@ -192,7 +193,8 @@ fn protection_warning(totals: &Totals, old_access: bool) -> String {
     format!("warning: the tags, encryption or ACL of {objects} changed since. {effect}\n")
 }
 
-/// The diff goes from the point to the present, and a restore reverses it.
+/// Formats the action that a restore takes for one key. The diff goes from the point to the
+/// present, and a restore reverses it.
 fn planned_line(entry: &DiffEntryView) -> String {
     let action = match entry.change {
         Difference::Added => "delete",
@@ -258,7 +260,7 @@ fn describe(restore: &RestoreView) -> String {
     )
 }
 
-/// `25 %, about 3 min left`.
+/// Formats the progress, such as `25 %, about 3 min left`.
 fn position(restore: &RestoreView, now_ms: u64) -> String {
     let Some(total) = restore.changes_total else {
         return "counting changes".to_owned();

@@ -1,4 +1,5 @@
-//! The settings of a bucket's history in words, and the history that a change of them destroys.
+//! Describes a bucket's history settings, and the history that a change of the settings would
+//! destroy.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
@@ -8,7 +9,7 @@ use holdfast_admin_api::units::count;
 
 pub(crate) use super::text::exact;
 
-/// `every 1h, keep 48, lock 1d, copy to west`.
+/// Formats a schedule, such as `every 1h, keep 48, lock 1d, copy to west`.
 pub(crate) fn schedule(schedule: &ScheduleView) -> String {
     let mut text = format!(
         "every {}, keep {}",
@@ -24,7 +25,8 @@ pub(crate) fn schedule(schedule: &ScheduleView) -> String {
     text
 }
 
-/// The request that sets `new`, unless another client has changed the settings since `old` was read.
+/// Builds the request that sets `new`, unless another client has changed the settings since `old`
+/// was read.
 pub(crate) fn replace(
     bucket: &str,
     old: &HistorySettingsView,
@@ -36,7 +38,7 @@ pub(crate) fn replace(
         .with(new)
 }
 
-/// The schedule with this interval.
+/// Returns the schedule with this interval.
 pub(crate) fn find(settings: &HistorySettingsView, every_seconds: u64) -> Option<&ScheduleView> {
     settings
         .schedules
@@ -44,10 +46,11 @@ pub(crate) fn find(settings: &HistorySettingsView, every_seconds: u64) -> Option
         .find(|it| it.every_seconds == every_seconds)
 }
 
-/// The history that going from `old` to `new` destroys, one clause for each setting.
+/// Describes the history that a change from `old` to `new` destroys, with one clause for each
+/// setting.
 ///
-/// `snapshots` are the bucket's. They matter for a new schedule, which adopts the snapshots that a removed schedule
-/// with its interval has left.
+/// `snapshots` are the bucket's snapshots. They matter because a new schedule adopts the snapshots
+/// left by a removed schedule with the same interval.
 pub(crate) fn losses(
     old: &HistorySettingsView,
     new: &HistorySettingsView,

@@ -1,4 +1,4 @@
-//! Output that the commands about history share.
+//! Formatting that the history commands share.
 
 use std::fmt::Write as _;
 
@@ -7,8 +7,9 @@ use holdfast_admin_api::units::{bytes, count};
 use holdfast_model::audit::is_unprintable;
 use serde::Serialize;
 
-/// A key for a terminal. Any S3 client can choose a key, so control characters, line separators and changes of the
-/// writing direction are escaped. So is the backslash, which keeps the result unambiguous.
+/// Escapes an object key for a terminal. Any S3 client can choose a key, so control characters,
+/// line separators and changes of the writing direction are escaped. The backslash is escaped too,
+/// which keeps the result unambiguous.
 pub(crate) fn printable(key: &str) -> String {
     let mut text = String::with_capacity(key.len());
     for c in key.chars() {
@@ -21,7 +22,7 @@ pub(crate) fn printable(key: &str) -> String {
     text
 }
 
-/// `word` as one argument of a shell command.
+/// Quotes `word` as one argument of a shell command.
 pub(crate) fn shell_quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -41,7 +42,7 @@ pub(crate) fn shell_quoted(word: &str) -> String {
     text + "'"
 }
 
-/// A duration as flags take it, without rounding: `7d`, `36h`.
+/// Formats a duration without rounding, in the syntax of the flags: `7d`, `36h`.
 pub(crate) fn exact(seconds: u64) -> String {
     let mut units = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter();
     let unit = units.find(|(factor, _)| seconds > 0 && seconds.is_multiple_of(*factor));
@@ -49,7 +50,7 @@ pub(crate) fn exact(seconds: u64) -> String {
     format!("{}{unit}", seconds / factor)
 }
 
-/// `2026-12-26T09:15:00Z`, which commands accept as a point.
+/// Formats a time as `2026-12-26T09:15:00Z`, which commands accept as a point.
 pub(super) fn time(ms: u64) -> String {
     let at = time::OffsetDateTime::from_unix_timestamp((ms / 1000).cast_signed()).ok();
     let text = at.and_then(|at| {
@@ -59,13 +60,13 @@ pub(super) fn time(ms: u64) -> String {
     text.unwrap_or_else(|| crate::dates::minute(ms))
 }
 
-/// `1.50 GiB in 3 versions`.
+/// Formats a count of versions, such as `1.50 GiB in 3 versions`.
 pub(super) fn versions(versions: CountView) -> String {
     let (size, number) = (bytes(versions.bytes), count(versions.count, "version"));
     format!("{size} in {number}")
 }
 
-/// One line for each label and its value.
+/// Formats one line for each label and its value.
 pub(super) fn fields(fields: &[(&str, String)]) -> String {
     let width = fields.iter().map(|it| it.0.len()).max().unwrap_or(0);
     let line = |(label, value): &(&str, String)| format!("{label:width$}  {value}\n");
@@ -94,7 +95,8 @@ impl JsonPages {
         Ok(text)
     }
 
-    /// `rest` is an object with the other fields, at least one.
+    /// Closes the array and appends the fields of `rest`, which must be an object with at least one
+    /// field.
     pub(super) fn end(self, rest: &serde_json::Value) -> String {
         let rest = rest.to_string();
         format!("{}],{}\n", self.opening.unwrap_or_default(), &rest[1..])

@@ -25,7 +25,8 @@ pub(super) fn status(view: &StatusView) -> String {
     parts.join("\n")
 }
 
-/// The verdict in one line, then each cause with its next step and the rest of its group.
+/// Formats the verdict in one line, then each cause with its next step and the findings grouped
+/// under it.
 pub(super) fn findings(verdict: Verdict, findings: &[Finding]) -> String {
     let groups = || findings.chunk_by(|_, next| next.grouped_under.is_some());
     let problems = groups().filter(|it| it[0].severity != Severity::Info);
@@ -38,7 +39,7 @@ pub(super) fn findings(verdict: Verdict, findings: &[Finding]) -> String {
     head + &String::from_iter(groups().map(group))
 }
 
-/// `findings` is not empty.
+/// Formats a cause and the findings grouped under it. `findings` must not be empty.
 fn group(findings: &[Finding]) -> String {
     let (cause, others) = (&findings[0], &findings[1..]);
     let severity = others
@@ -58,7 +59,8 @@ fn group(findings: &[Finding]) -> String {
     text
 }
 
-/// Whether commits wait or fail. Readiness notices that a few seconds later. No heartbeat is recorded meanwhile.
+/// Returns whether metadata commits block or fail. Readiness shows that only a few seconds later.
+/// No heartbeats are recorded meanwhile.
 fn is_metadata_stalled(view: &StatusView) -> bool {
     let mut codes = view.findings.iter().map(|finding| finding.code);
     codes.any(|code| matches!(code, Code::NoDatabaseStandby | Code::MetadataReadOnly))
@@ -310,7 +312,8 @@ fn text(table: &Table) -> String {
     format!("{}\n", table.trim_fmt())
 }
 
-/// The text of a field, with a word in front if its number is not exact, and with its age if that is noticeable.
+/// Prefixes a field's text with "about" or "at least" if its number is inexact, and appends its age
+/// if that is 5 s or more.
 fn qualified(view: &StatusView, field: &str, text: &str) -> String {
     let text = match view.sample_ages_seconds.get(field) {
         Some(&seconds @ 5..) => format!("{text}, as of {} ago", duration(seconds)),
@@ -345,7 +348,7 @@ fn blobs_and_bytes(blobs: CountView) -> String {
     format!("{}, {}", count(blobs.count, "blob"), bytes(blobs.bytes))
 }
 
-/// How much more can be stored, as clients count it.
+/// Formats the usable free space, in object bytes.
 fn usable(room: &RoomView) -> String {
     let without = room.bytes_without_a_node;
     let without = without.map(|left| match left {

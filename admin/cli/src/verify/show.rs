@@ -1,4 +1,4 @@
-//! A verification in words.
+//! Formats the progress and the report of a verification.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use holdfast_model::verification::{Finding, Findings, Invariant, Phase, Report};
 
 use crate::progress::Position;
 
-/// The progress of a verification, with its findings so far.
+/// Returns the progress of a verification, with its findings so far.
 pub fn position(
     phase: &str,
     (done, total, is_total_estimated): (u64, u64, bool),
@@ -23,7 +23,7 @@ pub fn position(
     position
 }
 
-/// The whole report.
+/// Formats the full report.
 pub(super) fn report(report: &Report) -> String {
     let looked = &report.looked;
     let mut text = format!(

@@ -1,6 +1,8 @@
-//! Adopts drives of this store that restored metadata does not know, because they were added after its backup.
+//! Adopts drives of this store that restored metadata does not know, because they were added after
+//! its backup.
 //!
-//! Repair and drains have moved fragments there. Once the drives are recorded, the inventory puts those into their placements.
+//! Repair and drains have moved fragments to such drives. Once the drives are recorded, the
+//! inventory adds those fragments to their placements.
 
 use std::collections::HashSet;
 
@@ -15,7 +17,8 @@ use super::{DriveSet, failed};
 use crate::orders::NotDone;
 
 impl DriveSet {
-    /// Records adopted `drives`. One that has the folder of an `offline` drive has replaced it, and gets its class.
+    /// Records adopted `drives`. A drive that has the folder of an `offline` drive has replaced
+    /// that drive, and gets its class.
     ///
     /// # Errors
     /// The metadata could not be changed. The call can be repeated.
@@ -66,7 +69,7 @@ impl DriveSet {
         read_members(metadata, store).await
     }
 
-    /// Whether the metadata was ever restored or moved, or has just been rolled back.
+    /// Returns whether the metadata was ever restored or moved, or has just been rolled back.
     pub(super) async fn has_gone_back(&self) -> Result<bool, NotDone> {
         let is_pending = self.metadata.reconcile_pending().await.map_err(failed)?;
         Ok(is_pending.is_some() || self.metadata.epoch().await.map_err(failed)? > 1)
