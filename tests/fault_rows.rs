@@ -1,5 +1,5 @@
-//! The fault matrix (`docs/internals/faults.md`) is true: each row names tests, and each test that it names
-//! is there.
+//! Checks the fault matrix (`docs/internals/faults.md`): each row must name tests, and each named
+//! test must exist.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -16,7 +16,7 @@ const ROWS: [&str; 54] = [
     "F42", "F43", "F44", "F45", "F46", "F47", "F48", "F49", "F50", "F51", "F52", "F53", "F54",
 ];
 
-/// Each row by its name, with what it says of its tests.
+/// Returns each row's name and its cell of tests.
 fn rows() -> Vec<(String, String)> {
     let text = fs::read_to_string(root().join("docs/internals/faults.md")).unwrap();
     text.lines()
@@ -30,7 +30,7 @@ fn rows() -> Vec<(String, String)> {
         .collect()
 }
 
-/// What stands between backticks.
+/// Returns the code spans of `text`.
 fn quoted(text: &str) -> Vec<String> {
     text.split('`')
         .skip(1)
@@ -54,7 +54,7 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The text of a story's module, whether it is a file or a folder; a module in it, too.
+/// Returns the source of a story's module or submodule, whether it is a file or a folder.
 fn story(modules: &[&str]) -> Option<String> {
     let stories = root().join("tests/e2e/stories");
     let inner = modules.iter().fold(stories, |path, name| path.join(name));
@@ -68,7 +68,7 @@ fn story(modules: &[&str]) -> Option<String> {
     (!files.is_empty()).then(|| texts.collect())
 }
 
-/// Whether a text has a test of this name, or of one that begins so where it ends with `…`.
+/// Returns whether `text` defines a test with this name. A name that ends with `…` is a prefix.
 fn has_test(text: &str, name: &str) -> bool {
     let wanted = match name.strip_suffix('…') {
         Some(begin) => begin.to_owned(),
@@ -79,14 +79,14 @@ fn has_test(text: &str, name: &str) -> bool {
         .any(|it| text.contains(&format!("{it} {wanted}")))
 }
 
-/// What is wrong with a row, with all of the project's tests at hand.
+/// Returns the problems with a row's cell of tests. `everything` is the source of all tests.
 fn wrong(tests: &str, everything: &str) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut named = 0;
     for name in quoted(tests) {
         let is_there = if let Some(path) = name.strip_prefix("stories::") {
             let words: Vec<&str> = path.split("::").collect();
-            // The last word is a test, or all of them are a module.
+            // Either the last segment is a test, or the whole path is a module.
             let (last, modules) = words.split_last().unwrap();
             let in_module = story(modules).filter(|_| !modules.is_empty());
             in_module.is_some_and(|text| has_test(&text, last)) || story(&words).is_some()
@@ -95,7 +95,7 @@ fn wrong(tests: &str, everything: &str) -> Vec<String> {
         } else if name.contains('_') {
             has_test(everything, &name)
         } else {
-            // A command, an option, the name of a mutant.
+            // A command, an option or a mutant's name, but not a test.
             continue;
         };
         named += 1;

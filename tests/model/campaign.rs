@@ -17,13 +17,13 @@ struct Totals {
     failures: Vec<String>,
 }
 
-/// These seeds, unless the environment names others.
+/// Returns this range of seeds, unless environment variables override it.
 pub(crate) fn seeds(first: u64, count: u64) -> Range<u64> {
     let first = setting("FIRST_SEED").unwrap_or(first);
     first..first + setting("SEEDS").unwrap_or(count)
 }
 
-/// Runs all plans, each on a store of its own, and then fails if one has failed.
+/// Runs all plans, each on its own store, and then fails if any failed.
 pub(crate) fn check(plans: impl IntoIterator<Item = Plan, IntoIter: Send>) -> Coverage {
     let (plans, totals) = (Mutex::new(plans.into_iter()), Mutex::default());
     let next = || plans.lock().unwrap().next();

@@ -1,4 +1,4 @@
-//! Verification, and the end of every run: deleting everything must free everything.
+//! Verification, and the cleanup that ends every run: deleting all objects must free all space.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -132,11 +132,12 @@ impl Run {
         self.delete_other_bucket(bucket);
     }
 
-    /// The bucket stays if COMPLIANCE retention keeps a version.
+    /// Deletes a bucket that is not in the reference. It stays if COMPLIANCE retention protects a
+    /// version.
     pub(crate) fn delete_other_bucket(&mut self, bucket: &str) {
         self.other_buckets.insert(bucket.to_owned());
         if self.purge(bucket, "") {
-            // It is refused until the worker has pruned the history.
+            // The delete is refused until the worker has pruned the history.
             self.poll(|run| {
                 let response = run.call(&on_bucket("DELETE", bucket));
                 (response.status == 204)
@@ -165,7 +166,8 @@ impl Run {
         versions.is_empty()
     }
 
-    /// Lifts a legal hold and waits for a short retention. Returns false if COMPLIANCE retention outlasts the run.
+    /// Deletes a version, lifting its legal hold and waiting out a short retention. Returns false
+    /// if COMPLIANCE retention outlasts the run.
     pub(crate) fn purge_version(&mut self, bucket: &str, key: &str, id: &str) -> bool {
         let call = |method| Call::object(method, bucket, key).query("versionId", id);
         let delete = with_bypass(call("DELETE"), true);

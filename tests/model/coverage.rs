@@ -65,7 +65,7 @@ impl Run {
     }
 }
 
-/// AWS's name of a request.
+/// Returns the AWS name of a request's operation.
 pub(crate) fn operation(call: &Call) -> &'static str {
     let path = match call.path[1..].split_once('/') {
         _ if call.path == "/" => "/",

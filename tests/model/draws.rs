@@ -9,7 +9,8 @@ use crate::support::client::{Call, Payload};
 use crate::support::digest::{ALGORITHMS, checksum, checksum_header, md5_base64};
 use crate::support::random::Random;
 
-/// Few keys, so that they are overwritten often; with all that makes keys hard.
+/// Few keys, so that they are overwritten often. They include the awkward characters and edge
+/// cases.
 pub(crate) const KEYS: [&str; 30] = [
     "a",
     "a/b",
@@ -43,7 +44,8 @@ pub(crate) const KEYS: [&str; 30] = [
     "zz",
 ];
 
-/// The name with the highest hash. It stays the same if a shrunk run lacks other names.
+/// Picks the name with the highest salted hash, so that the choice is stable when shrinking removes
+/// other names.
 pub(crate) fn pick_name<'a>(
     random: &mut Random,
     names: impl IntoIterator<Item = &'a String>,
@@ -88,19 +90,20 @@ impl Run {
         snapshot.filter(|_| is_past).unwrap_or(bucket)
     }
 
-    /// A key, more often than not one that has been written.
+    /// Returns a random key, usually one that has been written.
     pub(crate) fn some_key(&mut self, bucket: &str) -> String {
         let (any, is_known) = (*self.random.pick(&KEYS), self.random.percent(60));
         let known = pick_name(&mut self.random, self.buckets[bucket].keys.keys());
         known.filter(|_| is_known).unwrap_or_else(|| any.to_owned())
     }
 
-    /// A long run has no more large bodies than a short one, because they would take most of its time.
+    /// Decides whether a body may be large. A long run gets no more large bodies than a short one,
+    /// because they would take most of its time.
     pub(crate) fn affords_large_body(&mut self) -> bool {
         self.random.below(self.plan.steps) < 200
     }
 
-    /// Bytes of a size around which something changes: inline, copies, stripes.
+    /// Returns a random body with a size near a storage threshold: inline, copies or stripes.
     pub(crate) fn some_body(&mut self) -> Arc<Vec<u8>> {
         let is_large = self.affords_large_body();
         let len = match self.random.below(20) {
@@ -117,7 +120,7 @@ impl Run {
         Arc::new(self.random.bytes(len as usize))
     }
 
-    /// Headers that an object is to keep.
+    /// Returns random headers to store with an object.
     pub(crate) fn some_headers(&mut self) -> BTreeMap<String, String> {
         let mut headers = BTreeMap::new();
         let all = [

@@ -1,9 +1,9 @@
-//! Drive faults in the middle of a run. Two drives, the victims, vanish and come back stale, rot,
-//! are wiped and replaced by command, change places, fill up and become read-only, and the process
-//! is killed; more than two would be more than the layout promises to survive. In the end all of it is
-//! mended, and redundancy must become full again.
+//! Injects drive faults during a run. Two drives, the victims, vanish and return stale, get
+//! corrupted, are wiped and replaced, swap places, fill up and become read-only. The process is
+//! killed too. The layout is only guaranteed to survive two failed drives. At the end all faults
+//! are cleared, and full redundancy must return.
 //!
-//! A fault is not done before the server knows how the one before it ended.
+//! Each fault waits until the server has noticed the outcome of the previous one.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 
 const DEADLINE: Duration = Duration::from_secs(120);
-/// How a victim is.
+/// The condition of a victim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Health {
     Good,
@@ -28,29 +28,29 @@ enum Health {
     ReadOnly,
 }
 
-/// A drive that faults happen to.
+/// A drive into which faults are injected.
 #[derive(Debug)]
 struct Victim {
     drive: usize,
     health: Health,
-    /// It is a file system of its own, which can be filled and made read-only, but not moved.
+    /// Whether it is a separate file system, which can be filled and made read-only but not moved.
     is_mount: bool,
     folder: PathBuf,
 }
 
-/// The victims and how they are.
+/// The victims and their condition.
 #[derive(Debug)]
 pub(crate) struct Faults {
     drives: usize,
     victims: [Victim; 2],
-    /// Damaged bytes may not have been found yet, so a write may lose a drive to them at any time.
+    /// Whether corruption may still be undetected, so that a write may lose a drive at any time.
     damaged: bool,
-    /// How many there were.
+    /// Number of faults injected so far.
     done: u64,
 }
 
 impl Faults {
-    /// Draws the victims. To be called before the server's first start.
+    /// Chooses the victims. Call it before the server's first start.
     pub(crate) fn prepare(server: &Server, drives: usize, random: &mut Random) -> Self {
         let first = random.below(drives as u64) as usize;
         let second = (first + 1 + random.below(drives as u64 - 1) as usize) % drives;
@@ -72,7 +72,7 @@ impl Faults {
         }
     }
 
-    /// Whether anything is wrong, so that a write may be refused.
+    /// Returns whether any fault is active, in which case a write may be refused.
     pub(crate) fn any(&self) -> bool {
         let mut victims = self.victims.iter();
         self.damaged || victims.any(|victim| victim.health != Health::Good)
@@ -84,7 +84,7 @@ impl Faults {
             .any(|it| it.folder.file_name() == folder.file_name())
     }
 
-    /// Does something to a victim.
+    /// Injects or clears a random fault on a victim.
     pub(crate) fn change(&mut self, run: &mut Run) {
         let which = run.random.below(2) as usize;
         let choice = run.random.below(12);
@@ -113,7 +113,7 @@ impl Faults {
             }
             (Health::Good, 3) => {
                 run.note(format!("drive {drive} becomes read-only"));
-                // Files that are open for writing would refuse it.
+                // Files that are open for writing would block the read-only remount.
                 run.server.kill();
                 remount(&folder, "ro");
                 run.server.restart_degraded();
@@ -149,7 +149,7 @@ impl Faults {
         }
     }
 
-    /// The victims change places, if both are well and can.
+    /// Swaps the victims' folders, if both are healthy and movable.
     fn swap(&mut self, run: &mut Run) {
         let [one, other] = &self.victims;
         let may = |victim: &Victim| victim.health == Health::Good && !victim.is_mount;
@@ -172,7 +172,7 @@ impl Faults {
         self.await_known(run);
     }
 
-    /// Ends what is wrong with a victim, as far as an operator does it.
+    /// Clears a victim's fault as an operator would.
     fn mend(&mut self, run: &mut Run, which: usize) {
         let victim = &mut self.victims[which];
         let folder = &victim.folder;
@@ -191,7 +191,7 @@ impl Faults {
         self.await_known(run);
     }
 
-    /// Waits until the server knows which drives are there.
+    /// Waits until the server sees all healthy drives as online.
     fn await_known(&self, run: &mut Run) {
         let ill = self.victims.iter().filter(|v| v.health != Health::Good);
         let well = self.drives - ill.count();
@@ -202,7 +202,7 @@ impl Faults {
             drives.iter().filter(|d| d["state"] == "online").count() >= well
         });
         if !self.any() {
-            // Nothing excuses a refusal now.
+            // With no fault left, writes must succeed.
             let what = "writes are taken again";
             run.server.wait_until(what, DEADLINE, |server| {
                 let ready = server.admin_get("/readyz?writes");
@@ -211,7 +211,7 @@ impl Faults {
         }
     }
 
-    /// Mends everything, after which the workers must bring redundancy back.
+    /// Clears all faults and waits until the workers have restored full redundancy.
     pub(crate) fn heal(&mut self, run: &mut Run) {
         for which in 0..self.victims.len() {
             self.mend(run, which);
@@ -246,14 +246,15 @@ fn id_at(server: &Server, folder: &Path) -> Option<String> {
     Some(found?["id"].as_str()?.to_owned())
 }
 
-/// Where a drive's folder is while it is away: not among the drives, where a start would find it.
+/// Returns the path of a removed drive's folder. It is outside the drives folder, where a start
+/// would find it.
 fn away(folder: &Path) -> PathBuf {
     let drive = folder.file_name().expect("a drive's folder has a name");
     let test = folder.ancestors().nth(3).expect("it is in a data folder");
     test.join("away").join(drive)
 }
 
-/// Puts a folder back; what a server may have made in its place meanwhile must be empty.
+/// Moves a drive's folder back. Any folder that the server created in its place must be empty.
 fn restore(folder: &Path) {
     if folder.exists() {
         fs::remove_dir(folder).expect("nobody writes where a drive is missing");

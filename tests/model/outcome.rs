@@ -1,15 +1,15 @@
-//! What may be answered: by what holds while a request is under way, and by all that is wrong with
-//! it. The clock is everybody's, so what time decides can be unclear, and then either answer is
-//! right.
+//! The set of acceptable responses to a request, derived from every error condition that applies to
+//! it. A time-dependent condition may change while the request is in flight, and then either
+//! response is acceptable.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::support::http::Response;
 
-/// A status and S3's code.
+/// An HTTP status and an S3 error code.
 pub(crate) type Refusal = (u16, &'static str);
 
-/// From when a request was sent until its answer was there, in milliseconds since 1970.
+/// The interval from sending a request to receiving its response, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Span {
     pub(crate) sent_ms: u64,
@@ -22,17 +22,17 @@ pub(crate) fn now_ms() -> u64 {
     since.expect("it is after 1970").as_millis() as u64
 }
 
-/// Whether something holds when the server looks.
+/// Whether a condition holds when the server evaluates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Is {
     Yes,
     No,
-    /// It depends on when that is.
+    /// It depends on the exact time.
     Unclear,
 }
 
 impl Is {
-    /// The contrary.
+    /// Returns the negation.
     pub(crate) const fn not(self) -> Self {
         match self {
             Self::Yes => Self::No,
@@ -42,8 +42,7 @@ impl Is {
     }
 }
 
-/// All that is wrong with a request. Where several things are wrong at once, any one of their
-/// answers will do.
+/// All errors that apply to a request. If several apply, the server may return any one of them.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     certain: Vec<Refusal>,
@@ -51,19 +50,19 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    /// This is wrong.
+    /// Adds an error that certainly applies.
     pub(crate) fn add(&mut self, refusal: Refusal) {
         self.certain.push(refusal);
     }
 
-    /// This is wrong if `wrong`.
+    /// Adds an error if `wrong` is true.
     pub(crate) fn add_if(&mut self, wrong: bool, refusal: Refusal) {
         if wrong {
             self.add(refusal);
         }
     }
 
-    /// This is wrong if `is`.
+    /// Adds an error as certain or possible, according to `is`.
     pub(crate) fn add_as(&mut self, is: Is, refusal: Refusal) {
         match is {
             Is::Yes => self.add(refusal),
@@ -72,19 +71,19 @@ impl Refusals {
         }
     }
 
-    /// All of this is wrong, too.
+    /// Adds all errors of `others`.
     pub(crate) fn add_all(&mut self, others: Self) {
         self.certain.extend(others.certain);
         self.possible.extend(others.possible);
     }
 
-    /// Another answer to what is wrong already.
+    /// Adds an alternative response for an error that already applies.
     pub(crate) fn or(&mut self, refusal: Refusal) {
         self.possible.push(refusal);
     }
 
-    /// Whether the request was done; fails the test if it should not have been, or was refused in
-    /// other words.
+    /// Returns whether the request succeeded. Fails the test if it should have failed, or failed
+    /// with an unexpected error.
     #[track_caller]
     pub(crate) fn done(&self, answer: &Response) -> bool {
         if (200..300).contains(&answer.status) {

@@ -78,7 +78,7 @@ pub(crate) struct Plan {
     pub(crate) features: BTreeSet<Feature>,
     /// The numbers of the steps to take, if not all.
     pub(crate) only: Option<Vec<u64>>,
-    /// A zone that is gone from a cluster before the first step.
+    /// A zone that is taken offline before the first step.
     pub(crate) lost_zone: Option<&'static str>,
     /// Whether further steps follow until each S3 operation was sent.
     pub(crate) sends_every_operation: bool,

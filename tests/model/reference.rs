@@ -1,5 +1,6 @@
-//! The reference: what S3 would hold, in maps in memory. Simple enough to be read as the
-//! specification; what the server must make up (version ids, upload ids) is taken from its answers.
+//! The reference model: the state that S3 would hold, as in-memory maps. It is simple enough to
+//! read as the specification. Values that the server generates (version ids, upload ids) are taken
+//! from its responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,19 +37,19 @@ pub(crate) struct Version {
     pub(crate) is_marker: bool,
     pub(crate) body: Arc<Vec<u8>>,
     pub(crate) etag: String,
-    /// Sizes of its parts by number, if it was made of parts.
+    /// The part sizes by part number, for a multipart object.
     pub(crate) parts: Option<BTreeMap<u32, u64>>,
-    /// Headers that come back as they were given.
+    /// The stored headers, which reads must return unchanged.
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) checksum: Option<Checksum>,
     pub(crate) tags: BTreeMap<String, String>,
-    /// The customer's key that it needs, by its number.
+    /// The index of the SSE-C key that it needs.
     pub(crate) customer_key: Option<usize>,
     pub(crate) lock: Lock,
-    /// The request that wrote it.
+    /// The time span of the request that wrote it.
     pub(crate) written: Span,
     pub(crate) is_imported: bool,
-    /// As first seen; it must not change.
+    /// The Last-Modified value when first seen. It must not change.
     pub(crate) last_modified: Option<String>,
 }
 
@@ -81,12 +82,12 @@ pub(crate) struct Part {
     pub(crate) checksum: Option<String>,
 }
 
-/// What became of an upload.
+/// The state of a multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum UploadState {
     Open,
     Aborted,
-    /// With the parts it was completed with and the ETag that was answered.
+    /// Completed with these parts and this resulting ETag.
     Completed(Vec<(u32, String)>, String),
 }
 
@@ -94,12 +95,12 @@ pub(crate) enum UploadState {
 #[derive(Debug, Clone)]
 pub(crate) struct Upload {
     pub(crate) key: String,
-    /// When it was begun.
+    /// The time span of the request that created it.
     pub(crate) begun: Span,
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) customer_key: Option<usize>,
-    /// What its object is to be locked with.
+    /// The lock that the completed object will have.
     pub(crate) lock: Lock,
     /// The checksum algorithm that all parts carry.
     pub(crate) algorithm: Option<String>,
@@ -107,7 +108,7 @@ pub(crate) struct Upload {
     pub(crate) state: UploadState,
 }
 
-/// A bucket's object lock, which is on.
+/// The settings of a bucket that has object lock enabled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ObjectLock {
     pub(crate) default: Option<DefaultRetention>,
@@ -145,12 +146,12 @@ pub(crate) struct Bucket {
     pub(crate) versioning: Versioning,
     pub(crate) object_lock: Option<ObjectLock>,
     pub(crate) quota: Quota,
-    /// Its configurations that were put, by their words; `None`: deleted.
+    /// The configurations that were put, by sub-resource. `None` means deleted.
     pub(crate) configurations: BTreeMap<&'static str, Option<&'static str>>,
-    /// The versions of each key, oldest first, never none.
+    /// The versions of each key, oldest first. The lists are never empty.
     pub(crate) keys: BTreeMap<String, Vec<Version>>,
     pub(crate) uploads: BTreeMap<String, Upload>,
-    /// Keys of which something was ever deleted.
+    /// The keys that have ever had a delete.
     pub(crate) deleted: BTreeSet<String>,
     /// Keys that a link may report: a version had SSE-C, was deleted while current, or got a weaker retention.
     pub(crate) may_differ: BTreeSet<String>,
@@ -160,7 +161,7 @@ pub(crate) struct Bucket {
     pub(crate) group: Option<Group>,
     pub(crate) import: Option<Import>,
     pub(crate) link: Option<Link>,
-    /// Clients leave it alone, because its lifecycle rules run.
+    /// Whether clients must avoid the bucket because its lifecycle rules are running.
     pub(crate) is_busy: bool,
     /// The features that were used on it.
     pub(crate) features: BTreeSet<Feature>,
@@ -206,17 +207,18 @@ impl Bucket {
         document.flatten().unwrap_or_default()
     }
 
-    /// Whether it encrypts what asks for nothing.
+    /// Returns whether the bucket has default encryption.
     pub(crate) fn encrypts(&self) -> bool {
         self.encryption().contains("SSEAlgorithm")
     }
 
-    /// Whether nobody may write with a key of his own.
+    /// Returns whether the bucket blocks writes with SSE-C.
     pub(crate) fn refuses_customer_keys(&self) -> bool {
         self.encryption().contains("SSE-C")
     }
 
-    /// What counts against the quota: versions that are no markers, and the parts of open uploads.
+    /// Returns the usage that counts against the quota: versions other than delete markers, and the
+    /// parts of open uploads.
     pub(crate) fn stored(&self) -> Amount {
         let versions = self.keys.values().flatten();
         let open = self.uploads.values();
@@ -244,7 +246,7 @@ impl Bucket {
         open
     }
 
-    /// Whether an object of `key` is too much that brings so many new bytes.
+    /// Returns whether writing `bytes` to `key` would exceed the quota.
     pub(crate) fn is_full_for(&self, key: &str, bytes: u64) -> bool {
         let replaced = Amount::of(match self.versioning {
             Versioning::Enabled => None,
@@ -253,7 +255,8 @@ impl Bucket {
         self.exceeds(replaced, Amount { objects: 1, bytes })
     }
 
-    /// Whether so many bytes in place of so many are too much for a part.
+    /// Returns whether a part of `bytes` that replaces one of `replaced` bytes would exceed the
+    /// quota.
     pub(crate) fn is_full_for_part(&self, replaced: u64, bytes: u64) -> bool {
         let amount = |bytes| Amount { objects: 0, bytes };
         self.exceeds(amount(replaced), amount(bytes))
@@ -290,7 +293,7 @@ impl Bucket {
             .and_then(|versions| versions.iter().find(|version| version.id == id))
     }
 
-    /// The same, to change it.
+    /// The version `id` of `key`, mutably.
     pub(crate) fn version_mut(&mut self, key: &str, id: &str) -> Option<&mut Version> {
         self.keys
             .get_mut(key)
@@ -314,7 +317,7 @@ impl Bucket {
         }
     }
 
-    /// Publishes `version` under `key`; `answered` is the version id that the server gave.
+    /// Publishes `version` under `key`. `answered` is the version id in the server's response.
     pub(crate) fn publish(&mut self, key: &str, mut version: Version, answered: Option<&str>) {
         if version.customer_key.is_some() {
             self.may_differ.insert(key.to_owned());
@@ -331,7 +334,7 @@ impl Bucket {
         versions.push(version);
     }
 
-    /// Deletes the newest version of `key` as the bucket's versioning says.
+    /// Deletes `key` according to the bucket's versioning state.
     pub(crate) fn delete(&mut self, key: &str, answered: Option<&str>) {
         self.deleted.insert(key.to_owned());
         let id = self.new_id(answered);
@@ -343,7 +346,8 @@ impl Bucket {
         self.drop_empty(key);
     }
 
-    /// Deletes one version for good; says whether it was a marker.
+    /// Permanently deletes one version. Returns whether it was a delete marker, or `None` if it did
+    /// not exist.
     pub(crate) fn delete_version(&mut self, key: &str, id: &str) -> Option<bool> {
         self.deleted.insert(key.to_owned());
         if self.newest(key).is_some_and(|it| it.id == id) {
@@ -356,7 +360,8 @@ impl Bucket {
         Some(was)
     }
 
-    /// Gives delete markers whose ids begin with `unknown` those that a listing of all versions shows.
+    /// Replaces placeholder ids of delete markers, which begin with `unknown`, with the real ids
+    /// from a version listing.
     pub(crate) fn name_markers(&mut self, listed: &[VersionEntry], unknown: &str) {
         for (key, versions) in &mut self.keys {
             for marker in versions.iter_mut().filter(|it| it.id.starts_with(unknown)) {
@@ -373,7 +378,7 @@ impl Bucket {
         }
     }
 
-    /// Checks the id that the server made up against what the versioning asks for.
+    /// Checks that the server's version id fits the bucket's versioning state, and returns it.
     fn new_id(&mut self, answered: Option<&str>) -> String {
         match self.versioning {
             Versioning::Unversioned => assert_eq!(answered, None, "no version id"),
@@ -389,7 +394,7 @@ impl Bucket {
     }
 }
 
-/// One line of a listing of current objects.
+/// One entry of a listing of current objects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Entry {
     Key {
@@ -401,7 +406,7 @@ pub(crate) enum Entry {
 }
 
 impl Bucket {
-    /// All that a listing shows, over all its pages.
+    /// Returns the expected entries of a listing, across all pages.
     pub(crate) fn listing(&self, prefix: &str, delimiter: &str, after: &str) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (key, version) in self.visible() {
@@ -426,8 +431,8 @@ impl Bucket {
         entries
     }
 
-    /// All that a listing of versions shows: key, version id, marker?, latest?, size, newest first
-    /// within a key; a common prefix as a key with no version id.
+    /// Returns the expected entries of a version listing, newest first within each key. A common
+    /// prefix is an entry without a version id.
     pub(crate) fn version_listing(&self, prefix: &str, delimiter: &str) -> Vec<VersionEntry> {
         let mut entries: Vec<VersionEntry> = Vec::new();
         for (key, versions) in &self.keys {
@@ -456,7 +461,7 @@ impl Bucket {
     }
 }
 
-/// One line of a listing of versions.
+/// One entry of a version listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct VersionEntry {
     pub(crate) key: String,

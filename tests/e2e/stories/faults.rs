@@ -1,5 +1,5 @@
-//! Rows of the fault matrix (`docs/internals/faults.md`) that no other story has: each ends with every
-//! acknowledged object read back, full redundancy, and a verification of every byte.
+//! The rows of the fault matrix (`docs/internals/faults.md`) that no other story covers. Each test
+//! ends with every acknowledged object read back, full redundancy, and a deep verification.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -49,8 +49,9 @@ fn state_of(server: &Server, drive: usize) -> String {
     found.unwrap()["state"].as_str().unwrap().to_owned()
 }
 
-/// Fails what is done to files below FAULT_BELOW, as the file FAULT_WHEN says while it is there: each
-/// sync (`sync-eio`, `sync-full`), or each write after its first page (`write-full`). `sync-slow` delays each sync.
+/// A preloaded C library that injects faults into files below FAULT_BELOW. The file FAULT_WHEN,
+/// while it exists, selects the fault: `sync-eio` and `sync-full` fail each sync, `write-full`
+/// fails each write after its first page, and `sync-slow` delays each sync.
 const SHIM: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -115,7 +116,7 @@ fn shim(folder: &Path) -> PathBuf {
     library
 }
 
-/// A server of which drive 4 can be made to fail.
+/// A server with one drive that can be made to fail, by default drive 4.
 pub(super) struct Shimmed {
     pub(super) server: Server,
     when: PathBuf,
@@ -126,7 +127,7 @@ impl Shimmed {
         Self::around(Server::prepare(name), 4)
     }
 
-    /// The same for any drive of a server that does not run.
+    /// Adds fault injection for `drive` to a server that is not running yet.
     pub(super) fn around(server: Server, drive: usize) -> Self {
         let folder = server.data().with_file_name("shim");
         fs::create_dir_all(&folder).unwrap();
@@ -144,7 +145,7 @@ impl Shimmed {
     }
 
     pub(super) fn fail(&self, fault: &str) {
-        // Whole at once: who reads it meanwhile must not find half a word.
+        // Replace the file atomically, so that the shim never reads a partial word.
         let aside = self.when.with_extension("aside");
         fs::write(&aside, fault).unwrap();
         fs::rename(&aside, &self.when).unwrap();
@@ -155,7 +156,8 @@ impl Shimmed {
     }
 }
 
-/// After a sync that failed, whatever it said, nobody knows what is on the disk: until a restart.
+/// After a sync fails with any error, the disk's contents are unknown, so the drive is read-only
+/// until a restart.
 fn a_failed_sync(name: &str, fault: &str) {
     let mut shimmed = Shimmed::start(name);
     let client = shimmed.server.client();
@@ -170,7 +172,7 @@ fn a_failed_sync(name: &str, fault: &str) {
     });
     objects.put(&client, "after");
     objects.assert_all_read(&client);
-    // The disk is well again: a restart is what makes the drive trusted.
+    // The disk has recovered, but the drive is trusted again only after a restart.
     shimmed.heal();
     let server = &mut shimmed.server;
     server.kill();
@@ -204,7 +206,7 @@ fn f10_a_drive_that_fills_up_in_mid_write_is_passed_over_until_there_is_room() {
     let body = Random::new(10).bytes(700_000);
     let server = &mut shimmed.server;
     server.wait_until("the drive is full", DEADLINE, |server| {
-        // The disk says that it has room, so that the drive is tried again and again.
+        // The file system still reports free space, so the drive keeps being retried.
         client.put(BUCKET, "tried", &body);
         state_of(server, 4) == "read-only"
     });
@@ -220,14 +222,14 @@ fn f10_a_drive_that_fills_up_in_mid_write_is_passed_over_until_there_is_room() {
     server.end_whole(DEADLINE);
 }
 
-/// Lets a process have so many file handles from now on; whether this machine can.
+/// Limits a running process to `handles` open files. Returns whether that works on this machine.
 fn limit_handles(pid: u32, handles: usize) -> bool {
     let mut command = Command::new("prlimit");
     command.args(["--pid", &pid.to_string(), &format!("--nofile={handles}:")]);
     command.status().is_ok_and(|status| status.success())
 }
 
-/// How many file handles a process may have.
+/// Returns a process's open file limit.
 fn handles_allowed(pid: u32) -> usize {
     let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
     let line = limits
@@ -250,7 +252,7 @@ fn f15_a_process_without_file_handles_refuses_and_condemns_no_drive() {
     let body = Random::new(15).bytes(2_000_000);
     let mut refused = 0;
     for round in 0..6 {
-        // A connection and three files: a write of this size needs five.
+        // Allow one connection and three files. A write of this size needs five files.
         let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
         if !limit_handles(pid, open + 4) {
             println!("skipped: it needs prlimit");
@@ -296,7 +298,7 @@ fn f15_a_process_without_file_handles_refuses_and_condemns_no_drive() {
 fn f11_a_drive_that_is_unmounted_under_us_is_missing_and_nothing_is_written_in_its_place() {
     let mut server = Server::start("faults-unmounted");
     server.kill();
-    // The drive's folder is mounted in its place from elsewhere.
+    // Bind-mount the drive's folder at its path.
     let (place, real) = (server.drive(3), server.data().with_file_name("disk"));
     fs::rename(&place, &real).unwrap();
     fs::create_dir(&place).unwrap();

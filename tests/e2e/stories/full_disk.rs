@@ -1,4 +1,4 @@
-//! Full disks: that of the metadata's database, and those of the drives.
+//! Full disks, under the metadata database and under the drives.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -13,7 +13,7 @@ use crate::support::server::Server;
 const BUCKET: &str = "full";
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A folder as a small file system of its own.
+/// A small file system mounted on a folder.
 pub(super) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -89,7 +89,7 @@ fn f10_a_full_disk_of_the_database_stops_no_reads_and_is_called_so() {
     assert!(says_full(&said, &disk.0), "{said}");
     assert!(says_full(&server.log(), &disk.0));
 
-    // A start does not take it for damage.
+    // A start does not mistake the full disk for damage.
     server.kill();
     let said = server.start_refused();
     assert!(says_full(&said, &disk.0), "{said}");
@@ -101,7 +101,7 @@ fn f10_a_full_disk_of_the_database_stops_no_reads_and_is_called_so() {
     assert!(client.get(BUCKET, "before").body == body);
     client.put(BUCKET, "after", &body);
 
-    // Without a restart it goes on by itself.
+    // The server also recovers without a restart.
     disk.fill();
     let refused = (0..20_000).find(|number| put(&format!("again/{number}")).status != 200);
     assert!(refused.is_some(), "the disk does not fill up");
@@ -154,7 +154,7 @@ fn f10_a_full_disk_of_the_database_can_be_emptied_by_deletes() {
     server.end_whole(DEADLINE);
 }
 
-/// Deleted bytes stay for an hour: not while they are all the room there is.
+/// Deleted data is normally kept for an hour, but is freed sooner when the store is full.
 #[test]
 #[ignore = "long: use tests/run"]
 fn f10_a_full_store_takes_writes_again_once_something_was_deleted() {

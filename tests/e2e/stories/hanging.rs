@@ -1,7 +1,8 @@
-//! A drive that hangs (F14): its file system is frozen under the process, so that what writes to it
-//! gets neither an answer nor an error.
+//! A hung drive (F14). Its file system is frozen while the server runs, so writes to it block
+//! without an error.
 //!
-//! It needs root, loop devices, mkfs.ext4 and fsfreeze; without them the story says that it did nothing.
+//! The story needs root, loop devices, mkfs.ext4 and fsfreeze. Without them it reports that it was
+//! skipped.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -15,11 +16,11 @@ use crate::support::server::Server;
 
 const BUCKET: &str = "hanging";
 const DEADLINE: Duration = Duration::from_secs(150);
-/// Drives are chosen by free space. With less than the machine's own disk, this one may get no fragment of a test's few
-/// objects. The image is sparse.
+/// Drives are chosen by free space, so a drive smaller than the machine's own disk might get no
+/// fragment of the test's few objects. The image is sparse.
 const IMAGE_BYTES: u64 = 512 << 30;
 
-/// A file system of its own, for one drive.
+/// A separate file system for one drive.
 pub(super) struct Disk(PathBuf);
 
 impl Disk {
@@ -34,11 +35,11 @@ impl Disk {
         run(mount.args(["-o", "loop"]).arg(image).arg(point))?;
         let disk = Self(point.to_owned());
         std::fs::remove_dir(point.join("lost+found")).map_err(|e| e.to_string())?;
-        // What can be frozen here can also be thawed: before anything depends on it.
+        // Check that freezing and thawing work here before the test depends on them.
         disk.freeze().map(|_thawed_again| disk)
     }
 
-    /// Freezes it until what this gives is dropped.
+    /// Freezes the file system until the returned guard is dropped.
     pub(super) fn freeze(&self) -> Result<Frozen, String> {
         let mut helper = Command::new("sh")
             .args(["-c", FREEZE, "sh"])
@@ -64,7 +65,7 @@ impl Drop for Disk {
     }
 }
 
-/// Thaws also when the test is killed: its end of the pipe is closed then.
+/// The script thaws when its stdin closes, which also happens if the test is killed.
 const FREEZE: &str = r#"fsfreeze -f "$1" && echo frozen && read -r _; fsfreeze -u "$1""#;
 
 pub(super) struct Frozen(Child);
@@ -129,7 +130,7 @@ fn wait_for_state(server: &mut Server, number: usize, state: &str) {
     });
 }
 
-/// How many more fragments the objects that can lose fewest can lose.
+/// Waits until the most endangered objects can lose exactly `spares` more fragments.
 fn wait_for_fewest_spares(server: &mut Server, spares: i64) {
     server.wait_until(&format!("{spares} to spare"), DEADLINE, |server| {
         let status = server.admin_json(&["status"]);
@@ -160,7 +161,7 @@ fn f14_a_drive_that_hangs_is_worked_around_until_it_answers() {
     objects.put(&client, "known to hang");
     objects.assert_all_read(&client);
 
-    // Another drive dies: what it had is made anew on the others.
+    // Another drive dies, and its fragments are rebuilt on the others.
     let (dead, _) = drive(&server, 5);
     destroy(&server.drive(5));
     wait_for_state(&mut server, 5, "missing");
@@ -168,7 +169,7 @@ fn f14_a_drive_that_hangs_is_worked_around_until_it_answers() {
     server.admin_does(&["drive", "remove", &dead, "--lost", "--yes"]);
     wait_for_fewest_spares(&mut server, 1);
 
-    // The one that hangs may be given up like one that is gone.
+    // The hung drive can be declared lost, like a missing one.
     let (hanging, _) = drive(&server, 3);
     let asked = server.admin(&["drive", "remove", &hanging, "--lost"]);
     let told = String::from_utf8_lossy(&asked.stdout);
@@ -178,7 +179,7 @@ fn f14_a_drive_that_hangs_is_worked_around_until_it_answers() {
     wait_for_state(&mut server, 3, "online");
     objects.assert_all_read(&client);
 
-    // A start does not wait for it either, and takes it in when it answers.
+    // Startup does not wait for the hung drive, which joins when it responds.
     assert!(server.stop(), "it stops well:\n{}", server.log_end());
     let frozen = disk.freeze().unwrap();
     server.restart();

@@ -280,7 +280,8 @@ fn an_account_has_a_quota_and_a_rate_limit(server: &Server) {
         view(server, "iam account limits tenant")["quota"]["objects"],
         2
     );
-    // One listing overdraws the limit for minutes. The gateways of a cluster learn of it within five seconds.
+    // One listing exhausts the rate limit for minutes. The gateways of a cluster learn of it within
+    // five seconds.
     let (list, deadline) = (
         Call::new("GET", "/tenant-a"),
         Instant::now() + Duration::from_secs(30),

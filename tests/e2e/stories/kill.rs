@@ -1,10 +1,10 @@
-//! `kill -9` in the middle of concurrent writes, many rounds: what was acknowledged is there bit
-//! for bit, what was not is there whole or not at all, and no listing says otherwise.
+//! Kills the server with `kill -9` during concurrent writes, for many rounds. Acknowledged writes
+//! must be intact, other writes must be complete or absent, and listings must agree.
 //!
-//! Every body says whose it is, which one, and how long (client, number, length, hash), so that a
-//! torn or mixed one gives itself away. Each operation has a beginning and an end in one order; a
-//! state of a key after the crash is right if no acknowledged operation began after its own
-//! operation had ended. An unanswered operation has no end: it may have happened or not.
+//! Every body starts with its client, number, length and hash, so that a torn or mixed body is
+//! detected. Each operation has a start and an end on one logical clock. A key's value after the
+//! crash is valid if no acknowledged operation started after the operation that wrote it had ended.
+//! An operation without a response may or may not have taken effect.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,17 +24,17 @@ const WRITERS: u64 = 6;
 const BUCKET: &str = "crash";
 const VERSIONED: &str = "crash-versioned";
 
-/// One write, as the test knows of it.
+/// One attempted write.
 #[derive(Debug, Clone)]
 struct Attempt {
     key: String,
-    /// The hash of its body, or nothing for a delete.
+    /// The hash of its body, or `None` for a delete.
     body: Option<String>,
     began: u64,
-    /// When it was answered, or else when the server was dead for certain.
+    /// The time of the response, or else the time when the server was certainly dead.
     ended: u64,
     acknowledged: bool,
-    /// Of an acknowledged write to the versioned bucket.
+    /// The version id, for an acknowledged write to the versioned bucket.
     version: Option<String>,
 }
 
@@ -51,7 +51,7 @@ impl Attempt {
     }
 }
 
-/// All that the writers did, and the order of it.
+/// All attempts of the writers, in logical time.
 #[derive(Debug, Default)]
 struct History {
     clock: AtomicU64,
@@ -66,13 +66,14 @@ impl History {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Whether a write was acknowledged.
+    /// Returns whether any write was acknowledged.
     fn has_some(&self) -> bool {
         let attempts = self.attempts.lock().unwrap();
         attempts.iter().any(|attempt| attempt.acknowledged)
     }
 
-    /// What was unanswered when the server died can't happen any more.
+    /// Ends the attempts without a response, which can no longer take effect because the server is
+    /// dead. Returns all attempts.
     fn end_round(&self) -> Vec<Attempt> {
         let now = self.now();
         let mut attempts = self.attempts.lock().unwrap();
@@ -89,7 +90,7 @@ fn what_was_acknowledged_survives_kill_9() {
     tell("kill", |_, _| {});
 }
 
-/// The database goes with its log, and so does the journal of as many drives as may be lost.
+/// Also deletes the database with its WAL, and the journal on as many drives as may be lost.
 #[test]
 fn what_was_acknowledged_survives_kill_9_and_the_loss_of_the_database() {
     tell("kill-database", |server, round| {
@@ -101,7 +102,8 @@ fn what_was_acknowledged_survives_kill_9_and_the_loss_of_the_database() {
     });
 }
 
-/// Kills the server under load, lets `wreck` do more, and looks, many rounds.
+/// For many rounds, kills the server under load, calls `wreck` to do more damage, restarts and
+/// checks.
 fn tell(name: &str, wreck: impl Fn(&Server, u64)) {
     let rounds = std::env::var("HOLDFAST_KILL_ROUNDS").map_or(ROUNDS, |n| n.parse().unwrap());
     let mut server = Server::start(name);
@@ -151,7 +153,7 @@ fn enable_versioning(client: &Client) {
 fn write_until(stop: &AtomicBool, history: &History, client: &Client, writer: u64, round: u64) {
     let mut random = Random::new(round * 1000 + writer);
     while !stop.load(Ordering::SeqCst) {
-        // Some keys are the writer's own, some are fought over.
+        // Some keys belong to one writer, and some are contended.
         let key = if random.percent(50) {
             format!("own/{writer}/{}", random.below(4))
         } else {
@@ -190,7 +192,7 @@ fn write_until(stop: &AtomicBool, history: &History, client: &Client, writer: u6
     }
 }
 
-/// Writes down how an attempt ended: acknowledged, unknown, or (refused) as if it never was.
+/// Records an attempt as acknowledged or unknown. A rejected attempt counts as never made.
 fn record(history: &History, mut attempt: Attempt, result: std::io::Result<(u16, Option<String>)>) {
     match result {
         Ok((200 | 204, version)) => {
@@ -219,8 +221,8 @@ fn write_version(history: &History, client: &Client, key: &str, body: &[u8], beg
     }
 }
 
-/// A multipart upload: two parts, then Complete. Only Complete can be unknown; whatever stops
-/// before it has not happened, and is reported as unknown too, which is weaker and still right.
+/// Uploads an object in two parts. Only the completion can have an unknown outcome. An earlier
+/// failure is reported as unknown too, which makes the check weaker but still correct.
 fn put_in_parts(client: &Client, key: &str, body: &[u8]) -> std::io::Result<(u16, Option<String>)> {
     let begun = client.try_send(&Call::object("POST", BUCKET, key).flag("uploads"))?;
     if begun.status != 200 {
@@ -255,7 +257,7 @@ fn put_in_parts(client: &Client, key: &str, body: &[u8]) -> std::io::Result<(u16
     Ok((answer.status, None))
 }
 
-/// A body that says what it is: a line of client, number, length and hash, then the bytes.
+/// Returns a self-describing body: a line with the client, number, length and hash, then the bytes.
 fn body_of(writer: u64, number: u64, len: usize) -> Vec<u8> {
     let bytes = Random::new(number).bytes(len);
     let head = format!("{writer} {number} {len} {}\n", sha256_hex(&bytes));
@@ -309,7 +311,7 @@ fn check_version(client: &Client, attempt: &Attempt, version: &str) {
     );
 }
 
-/// Whether a body with this hash may be what `key` holds.
+/// Checks that `key` may hold the body with this hash.
 fn check_state(key: &str, attempts: &[&Attempt], body: Option<String>) {
     let latest_begin = attempts
         .iter()
@@ -320,7 +322,7 @@ fn check_state(key: &str, attempts: &[&Attempt], body: Option<String>) {
         let superseded = latest_begin.is_some_and(|latest| attempt.ended < latest);
         !superseded && attempt.body == body
     };
-    // A key that nobody was acknowledged to have written may be absent as it was at first.
+    // A key without an acknowledged write may still be absent.
     let untouched = body.is_none() && latest_begin.is_none();
     assert!(
         untouched || attempts.iter().any(|attempt| may_be(attempt)),
@@ -328,7 +330,7 @@ fn check_state(key: &str, attempts: &[&Attempt], body: Option<String>) {
     );
 }
 
-/// All keys of the bucket with size and ETag, over small pages.
+/// Lists all keys of the bucket with size and ETag, using small pages.
 fn listed(client: &Client) -> BTreeMap<String, (u64, String)> {
     let mut found = BTreeMap::new();
     let mut token = None::<String>;

@@ -1,9 +1,9 @@
-//! Lifecycle under `kill -9`, with days of two seconds: nothing goes before its time, and in the
-//! end everything has gone whose time has come, and nothing else.
+//! Lifecycle rules under `kill -9`, with a day shortened to two seconds. Nothing expires early, and
+//! eventually exactly the due items are deleted.
 //!
-//! An object can't expire before a whole day has passed since its PUT was sent: whatever answer is
-//! complete before that must have the object. There is no upper bound in time, only an end: once
-//! the killing stops, all that is due is gone after a while.
+//! An object can't expire until a full day after its PUT was sent, so any read that completes
+//! earlier must find it. There is no deadline for expiry, except that everything due must be
+//! deleted some time after the kills stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -49,12 +49,12 @@ struct Put {
 }
 
 impl Put {
-    /// Whether it may be gone: by an answer that is complete now.
+    /// Returns whether the object may be missing in a response that completes now.
     fn may_be_gone(&self) -> bool {
         self.goes() && self.sent.elapsed() >= DAY
     }
 
-    /// Whether a rule is about it.
+    /// Returns whether a lifecycle rule applies to the object.
     fn goes(&self) -> bool {
         self.bucket == VERSIONED || self.key.starts_with("go/") || self.key.starts_with("tag/temp")
     }
@@ -99,12 +99,13 @@ fn under_kill_9_nothing_goes_early_and_nothing_is_left() {
         let kept: BTreeSet<&str> = kept.map(|put| put.key.as_str()).collect();
         puts.len() > 20 && kept.len() > 5 && history.found_in_time.load(Ordering::SeqCst) > 20
     };
-    // On a slow machine it takes more.
+    // A slow machine needs more rounds.
     for round in 0..10 * ROUNDS {
         if round >= ROUNDS && enough() {
             break;
         }
-        // The rules come when there is something already: a walk dates it, between two deaths.
+        // Add the rules after some objects exist, so that a scan must schedule their expiry between
+        // two kills.
         if round == 1 {
             set_rules(&client, PLAIN, PLAIN_RULES);
             set_rules(&client, VERSIONED, VERSION_RULES);
@@ -132,7 +133,7 @@ fn under_kill_9_nothing_goes_early_and_nothing_is_left() {
             && versions(&client, VERSIONED) == 0
             && uploads(&client, PLAIN) == 0
     });
-    // And nothing else: each key's last body.
+    // All other keys must still have their last body.
     let kept: BTreeMap<&str, &Put> = puts
         .iter()
         .filter(|put| !put.goes())
@@ -169,7 +170,7 @@ fn write_and_read(stop: &AtomicBool, history: &History, client: &Client, seed: u
                 PLAIN,
                 format!("tag/{}-{number}", ["temp", "fine"][number as usize / 6 % 2]),
             ),
-            // Overwritten again and again.
+            // These keys are overwritten repeatedly.
             4 => (VERSIONED, format!("v/{}", number % 4)),
             _ => {
                 begin_upload(client, number);
@@ -199,7 +200,7 @@ fn write_and_read(stop: &AtomicBool, history: &History, client: &Client, seed: u
     }
 }
 
-/// Some are packed, some are files.
+/// Returns a length for which the fragments are sometimes packed and sometimes files.
 fn random_len(number: u64) -> usize {
     if number.is_multiple_of(4) {
         200_000
@@ -215,8 +216,7 @@ fn begin_upload(client: &Client, number: u64) {
     }
 }
 
-/// Reads one of the last objects: it must be there if its time had not come when the answer was
-/// complete.
+/// Reads a recent object. It must exist unless it was due when the response completed.
 fn read_one(history: &History, client: &Client, random: &mut Random) {
     let put = {
         let puts = history.puts.lock().unwrap();
@@ -296,7 +296,7 @@ fn rules_are_put_read_told_and_taken_away() {
     let ids: Vec<&str> = read.all("Rule").map(|rule| rule.text_of("ID")).collect();
     assert_eq!(ids, ["a day", "tagged", "off", "uploads"]);
 
-    // What answers say of it: at a midnight, by the rule's id.
+    // Responses report the expiration: at a midnight, with the rule's id.
     let told = |answer: &crate::support::http::Response| {
         answer.header("x-amz-expiration").map(str::to_owned)
     };

@@ -39,7 +39,7 @@ fn many_large_uploads_stay_under_the_stated_memory() {
         peak <= BOUND_KIB,
         "{peak} KiB is above the bound of {BOUND_KIB} KiB"
     );
-    // The same while reading, all at once.
+    // The bound also holds while all objects are read concurrently.
     thread::scope(|scope| {
         for number in 0..UPLOADS {
             let (client, body) = (&client, &body);
@@ -60,7 +60,8 @@ fn many_large_uploads_stay_under_the_stated_memory() {
 /// Sends one object; every fourth client is slow and holds its memory longest.
 fn upload(client: &Client, number: u64, body: &[u8]) -> String {
     let mut call = Call::object("PUT", "big", &format!("object-{number}"));
-    // Signed in chunks of 1 MiB for some: such a chunk may be taken in whole only if it is bounded.
+    // Half of the uploads use signed chunks of 1 MiB, which the server may buffer only within its
+    // memory bound.
     call.payload = if number.is_multiple_of(2) {
         Payload::Unsigned
     } else {
@@ -73,7 +74,8 @@ fn upload(client: &Client, number: u64, body: &[u8]) -> String {
     let is_slow = number.is_multiple_of(4);
     for _ in 0..20 {
         let answer = send(client, &call, is_slow);
-        // There was no memory for it within the time that a request may wait.
+        // Retry after `SlowDown`, which means that no memory became free within the request's wait
+        // limit.
         if answer.status != 503 || answer.code() != "SlowDown" {
             assert_eq!(answer.status, 200, "{}", answer.shown());
             return answer.etag();
@@ -86,7 +88,7 @@ fn upload(client: &Client, number: u64, body: &[u8]) -> String {
 fn send(client: &Client, call: &Call, is_slow: bool) -> Response {
     let mut stream = connect(client.address).expect("the server listens");
     for piece in client.signed(call).chunks(256 << 10) {
-        // One that is refused may not be read to its end.
+        // The server may stop reading a rejected request.
         if stream.write_all(piece).is_err() {
             break;
         }

@@ -1,4 +1,4 @@
-//! The stories, each for itself.
+//! The end-to-end stories, which are independent of each other.
 
 mod acls;
 mod bench;

@@ -1,4 +1,4 @@
-//! Every operation that works is a step of the reference model, or is left out with a reason.
+//! Every implemented operation is a step of the reference model, or is excluded with a reason.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use crate::support::client::Call;
 /// The operations that the model must send: name, method, path, and the parameters or header that select it.
 const STEPS: &str = include_str!("../../model/operations.txt");
 
-/// Operations that work and are no step, each with the reason.
+/// Implemented operations that the model does not send, each with the reason.
 const LEFT_OUT: &[(&str, &str)] = &[(
     "RestoreObject",
     "it changes nothing: see `tests/clients/test_storage_classes.py`",
 )];
 
-/// AWS's name of what a request asks for.
+/// Returns the AWS name of a request's operation.
 pub(crate) fn name_of(call: &Call) -> &'static str {
     let verb = match call.method.as_str() {
         "GET" => Verb::Get,

@@ -1,5 +1,6 @@
-//! `serve` with its metadata in PostgreSQL: what is its own there. The other stories run over it too,
-//! with `HOLDFAST_TEST_METADATA=postgres` (`tests/run full postgres` runs a share of them).
+//! Behaviour of `serve` that is specific to PostgreSQL metadata. The other stories also run on
+//! PostgreSQL with `HOLDFAST_TEST_METADATA=postgres`, and `tests/run full postgres` runs some of
+//! them.
 
 use std::fs;
 use std::process::Command;
@@ -15,7 +16,7 @@ use crate::support::server::{Server, postgres};
 
 const BUCKET: &str = "on-postgres";
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The variable that says where the metadata is.
+/// The environment variable with the metadata database's URL.
 const URL: &str = "HOLDFAST_METADATA_URL";
 
 /// Runs statements as the owner of all databases.
@@ -26,14 +27,15 @@ fn sql(statement: &str) {
     );
 }
 
-/// Breaks all connections to a database, in whatever they are.
+/// Terminates all connections to a database, whatever they are doing.
 fn cut_connections(database: &str) {
     sql(&format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{database}'"
     ));
 }
 
-/// Closes a database until its server says that it is not ready, and opens it again.
+/// Blocks connections to a database until the server reports that it is not ready, then allows them
+/// again.
 fn be_away_and_back(server: &mut Server, database: &str) {
     let allow = |word: &str| {
         sql(&format!(
@@ -48,7 +50,7 @@ fn be_away_and_back(server: &mut Server, database: &str) {
     server.wait_until("it is ready again", DEADLINE, |it| readiness(it) == 200);
 }
 
-/// Writes until told to stop, or long after that should have been; gives what was acknowledged.
+/// Writes until `stop` is set or a generous timeout expires. Returns the acknowledged writes.
 fn write_until(stop: &AtomicBool, client: &Client, writer: u64) -> Vec<(String, Vec<u8>)> {
     let mut random = Random::new(writer);
     let mut acknowledged = Vec::new();
@@ -103,7 +105,7 @@ fn it_goes_on_when_connections_break_and_when_the_database_is_back() {
     server.end_whole(DEADLINE);
 }
 
-/// The region stands in the metadata, which is opened anew for it.
+/// The server reads its region from the metadata, and then reopens the database for that region.
 #[test]
 #[ignore = "long: use tests/run"]
 fn it_notices_an_absence_in_a_region_that_it_was_not_told() {
@@ -127,7 +129,7 @@ fn a_database_has_one_server_and_a_store_one_database() {
     server.client().create_bucket(BUCKET);
     let url = server.variable(URL);
 
-    // Another folder with the same address, while it is served and when it is not.
+    // Another data folder with the same URL is refused, whether or not the first server is running.
     let mut other = Server::prepare("postgres-other").with_environment(URL, &url);
     let said = other.start_refused();
     assert!(
@@ -139,7 +141,7 @@ fn a_database_has_one_server_and_a_store_one_database() {
     assert!(said.contains("is not its data folder"), "{said}");
     assert!(!other.drive(1).exists(), "nothing was made");
 
-    // A copy of the folder, beside it.
+    // So is a copy of the data folder.
     fs::remove_dir_all(other.data()).unwrap();
     let status = Command::new("cp")
         .arg("-a")
@@ -149,7 +151,7 @@ fn a_database_has_one_server_and_a_store_one_database() {
     let said = other.start_refused();
     assert!(said.contains("is a copy of"), "{said}");
 
-    // The folder without the address.
+    // So is the original data folder without the URL.
     let mut forgetful = Server::prepare("postgres-forgetful");
     fs::rename(server.data(), forgetful.data()).unwrap();
     let said = forgetful.start_refused();

@@ -1,9 +1,9 @@
-//! The power of everything goes at one moment: the process is killed, and the file systems of all
-//! six drives and of the data folder are shut down under its last calls. They are mounted again
-//! (their journals are replayed), and all that was acknowledged must be there (F3).
+//! Simulates a power cut of the whole machine (F3). The process is killed, and the file systems of
+//! all six drives and the data folder are shut down at once. After remounting, which replays their
+//! journals, every acknowledged write must have survived.
 //!
-//! `FS_IOC_SHUTDOWN` without a log flush is, for what was not synced, what a power cut is. It needs
-//! root, loop devices, mkfs.ext4 and python3; without them the story says that it did nothing, or
+//! For unsynced data, `FS_IOC_SHUTDOWN` without a log flush is equivalent to a power cut. The story
+//! needs root, loop devices, mkfs.ext4 and python3. Without them it reports that it was skipped, or
 //! fails if `HOLDFAST_POWER_CUT=require`. `HOLDFAST_POWER_CUT_ROUNDS` sets the number of cuts.
 
 use std::collections::BTreeMap;
@@ -21,14 +21,15 @@ use crate::support::server::Server;
 const BUCKET: &str = "cut";
 const ROUNDS: u64 = 2;
 const WRITERS: u64 = 4;
-/// Of one writer in a round: it is cut long before.
+/// The limit per writer and round. The power is cut long before it is reached.
 const MOST_WRITES: usize = 2000;
 const DEADLINE: Duration = Duration::from_secs(120);
-/// More than the gigabyte that a drive keeps in reserve; the image has holes.
+/// Larger than the 1 GiB that a drive keeps in reserve. The image is sparse.
 const IMAGE_BYTES: u64 = 1536 << 20;
 
-/// Takes a process id, which may be empty, and mount points. The process goes first: an fsync that
-/// races with the shutdown can return 0 for data that is lost, and no process sees that in a power cut.
+/// Takes a process id, which may be empty, and mount points. The process is killed first, because
+/// an fsync that races with the shutdown can return 0 for lost data, which no process sees in a
+/// real power cut.
 const CUT_POWER: &str = "
 import fcntl, os, signal, struct, sys
 pid, *points = sys.argv[1:]
@@ -39,7 +40,7 @@ for folder in folders:
     fcntl.ioctl(folder, 0x8004587d, struct.pack('I', 2))
 ";
 
-/// What the clients know of a key: how its last change ended.
+/// The expected state of a key after its last change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Told {
     There,
@@ -73,7 +74,7 @@ impl Disks {
         Ok(disks)
     }
 
-    /// Cuts the power of all of them, and of the process that uses them.
+    /// Kills the process and shuts down all the file systems.
     fn cut_power(&self, pid: Option<u32>) -> Result<(), String> {
         let pid = pid.map(|pid| pid.to_string()).unwrap_or_default();
         let mut arguments = vec!["-c", CUT_POWER, &pid];
@@ -83,7 +84,7 @@ impl Disks {
 
     fn mount_again(&self) {
         for (_, point) in self.places.iter().rev() {
-            // What was using it may need a moment to end.
+            // The process that used the mount may need a moment to exit.
             let began = Instant::now();
             while let Err(why) = run("umount", &[text(point)]) {
                 assert!(began.elapsed() < DEADLINE, "{why}");
@@ -91,7 +92,7 @@ impl Disks {
             }
         }
         for (image, point) in &self.places {
-            // A drive's place is in the data folder, which may have lost it.
+            // A drive's mount point is in the data folder, and may have been lost in the cut.
             fs::create_dir_all(point).unwrap();
             run("mount", &["-o", "loop", text(image), text(point)]).unwrap();
         }
@@ -130,7 +131,7 @@ fn body_of(key: &str) -> Vec<u8> {
     Random::new(number).bytes(lens[number as usize % lens.len()])
 }
 
-/// Writes until there is no answer any more, and removes every fourth object a little later.
+/// Writes until the server stops responding, and deletes every fourth object a little later.
 fn write(client: &Client, first: u64, told: &Mutex<Ledger>, stopped: &AtomicBool) {
     let note = |key: &str, what| told.lock().unwrap().insert(key.to_owned(), what);
     for number in (first..).step_by(WRITERS as usize).take(MOST_WRITES) {
@@ -155,7 +156,7 @@ fn write(client: &Client, first: u64, told: &Mutex<Ledger>, stopped: &AtomicBool
     }
 }
 
-/// Cuts the power under writes, once so many more were acknowledged.
+/// Runs the writers, and cuts the power once enough further writes are acknowledged.
 fn write_and_cut(server: &mut Server, disks: &Disks, round: u64, ledger: &mut Ledger) {
     let client = server.client();
     let (told, stopped) = (Mutex::new(std::mem::take(ledger)), AtomicBool::new(false));
@@ -178,7 +179,7 @@ fn write_and_cut(server: &mut Server, disks: &Disks, round: u64, ledger: &mut Le
     *ledger = told.into_inner().unwrap();
 }
 
-/// Each object is what its client was told; from now on it is what it is now.
+/// Checks each object against the ledger, and records its actual state for later rounds.
 fn assert_told(client: &Client, ledger: &mut Ledger, round: u64) {
     for (key, told) in ledger {
         let answer = client.get(BUCKET, key);

@@ -1,7 +1,8 @@
-//! Rate limits set by command: they hold at once, for one bucket or key and no other, and after a
-//! `kill -9` too.
+//! Rate limits set by admin command take effect at once, apply only to their bucket or key, and
+//! survive `kill -9`.
 //!
-//! One byte a second: whatever was moved is owed for two minutes, however fast the machine is.
+//! The limit is one byte per second, so any transfer exhausts it for two minutes, however fast the
+//! machine is.
 
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ fn limits_hold_at_once_for_what_they_are_of_and_survive_kill_9() {
     let set = ["bucket", "rate-limit", BUCKET, "--bytes-per-second", "1"];
     let shown = server.admin_json(&set);
     assert_eq!(shown["rate_limit"]["bytes_per_second"], 1);
-    // A second's worth is there: whoever comes first is served whole.
+    // The limit starts with one second's allowance, so the first request is served in full.
     get(&limited, BUCKET, &body);
     for client in [&root, &limited] {
         is_refused(&client.get(BUCKET, "k"));

@@ -1,5 +1,5 @@
-//! Drives on file systems of their own, in `serve` and on a storage node: a disk dies while it is mounted, is
-//! swapped at once, runs out of inodes, or is larger than the others.
+//! Drives on separate file systems, in `serve` and on a storage node. A disk dies while mounted, is
+//! swapped quickly, runs out of inodes, or is larger than the others.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -119,7 +119,7 @@ fn replace_a_swapped_disk_and_a_dead_one(mut server: Server) {
     let client = server.client();
     client.create_bucket(BUCKET);
 
-    // A swap that is faster than the check of the drives.
+    // Swap the disk between two periodic drive checks.
     let old = drives_at(&server, &bay.0).remove(0);
     assert!(run("umount", &["-l", bay.path()]));
     assert!(bay.mount(&["-o", "loop", &disks[1]]));
@@ -137,7 +137,7 @@ fn replace_a_swapped_disk_and_a_dead_one(mut server: Server) {
 
     // No request touches the dead disk.
     assert!(run("python3", &["-c", SHUT_DOWN, bay.path()]));
-    // It is read-only for a moment if a write of the journal fails before the next check.
+    // The drive is briefly read-only if a journal write fails before the next check.
     assert_eq!(
         await_cause(&mut server, &bay.0, "is faulty"),
         "drive-offline"

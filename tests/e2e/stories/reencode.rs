@@ -1,5 +1,5 @@
-//! Policies and re-encode: old objects are brought over to another layout while the store is used,
-//! and killed, and everybody goes on reading the same bytes under the same ETags.
+//! Storage policies and re-encoding. Existing objects move to another layout while the store is in
+//! use and is killed, and clients keep reading the same bytes with the same ETags.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -19,7 +19,8 @@ use crate::support::xml::Element;
 const BUCKET: &str = "films";
 const DEADLINE: Duration = Duration::from_secs(180);
 
-/// What was replaced goes a second later, and is looked for every other second.
+/// Settings under which replaced fragments are deleted after a second, and the inventory runs
+/// constantly.
 const SHORT_PERIODS: &str = "[worker]\ngarbage_grace_seconds = 1\ninventory_period_seconds = 1\n\
     unknown_age_seconds = 5\nquarantine_seconds = 1\n";
 
@@ -31,7 +32,7 @@ fn start(name: &str, drives: &str) -> Server {
     server
 }
 
-/// Runs `holdfast admin`: whether it went well, and what it said.
+/// Runs `holdfast admin`. Returns whether it succeeded, and its output.
 fn admin(server: &Server, words: &str) -> (bool, String) {
     let output = Command::new(binary())
         .arg("admin")
@@ -98,7 +99,7 @@ struct Store {
 }
 
 impl Store {
-    /// Small and large objects, one of parts, a copy, and an old version.
+    /// Writes small and large objects, a multipart object, a copy, and an old version.
     fn fill(client: &Client) -> Self {
         let mut random = Random::new(11);
         let mut bodies = BTreeMap::new();
@@ -166,8 +167,8 @@ fn put_in_parts(client: &Client, key: &str, parts: &[Vec<u8>]) {
     );
 }
 
-/// Reads whatever there is and writes on, until it is told to stop; how many of each it did. Only
-/// while the server is down may it fail.
+/// Reads existing objects and writes new ones until `stop` is set. Returns the number of rounds.
+/// Requests may fail only while the server is down.
 fn load(client: &Client, store: &Store, seed: u64, stop: &AtomicBool, down: &AtomicBool) -> u64 {
     let mut random = Random::new(seed);
     let keys: Vec<&String> = store.objects.keys().collect();
@@ -233,7 +234,7 @@ fn copies_to_4_2_to_8_3_and_back_under_load_and_kill_9() {
                 reads.fetch_add(rounds, Ordering::SeqCst);
             });
         }
-        // Whatever fails here must not leave the others running.
+        // Stop the load threads even if an assertion fails.
         let told = StopOnDrop(&stop);
         for (number, (flags, change)) in [
             ("--erasure 4+2", "copies:3 -> 4+2"),
@@ -247,7 +248,7 @@ fn copies_to_4_2_to_8_3_and_back_under_load_and_kill_9() {
             done(&server, &format!("policy update films {flags}"));
             done(&server, &format!("bucket reencode {BUCKET}"));
             if number < 2 {
-                // In the middle: some are moved, some are not.
+                // Kill the server midway, when only some objects have moved.
                 server.wait_until("some are moved", DEADLINE, |server| {
                     let status = status(server);
                     status["moved"]["count"].as_u64() > Some(2) || status["state"] == "done"
@@ -407,7 +408,7 @@ fn policies_are_made_named_over_s3_kept_while_in_use_and_checked() {
         "{shown}"
     );
 
-    // By LocationConstraint, and by storage class in a bucket of another policy.
+    // Select a policy by LocationConstraint, and by storage class in a bucket with another policy.
     let xml = "<CreateBucketConfiguration><LocationConstraint>policy:video</LocationConstraint>\
                </CreateBucketConfiguration>";
     let create = Call::new("PUT", "/by-location").body(xml.as_bytes());
@@ -433,7 +434,7 @@ fn policies_are_made_named_over_s3_kept_while_in_use_and_checked() {
     let unknown = put("NO_POLICY");
     assert_eq!(unknown.status, 400);
     assert_eq!(unknown.code(), "InvalidStorageClass");
-    // The class holds in a re-encode too: there is nothing to move.
+    // A re-encode respects the storage class, so there is nothing to move.
     let planned = reencode(&mut server, "--dry-run");
     assert_eq!(planned["planned_in_all"]["count"], 0, "{planned:#}");
     done(&server, "policy update video --erasure 4+1");

@@ -1,5 +1,5 @@
-//! A store that the first release has written (`tests/released/make_store.py`), and what it must give back
-//! wherever it goes.
+//! A store written by the first release (`tests/released/make_store.py`), and the contents that it
+//! must still return after any upgrade or move.
 
 use std::fs;
 use std::path::Path;
@@ -13,17 +13,17 @@ use crate::support::client::{Call, Client};
 use crate::support::digest::{md5_base64, sha256_hex};
 use crate::support::xml::Element;
 
-/// See the module.
+/// The expected contents of the fixture.
 pub(crate) struct Released(Value);
 
-/// Of the object that a customer's key encrypts.
+/// The key of the fixture's SSE-C object.
 const CUSTOMER_KEY: &[u8] = b"0123456789abcdef0123456789abcdef";
 
 impl Released {
-    /// What a later release may write beside it, in the bucket `plain`.
+    /// The key of an object that a later release may add to the bucket `plain`.
     pub(crate) const NEW: &str = "written-later";
 
-    /// Unpacks it where a server is to have its data folder.
+    /// Unpacks the fixture as the data folder `data`.
     pub(crate) fn unpack(data: &Path) -> Self {
         let folder = data.parent().unwrap();
         let packed = crate::support::root().join("tests/released/store-1a8ea65.tar.xz");

@@ -1,8 +1,8 @@
-//! Yesterday's backup, restored under load: whatever it knew is there again, byte for byte, and
-//! nothing of what it did not know is destroyed before an operator has said so.
+//! Restores an older metadata backup under load. Every object in the backup is intact again, and no
+//! newer data is deleted until an operator confirms.
 //!
-//! Between the backup and its restore everything goes on: overwrites, deletes, uploads that are
-//! completed, copies, a re-encode, a drive that is emptied, and a sweep that would take a second.
+//! Between the backup and the restore there are overwrites, deletes, completed uploads, copies, a
+//! re-encode and a drain. The sweep has a grace period of only one second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -25,7 +25,7 @@ const BACKUPS: &str = "backups";
 const DEADLINE: Duration = Duration::from_secs(120);
 const WRITERS: u64 = 3;
 
-/// All that destroys does so after a second: only pins and rules hold it back.
+/// All deletion delays are one second, so only backup pins and safety rules protect the data.
 const SHORT_PERIODS: &str = "[worker]\ngarbage_grace_seconds = 1\ninventory_period_seconds = 1\n\
     unknown_age_seconds = 1\nquarantine_seconds = 1\n\
     # Fragments are watched as files.\n[storage_node]\npacked_bytes = 131072\n";
@@ -35,7 +35,7 @@ const SHORT_PERIODS: &str = "[worker]\ngarbage_grace_seconds = 1\ninventory_peri
 enum From {
     /// A file.
     File,
-    /// A bucket of the store itself, whose database and journal are lost.
+    /// A bucket of the store itself, after its database and journal were lost.
     Bucket,
 }
 
@@ -69,7 +69,7 @@ fn f57_an_older_backup_restored_under_load_loses_nothing_that_it_knew() {
     server.end_whole(DEADLINE);
 }
 
-/// One round: a backup, `writes` writes of other things after it, the kill, the restore.
+/// Runs one round: a backup, `writes` further writes, a kill, and the restore.
 fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
     let client = server.client().persisting();
     let when = format!("round {round}, from {from:?}");
@@ -101,7 +101,7 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
     }
     restore(server, &file, round);
     server.restart();
-    // Load begins at once, and so does all that might destroy.
+    // The load and all deleting workers start immediately.
     let written = AtomicU64::new(0);
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -140,7 +140,7 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
     assert_eq!(ours["id"], backup["id"], "{listed:#}");
     assert_eq!(ours["bytes"], backup["bytes"], "it knows that it is whole");
     assert!(listed["reconcile_pending_since_ms"].is_null());
-    // As long as the backup pins, what came after it only lies there.
+    // While the backup pins its data, fragments written after it are not deleted either.
     let lost: Vec<_> = before.difference(&fragments(server)).cloned().collect();
     assert!(lost.is_empty(), "{when}: {lost:?}");
     for backup in listed["backups"].as_array().unwrap() {
@@ -150,7 +150,7 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
     server.wait_until("what nothing knows is gone", DEADLINE, |server| {
         before.difference(&fragments(server)).next().is_some()
     });
-    // What is not well yet is looked at again for a minute before it is told.
+    // Retry, because a verification rechecks a problem for a minute before it reports it.
     server.wait_until("all is well", DEADLINE, |server| {
         let verified = server.verify_live(&["--quick"]);
         verified.clean && verified.report["looked"]["known_unplaced"] == 0
@@ -158,7 +158,7 @@ fn tell(server: &mut Server, round: u64, from: From, writes: u64) {
     assert_all_read(&client, &known, &when);
 }
 
-/// Stops the writers, also when an assertion fails beside them.
+/// Stops the writers on drop, including when an assertion fails.
 struct Raised<'a>(&'a AtomicBool);
 
 impl Drop for Raised<'_> {
@@ -177,7 +177,7 @@ fn encrypt_by_default(client: &Client, bucket: &str) {
     client.expect(200, &call.body(rule.as_bytes()));
 }
 
-/// Small and large objects, one of parts, and a copy.
+/// Writes small and large objects, a multipart object, and a copy.
 fn fill(client: &Client, random: &mut Random, round: u64) -> Known {
     let mut known = Known::new();
     for (number, len) in [1, 70_000, 600_000, 900_000, 1_500_000, 2_000_000]
@@ -274,7 +274,7 @@ fn complete_upload(client: &Client, upload: &Upload) {
     assert!(answer.body == upload.part, "the part has other bytes");
 }
 
-/// Takes the round's backup; how it is listed.
+/// Takes the round's backup and returns its description.
 fn take(server: &Server, from: From, file: &Path) -> Value {
     let path = file.display().to_string();
     let target = match from {
@@ -286,7 +286,7 @@ fn take(server: &Server, from: From, file: &Path) -> Value {
     taken
 }
 
-/// Everything that can become of what the backup knows.
+/// Changes the objects in the backup in every possible way.
 fn change_all(
     server: &Server,
     client: &Client,
@@ -308,7 +308,7 @@ fn change_all(
     }
     complete_upload(client, upload);
     client.expect(204, &Call::object("DELETE", KNOWN, &upload.key));
-    // What is left gets new generations of its fragments, and moves off a drive.
+    // The remaining objects are re-encoded to a new generation and drained off a drive.
     let layout = ["--erasure", "3+2", "--small-objects-below", "0", "--force"];
     server.admin_does(&[&["policy", "create", POLICY], &layout[..]].concat());
     server.admin_does(&["bucket", "set-policy", KNOWN, POLICY]);
@@ -353,7 +353,7 @@ fn fragments(server: &Server) -> BTreeSet<PathBuf> {
             continue;
         };
         for folder in folders {
-            // A file may go while it is listed: then it is gone.
+            // A folder may be removed during the listing.
             let Ok(files) = fs::read_dir(folder.unwrap().path()) else {
                 continue;
             };
@@ -363,7 +363,7 @@ fn fragments(server: &Server) -> BTreeSet<PathBuf> {
     found
 }
 
-/// The database and every drive's journal of it.
+/// Deletes the database and its journal on every drive.
 fn lose_metadata(server: &Server) {
     fs::remove_dir_all(server.data().join("metadata")).unwrap();
     for number in 1..=8 {
@@ -371,7 +371,8 @@ fn lose_metadata(server: &Server) {
     }
 }
 
-/// Reads the backup off the drives, although a drive's slip and two of its fragments' drives are away.
+/// Recovers the backup from the drives while two of them, with their manifests and fragments, are
+/// offline.
 fn recover(server: &Server, backup: &Value, file: &Path) {
     let away = [1, 5].map(|number| {
         let drive = server.drive(number);
@@ -399,7 +400,7 @@ fn recover(server: &Server, backup: &Value, file: &Path) {
     assert_eq!(backup["bytes"].as_u64(), Some(len));
 }
 
-/// Verifies the backup, which a cut or a flipped bit spoils, and restores it.
+/// Checks that a truncated or corrupted backup fails verification, then restores the intact one.
 fn restore(server: &Server, file: &Path, round: u64) {
     let path = file.display().to_string();
     let bytes = fs::read(file).unwrap();
@@ -423,7 +424,7 @@ fn restore(server: &Server, file: &Path, round: u64) {
     server.metadata_offline(&["restore", &path]);
 }
 
-/// Whether the inventory has come to the end of a cycle in this process.
+/// Returns whether the inventory has completed a cycle in this process.
 fn has_compared(server: &Server) -> bool {
     let workers = server.admin_json(&["worker", "list"]);
     let workers = workers["workers"].as_array().unwrap();

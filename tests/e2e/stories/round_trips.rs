@@ -1,8 +1,8 @@
-//! Round trips to PostgreSQL for whole requests, counted on the wire.
+//! Counts the round trips to PostgreSQL for whole requests, on the wire.
 //!
-//! The count includes everything that the process sends while the request runs: key, bucket, policies and the
-//! preparation of statements. So each request is repeated until background work stays out of it and its connection has
-//! prepared its statements.
+//! The count includes everything that the process sends during the request: lookups of the key,
+//! bucket and policies, and statement preparation. Each request is therefore repeated until no
+//! background work interferes and its connection has prepared its statements.
 
 use std::time::Duration;
 
@@ -123,7 +123,8 @@ fn requests_on_postgres_take_few_round_trips_with_rights_included() {
     wire.expect(1, 403, || object("GET", "secret/k"));
 }
 
-/// The server has taken over, so it needs no standby. The bucket has history, as a replicated one does.
+/// The PostgreSQL server is in single-site mode, so it needs no standby. The bucket has history, as
+/// a replicated one does.
 #[test]
 #[ignore = "long: use tests/run"]
 fn a_gateway_in_another_region_saves_a_round_trip_of_each_write() {
@@ -169,7 +170,7 @@ fn a_gateway_in_another_region_saves_a_round_trip_of_each_write() {
             .header("if-none-match", "*")
             .body(b"1")
     });
-    // After the first refusal, clients that poll a lock file no longer take its key.
+    // After the first rejection, polling a lock file no longer locks its key in the database.
     wire.expect(1, 412, || {
         object("PUT", "commit")
             .header("if-none-match", "*")

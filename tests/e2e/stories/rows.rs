@@ -1,7 +1,7 @@
-//! A bit that flips in a version's row of the database: an error or the right bytes, never an answer
-//! with others; and the way back that the operator is told.
+//! Flips bits in the database rows of versions. A read must return an error or the right bytes, and
+//! the recovery procedure that the log recommends must work.
 //!
-//! SQLite compares no contents, so `integrity_check` finds nothing wrong with such a file.
+//! SQLite has no content checksums, so `integrity_check` finds nothing wrong with such a file.
 
 use std::fs;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use crate::support::server::Server;
 
 const BUCKET: &str = "rows";
 
-/// Objects, each with a bit of its own that flips.
+/// Number of objects. A different bit is flipped for each.
 const OBJECTS: usize = 240;
 
-/// No row of these objects is longer.
+/// The maximum length of these objects' rows.
 const ROW_BYTES: usize = 500;
 
 struct Object {
@@ -31,7 +31,7 @@ fn put_objects(client: &Client) -> Vec<Object> {
     client.create_bucket(BUCKET);
     let mut random = Random::new(9);
     let put = |number: usize| {
-        // Most are packed, some are of one stripe, some of several.
+        // Most objects are packed, some have one stripe, and some have several.
         let most = [60_000, 300_000, 1_193_050]
             [usize::from(number.is_multiple_of(10)) + usize::from(number.is_multiple_of(40))];
         let len = random.between(1000, most) as usize;
@@ -53,9 +53,9 @@ fn database(server: &Server) -> PathBuf {
     server.data().join("metadata").join("holdfast.db")
 }
 
-/// Where the file has the columns of an object's row that are in no index: the size as a number of as
-/// few bytes as it takes, the ETag, ..., and the attributes up to their end. Where rows were moved
-/// there are old copies of them, which nobody reads.
+/// Returns the file ranges of the unindexed columns of an object's row, from the size (in as few
+/// bytes as possible) and the ETag to the end of the attributes. Moved rows leave old copies, which
+/// are never read.
 fn rows_of(file: &[u8], object: &Object) -> Vec<Range<usize>> {
     let size = (object.body.len() as u64).to_be_bytes();
     // A signed number of 1, 2, 3 or 4 bytes.
@@ -73,7 +73,7 @@ fn rows_of(file: &[u8], object: &Object) -> Vec<Range<usize>> {
         let start = at + next;
         let name = start + find(&file[start..], member).unwrap();
         let end = name + member.len() + 16 + b"\"}".len();
-        // Of an old copy the end may have been written over.
+        // The end of an old copy may have been overwritten.
         let is_whole = end - start < ROW_BYTES;
         rows.extend(is_whole.then(|| start + in_indexes.len()..end));
         at = start + begin.len();
@@ -86,11 +86,12 @@ fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
     bytes.windows(wanted.len()).position(|it| it == wanted)
 }
 
-/// Reads an object in every way: how many of them are refused. What is answered whole is right.
+/// Reads an object in several ways and returns how many reads failed. Checks that each complete
+/// response is correct.
 fn refusals(client: &Client, object: &Object) -> usize {
     let Object { key, body } = object;
     let mut refused = 0;
-    // An answer that is broken off is an error of the connection.
+    // An aborted response shows as a connection error.
     match client.try_send(&Call::object("GET", BUCKET, key)) {
         Ok(answer) if answer.status == 200 => {
             assert!(answer.body == *body, "{key}: 200 with other bytes");
@@ -159,7 +160,8 @@ fn a_flipped_bit_in_a_row_is_an_error_and_never_other_bytes() {
     server.restart();
     let client = server.client();
     let refused: Vec<usize> = objects.iter().map(|it| refusals(&client, it)).collect();
-    // Only a flip in the name of the checksum itself leaves nothing to compare, and the row right.
+    // Only a flip in the checksum's field name goes undetected, and it leaves the rest of the row
+    // correct.
     let served = refused.iter().filter(|refused| **refused == 0).count();
     assert!(
         served <= "\"row_check\":\"".len(),
@@ -170,7 +172,7 @@ fn a_flipped_bit_in_a_row_is_an_error_and_never_other_bytes() {
         server.log().contains("docs/backup-and-restore.md"),
         "the operator is told"
     );
-    // A client that lists still sees all of them.
+    // A listing still shows all objects.
     let list = Call::new("GET", &format!("/{BUCKET}")).query("list-type", "2");
     let listed = client.expect(200, &list);
     let listed = String::from_utf8_lossy(&listed.body).into_owned();
@@ -180,7 +182,7 @@ fn a_flipped_bit_in_a_row_is_an_error_and_never_other_bytes() {
     let verified = server.verify_live(&["--quick"]);
     assert!(verified.broken("Rows") as usize >= OBJECTS - served);
 
-    // What the operator is told to do: the drives have the rows as they were written.
+    // Follow the recommended procedure: rebuild the database from the intact journal on the drives.
     assert!(server.stop(), "it stops well");
     let folder = server.data().join("metadata");
     fs::rename(&folder, server.data().with_file_name("metadata-aside")).unwrap();
@@ -191,7 +193,7 @@ fn a_flipped_bit_in_a_row_is_an_error_and_never_other_bytes() {
     }
 }
 
-/// Runs a line of Python with the database as `d`; what it prints.
+/// Runs Python code with the database connection as `d`, and returns its output.
 fn python(database: &Path, line: &str) -> String {
     let script = format!(
         "import re, sqlite3, sys\nd = sqlite3.connect(sys.argv[1])\n{line}\nd.commit()\nd.close()"
@@ -220,7 +222,7 @@ fn without_a_checksum_in_its_row_a_whole_object_is_still_compared() {
         client.put(BUCKET, &body.len().to_string(), body);
     }
     assert!(server.stop(), "it stops well");
-    // Rows as a release without such checksums wrote them, all that tells of the length cut alike.
+    // Strip the row checksums, to get rows as an older release wrote them.
     let without = "rows = d.execute('SELECT uid, attributes FROM versions').fetchall()\n\
                    for uid, text in rows:\n\
                    \x20   text = re.sub(r',?\"row_check\":\"[0-9a-f]{16}\"', '', text)\n\

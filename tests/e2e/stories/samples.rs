@@ -1,5 +1,5 @@
-//! Production that proves itself: writes are read again in their time, and parity is compared with
-//! data, without a reader and without a fault.
+//! Continuous self-checks. Sampled writes are read back on schedule and parity is compared with
+//! data, without any client read or fault.
 
 use std::fs;
 use std::time::Duration;

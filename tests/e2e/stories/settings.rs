@@ -1,5 +1,5 @@
-//! Settings as people and containers write them, and what an operator sees of the server from
-//! outside: each works, or is said not to.
+//! Settings as operators and containers supply them. Each either works or is rejected with a
+//! message that the operator can see.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -9,7 +9,7 @@ use crate::support::client::{Call, Client};
 use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server, binary};
 
 const DEADLINE: Duration = Duration::from_secs(30);
-/// What `docker compose` passes for variables that are not set.
+/// Variables that `docker compose` passes as empty strings when they are not set.
 const EMPTY: [&str; 7] = [
     "HOLDFAST_CONFIG",
     "HOLDFAST_DOMAIN",
@@ -27,7 +27,7 @@ fn what_the_environment_says_counts_or_is_said_not_to() {
     for name in EMPTY {
         server = server.with_environment(name, "");
     }
-    // The shell has read the `root-key.env` of another store.
+    // Simulate a shell that has sourced another store's `root-key.env`.
     server = server.with_environment("HOLDFAST_STORE", "another");
     server.restart();
     let log = server.log();
@@ -43,7 +43,7 @@ fn what_the_environment_says_counts_or_is_said_not_to() {
         .to_owned();
     assert!(server.stop());
 
-    // The key is this store's now, and a region that is fixed stays.
+    // The key now belongs to this store. The region, fixed at the first start, does not change.
     server = server
         .with_environment("HOLDFAST_STORE", &store)
         .with_environment("HOLDFAST_REGION", "us-east-1");
@@ -59,7 +59,7 @@ fn what_the_environment_says_counts_or_is_said_not_to() {
     assert!(server.stop());
 }
 
-/// As install.md says it.
+/// Follows the procedure in install.md.
 #[test]
 #[ignore = "long: use tests/run"]
 fn the_root_key_is_rotated_while_both_hold() {
@@ -99,7 +99,7 @@ fn the_root_key_is_rotated_while_both_hold() {
     assert!(keys.contains(NEW.0) && !keys.contains(ACCESS_KEY), "{keys}");
 }
 
-/// The region can't be changed later: nothing is made before it is sure.
+/// The region can't be changed later, so conflicting settings must fail before anything is created.
 #[test]
 #[ignore = "long: use tests/run"]
 fn two_regions_are_refused_before_anything_is_made() {
@@ -123,7 +123,7 @@ fn a_refused_request_is_one_line_with_its_reason() {
     client.expect(404, &call);
     let stranger = Client::new(server.s3, "STRANGERSKEY", SECRET_KEY);
     stranger.expect(403, &call);
-    // The line is written when the answer has gone.
+    // The log line is written after the response is sent.
     server.wait_until("both are in the log", DEADLINE, |server| {
         server.log().matches("code=").count() >= 2
     });
@@ -159,7 +159,7 @@ fn a_refused_request_is_one_line_with_its_reason() {
     assert!(wrong.is_empty(), "{wrong:?}");
 }
 
-/// The certificate that everybody makes; and a health check that is told nothing, as in a container.
+/// Uses a typical self-signed certificate, and a health check without options, as in a container.
 #[test]
 #[ignore = "long: use tests/run"]
 fn a_self_signed_certificate_locks_nobody_out() {
@@ -199,7 +199,7 @@ fn a_self_signed_certificate_locks_nobody_out() {
     );
 }
 
-/// `holdfast admin WORDS` in this environment, with the root key.
+/// Runs `holdfast admin` with these arguments and environment, and the root key.
 fn run(server: &Server, words: &[&str], environment: &[(&str, &str)]) -> Output {
     Command::new(binary())
         .arg("admin")

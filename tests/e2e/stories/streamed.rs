@@ -17,7 +17,7 @@ const PART_LEN: usize = 5 << 20;
 struct Upload(TcpStream);
 
 impl Upload {
-    /// `headers` are lines with their ends.
+    /// Starts an upload. `headers` are raw lines, each ending in CRLF.
     fn begin(client: &Client, key: &str, headers: &str) -> Self {
         let target = client.presigned_target(&Call::object("PUT", BUCKET, key), DEADLINE);
         let (mut stream, host) = (http::connect(client.address).unwrap(), client.address);
@@ -87,7 +87,7 @@ fn a_bucket_stores_complete_streams_and_nothing_of_cut_ones() {
         }
         let cut = Upload::begin(&client, "k", "").send(&film[..len]);
         cut.0.shutdown(std::net::Shutdown::Write).unwrap();
-        // As ffmpeg does: it waits for no response.
+        // Like ffmpeg, disconnect without waiting for the response.
         let key = format!("left-{len}");
         drop(Upload::begin(&client, &key, "").send(&film[..len]).end());
         server.wait_until("it is stored", DEADLINE, |_| {

@@ -1,5 +1,4 @@
-//! What nobody reads is found all the same: rot, fragments that vanished, fragments that no object
-//! needs.
+//! Background maintenance finds corruption, missing fragments and orphans without any client read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +11,7 @@ use crate::support::server::Server;
 
 const BUCKET: &str = "upkeep";
 
-/// Everything is compared and verified every other second here.
+/// Settings under which the scrub and the inventory run every second or two.
 const SHORT_PERIODS: &str = "[storage_node]\nscrub_period_seconds = 2\n\
     [worker]\ninventory_period_seconds = 1\nunknown_age_seconds = 1\nquarantine_seconds = 1\n";
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -26,7 +25,7 @@ fn start(name: &str) -> Server {
     server
 }
 
-/// Objects whose fragments are packed, and such whose fragments are files.
+/// Writes objects of several sizes, so that some fragments are packed and some are files.
 fn put_objects(client: &Client, name: &str) -> Vec<(String, Vec<u8>)> {
     let mut random = Random::new(name.len() as u64);
     let lens = [1, 5000, 65_536, 300_000, 900_000, 3_000_000];
@@ -68,7 +67,7 @@ fn fragment_files(server: &Server, drive: usize) -> Vec<PathBuf> {
 #[ignore = "long: use tests/run"]
 fn a_flipped_bit_and_a_deleted_file_are_found_without_a_reader() {
     let mut server = start("upkeep-scrub");
-    // It would find the deleted file before the scrub does.
+    // Pause the inventory, which would find the deleted file before the scrub does.
     server.admin_does(&["worker", "pause", "inventory"]);
     let client = server.client().persisting();
     client.create_bucket(BUCKET);
@@ -105,8 +104,8 @@ fn fragments_that_no_object_needs_are_removed_in_time_and_no_other() {
     let kept = put_objects(&client, "kept");
     server.wait_until_whole(DEADLINE);
     assert!(server.stop(), "it stops well");
-    // The metadata, and its journal on the drives, forget what comes now, as if each put had died
-    // before its commit.
+    // Save the metadata and its journal. Restoring them later forgets the next writes, as if each
+    // had crashed before its commit.
     let mut forgetful = vec![server.data().join("metadata")];
     forgetful.extend((1..=6).map(|drive| server.drive(drive).join("metadata")));
     let copy = |of: usize| server.data().join(format!("copy-{of}"));

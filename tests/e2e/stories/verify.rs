@@ -1,5 +1,6 @@
-//! `holdfast verify` over real drives: clean where all is well, stopped and live, beside writers
-//! too; and each damage on the drives told as what it breaks, with the name of the object.
+//! `holdfast verify` on real drives. A healthy store verifies clean, whether it is stopped, running
+//! or under writes. Each kind of damage is reported with the invariant that it breaks and the
+//! object's name.
 
 use std::fs;
 use std::path::PathBuf;
@@ -49,7 +50,7 @@ fn a_sound_store_is_clean_stopped_and_live_and_is_not_changed() {
     for flags in [&["--quick"][..], &[], &["--deep"]] {
         server.verify_live(flags).assert_whole("live");
     }
-    // What a crash leaves must be left as it is.
+    // Verification must not clean up the files that a crash left.
     server.kill();
     fs::write(server.drive(2).join("staging").join("left"), b"half").unwrap();
     let before = tree(&server);
@@ -99,7 +100,7 @@ fn a_served_store_is_not_opened_twice_and_an_empty_folder_is_no_store() {
     assert!(!empty.exists(), "and none is made");
 }
 
-/// The newest images of the metadata on the drives, each with a flipped bit in its middle.
+/// Flips a bit in the middle of a drive's newest metadata image. Returns whether it has one.
 fn damage_image(server: &Server, drive: usize) -> bool {
     damage_image_at(server, drive, |len| len / 2)
 }
@@ -156,7 +157,7 @@ fn f87_a_damaged_journal_is_repaired_after_a_verification_and_after_a_start() {
         let damaged = (1..=6).filter(|drive| damage_image_at(server, *drive, |len| len - 1));
         assert_eq!(damaged.take(count).count(), count);
     };
-    // All holders get a new image, or the one that is damaged is replaced.
+    // Damage the images on all three journal drives, and then on only one.
     for count in [3, 1] {
         let before = journal(&server);
         damage(&server, count);
@@ -192,7 +193,7 @@ fn f87_a_damaged_journal_is_repaired_after_a_verification_and_after_a_start() {
     assert_eq!(server.client().get("films", "k").body, b"kept");
 }
 
-/// Where nobody looks for drives: beside the others it would be found by its identity.
+/// Returns a path outside the drives folder, where the server won't find the drive by its identity.
 fn away(server: &Server, drive: usize) -> PathBuf {
     server.data().with_file_name(format!("away-{drive}"))
 }
@@ -205,14 +206,14 @@ fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
     server.wait_until_whole(DEADLINE);
     assert!(server.stop(), "it stops well");
 
-    // One fragment less: thin, and still clean.
+    // With one fragment missing, the store is degraded but still verifies clean.
     let gone = fragment_files(&server, 1).remove(0);
     fs::remove_file(&gone).unwrap();
     let verified = server.verify(&[]);
     assert!(verified.clean, "{:#}", verified.report);
     assert_eq!(verified.degraded(), 1);
 
-    // Two fragments that changed places: each says that it is the other.
+    // Swap two fragment files, so that each has the other's header.
     let files = fragment_files(&server, 2);
     let swap = files[0].with_extension("swap");
     fs::rename(&files[0], &swap).unwrap();
@@ -224,7 +225,7 @@ fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
     let first = &verified.report["broken"]["first"][0];
     assert!(!first["objects"][0]["key"].is_null(), "{first:#}");
 
-    // Rot shows when the bytes are read, and not before.
+    // Only a deep verification reads the bytes and can find corruption.
     let rotten = fragment_files(&server, 5).pop().unwrap();
     let at = fs::metadata(&rotten).unwrap().len() - 1;
     let byte = fs::read(&rotten).unwrap()[at as usize];
@@ -232,7 +233,7 @@ fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
     let before = server.verify(&[]).degraded();
     assert!(server.verify(&["--deep"]).degraded() >= before);
 
-    // Three drives less: not readable any more.
+    // With three drives missing, objects are unreadable.
     for drive in [3, 4, 6] {
         let folder = server.drive(drive);
         fs::rename(&folder, away(&server, drive)).unwrap();
@@ -244,7 +245,7 @@ fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
         let folder = server.drive(drive);
         fs::rename(away(&server, drive), &folder).unwrap();
     }
-    // And what is thin is still served.
+    // Degraded objects are still served.
     server.restart();
     for (key, body) in &objects {
         assert!(server.client().get(BUCKET, key).body == *body, "{key}");
@@ -256,7 +257,7 @@ fn damage_on_the_drives_is_told_with_the_object_it_concerns() {
 #[ignore = "long: use tests/run"]
 fn rows_that_were_tampered_with_are_told() {
     let mut server = Server::start("verify-rows");
-    // Nobody reads the change log, so its rows would go in seconds.
+    // The change log has no readers, so its rows would be pruned within seconds.
     server.admin_does(&["worker", "pause", "change-log"]);
     put_objects(&server.client());
     assert!(server.stop(), "it stops well");

@@ -1,5 +1,5 @@
-//! Requests that the client gives up. One that was cut short has no effect. One that was sent completely takes effect
-//! entirely or not at all, so that the client's retry leaves exactly one change.
+//! Requests that the client cancels. A partly sent request has no effect. A fully sent request
+//! takes effect entirely or not at all, so that the client's retry leaves exactly one change.
 
 use std::io::{self, Write as _};
 use std::net::Shutdown;
@@ -51,7 +51,8 @@ impl Run {
         }
     }
 
-    /// The condition lets only one of the two attempts succeed, however late the first one commits.
+    /// Cancels and retries a conditional write. The condition lets only one attempt succeed,
+    /// however late the first one commits.
     pub(crate) fn cancel_conditional_write(&mut self, bucket: &str) {
         let key = self.some_key(bucket);
         let (deletes, body) = (self.random.percent(30), self.some_body());
@@ -96,8 +97,8 @@ impl Run {
         self.refused.insert((bucket.to_owned(), key));
     }
 
-    /// Closes the connection after up to 8 ms, which is in the midst of a request's statements. Returns whether the
-    /// server gave the request up, instead of responding.
+    /// Sends a request and closes the connection within 8 ms, while its SQL statements are running.
+    /// Returns whether the server abandoned the request instead of responding.
     fn send_and_close(&mut self, call: &Call, unsent: usize) -> bool {
         self.note(format!(
             "cancelled, {unsent} bytes unsent: {}",
@@ -110,7 +111,8 @@ impl Run {
         let longest = 250 << self.routing.below(6);
         thread::sleep(Duration::from_micros(self.routing.below(longest)));
         stream.shutdown(Shutdown::Write).ok();
-        // Otherwise a busy server could begin the request several steps later.
+        // Wait for the server to close, because a busy server could otherwise start the request
+        // several steps later.
         io::copy(&mut stream, &mut io::sink()).is_ok_and(|len| len == 0)
     }
 }

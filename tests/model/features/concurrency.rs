@@ -1,6 +1,7 @@
-//! PUTs and DELETEs of several clients at once. On PostgreSQL they share a transaction, called a set.
+//! Concurrent PUTs and DELETEs from several clients. On PostgreSQL they share a transaction, called
+//! a set.
 //!
-//! Each has its own key, so the reference can apply them in any order.
+//! Each write has its own key, so the reference can apply them in any order.
 
 use std::collections::BTreeSet;
 use std::sync::Barrier;
@@ -41,7 +42,8 @@ impl Run {
         }
     }
 
-    /// Buckets and keys. A bucket with a quota occurs once, because the order would decide which write exceeds it.
+    /// Picks distinct pairs of bucket and key. A bucket with a quota occurs once, because the order
+    /// would decide which write exceeds it.
     fn independent_keys(&mut self) -> BTreeSet<(String, String)> {
         let mut keys: BTreeSet<(String, String)> = BTreeSet::new();
         for _ in 0..self.random.between(6, 16) {

@@ -1,8 +1,8 @@
-//! Snapshots of several buckets while clients write, ended by `kill -9`.
+//! Takes snapshots of several buckets during writes, until `kill -9`.
 //!
-//! One client makes numbered writes, to each bucket in turn. So a consistent snapshot is the state after some write,
-//! the same in all buckets: none earlier than the last that was acknowledged before the request, and none later than
-//! the last that had begun at the response.
+//! One client makes numbered writes to each bucket in turn. A consistent snapshot is therefore the
+//! state after one particular write, in all buckets. That write is no earlier than the last one
+//! acknowledged before the request, and no later than the last one started before the response.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -31,7 +31,7 @@ struct Load {
     client: Client,
     admin: Client,
     buckets: Vec<String>,
-    /// Begins the names of this round's keys and snapshots.
+    /// The prefix of this round's keys and snapshot names.
     round: String,
     begun: AtomicU64,
     acknowledged: AtomicU64,
@@ -46,7 +46,8 @@ struct Requested {
     name: String,
     /// The last write that was acknowledged before the request.
     earliest: u64,
-    /// The last write that it had when it was first read. `None` if the kill came first.
+    /// The last write that the snapshot contained when it was first read. `None` if the kill came
+    /// first.
     last_write: Option<u64>,
 }
 
@@ -106,7 +107,8 @@ impl Load {
         }
     }
 
-    /// The bucket of a write, and its changes. A key without an object is deleted. Several changes are one group.
+    /// Returns the bucket and changes of write `number`. A key with `None` is deleted. Several
+    /// changes form one group.
     fn changes(&self, number: u64) -> (&str, Vec<(String, Option<Version>)>) {
         let count = self.buckets.len() as u64;
         let put = |name: &str| {
@@ -150,7 +152,7 @@ impl Load {
         Some(())
     }
 
-    /// `None` once the server is killed.
+    /// Sends a request until it succeeds. Returns `None` once the server is killed.
     fn send(&self, call: &Call) -> Option<Response> {
         loop {
             match self.client.try_send(call) {
@@ -232,7 +234,8 @@ impl Load {
         state
     }
 
-    /// The write after which the buckets had these keys and ETags. It must be one of `writes`.
+    /// Returns the number of the write after which the buckets had these keys and ETags. It must be
+    /// in `writes`.
     fn last_write_in(
         &self,
         what: &str,
@@ -282,7 +285,7 @@ impl Load {
 
     fn record(&self, run: &mut Run, requested: &[Requested]) {
         if let Some((bucket, id)) = &*self.group.lock().unwrap() {
-            // It fails if the group was committed.
+            // The abort fails if the group was committed.
             self.client
                 .send(&on_bucket("POST", bucket).query("x-holdfast-group-abort", id));
         }

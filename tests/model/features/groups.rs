@@ -20,7 +20,7 @@ pub(crate) struct Group {
 
 #[derive(Debug, Clone)]
 struct Staged {
-    /// A marker for a delete.
+    /// The staged version, or a delete marker for a delete.
     version: Version,
     id: Option<String>,
     versioning: Versioning,

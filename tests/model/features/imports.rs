@@ -46,7 +46,7 @@ impl Run {
             peer.prepare_source(&source);
         });
         self.add_link();
-        // One key at a time leaves more of them at the source while clients work.
+        // Importing one key at a time leaves more keys at the source while clients work.
         let parallel = *self.random.pick(&[1, 16]);
         self.admin(
             "POST",
@@ -75,7 +75,8 @@ impl Run {
         self.maybe_set_high_quota(name);
     }
 
-    /// Removes what an import leaves out or changes while it runs: SSE-C and COMPLIANCE retention.
+    /// Removes the versions that an import skips or changes: those with SSE-C or COMPLIANCE
+    /// retention.
     fn prepare_source(&mut self, source: &str) {
         for (key, versions) in self.buckets[source].keys.clone() {
             for version in versions {
@@ -198,7 +199,7 @@ impl Run {
     }
 }
 
-/// The bucket that an import of `source` shows.
+/// Returns the expected state of a bucket imported from `source`.
 fn imported(source: &Bucket) -> Bucket {
     let mut bucket = Bucket {
         versioning: source.versioning,

@@ -1,4 +1,4 @@
-//! SSE-KMS, with two keys in a file. `tests/identity` has Vault.
+//! SSE-KMS, with two keys in a file. Vault is tested in `tests/identity`.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -13,7 +13,7 @@ use crate::run::{ENCRYPTION, Run};
 
 pub(crate) const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
-/// The first is the one that buckets have as their default.
+/// The first key is the buckets' default.
 pub(crate) const KMS_KEYS: [&str; 2] = ["main", "other"];
 
 pub(crate) fn kms_headers(key: &str) -> BTreeMap<String, String> {

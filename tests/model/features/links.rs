@@ -154,7 +154,7 @@ impl Run {
                 .iter()
                 .filter(|it| !it.is_marker && it.customer_key.is_none())
             {
-                // The id `null` is replaced.
+                // The replica of a `null` version gets a new id, so match it by ETag.
                 let is_its = |it: &&VersionEntry| {
                     it.key == *key
                         && (it.id == version.id
@@ -190,7 +190,8 @@ impl Run {
             .push((alias.clone(), self.all_versions(&alias, "")));
     }
 
-    /// A replica has the bytes, headers and tags of its version, and is encrypted if that is.
+    /// Checks that a replica has its source version's bytes, headers and tags, and is encrypted if
+    /// the source is.
     pub(crate) fn compare_replica(&mut self, get: Call, version: &Version) {
         let response = self.expect(200, &get);
         self.compare_body("GET", &response, &version.body);

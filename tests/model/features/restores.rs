@@ -45,7 +45,7 @@ impl Run {
         self.trim_snapshots();
     }
 
-    /// Returns the alias of the snapshot that undoes it.
+    /// Restores a snapshot. Returns the alias of the snapshot that undoes the restore.
     pub(crate) fn restore_snapshot(&mut self, alias: &str, scope: Scope) -> String {
         let (bucket, name) = split_alias(alias).unwrap();
         let path = format!("buckets/{bucket}/restore");

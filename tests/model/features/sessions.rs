@@ -1,4 +1,5 @@
-//! Temporary credentials. One session sends a share of all requests. Another must be refused all but plain reads.
+//! Temporary credentials. One session sends a share of all requests. Another must be denied
+//! everything except plain reads.
 
 use serde_json::{Value, json};
 

@@ -24,7 +24,7 @@ pub(crate) fn split_alias(alias: &str) -> Option<(&str, &str)> {
     alias.strip_suffix("-s3alias")?.split_once("--")
 }
 
-/// A read from an alias, with the snapshot in a header instead.
+/// Converts a read from an alias to one that names the snapshot in a header.
 pub(crate) fn by_header(call: &Call) -> Option<Call> {
     let (alias, _) = bucket_and_key(call);
     let (bucket, snapshot) = split_alias(alias)?;
@@ -33,7 +33,7 @@ pub(crate) fn by_header(call: &Call) -> Option<Call> {
     Some(call)
 }
 
-/// Whether clients can tell two states of a key apart only by dates and locks.
+/// Returns whether two states of a key are equal for clients, apart from dates and locks.
 pub(crate) fn are_alike(a: Option<&Version>, b: Option<&Version>) -> bool {
     let [a, b] = [a, b].map(|it| it.map(|it| (&it.etag, &it.headers, &it.tags, it.customer_key)));
     a == b
@@ -52,7 +52,7 @@ impl Run {
         self.compare_snapshot_names(&bucket);
     }
 
-    /// Returns the alias.
+    /// Takes a snapshot and returns its alias.
     pub(crate) fn take_snapshot(&mut self, bucket: &str) -> String {
         let name = self.new_name("s");
         let created = self.expect(

@@ -14,10 +14,10 @@ use crate::run::{ENCRYPTION, Run};
 use crate::support::client::{Call, Client};
 use crate::support::iam::policy_document;
 
-/// Each word of a key is one of its protections.
+/// Each key's name lists its protections.
 const KEYS: [&str; 6] = ["plain", "sse", "kms", "public", "public-kms", "denied"];
 
-/// The user who may read all objects, but use no KMS key.
+/// The user who may read all objects but may not use any KMS key.
 const READER: &str = "reader";
 
 type Callers = BTreeMap<&'static str, Client>;
@@ -61,7 +61,8 @@ impl Run {
         self.delete_other_bucket(&bucket);
     }
 
-    /// The source has no policy, because replicas are meant to be protected by that of their own bucket.
+    /// The source has no bucket policy, because replicas are protected by the policy of their own
+    /// bucket.
     fn check_link(&mut self, here: &Callers, there: &Callers) {
         let bucket = self.new_name("linked");
         self.create_source(&bucket);
@@ -127,7 +128,7 @@ impl Run {
         assert!(response.status < 300, "{}", response.shown());
     }
 
-    /// Some have a default KMS key.
+    /// Creates a destination bucket, sometimes with a default KMS key.
     fn create_destination(&mut self, bucket: &str) {
         self.create_versioned(bucket);
         if self.random.percent(30) {
@@ -157,7 +158,7 @@ impl Run {
 }
 
 fn assert_no_new_reader(cause: &str, before: &Readers, after: &Readers) {
-    // Otherwise the comparison would pass without having compared anything.
+    // Make sure that the comparison does not pass vacuously.
     assert!(before.contains(&(READER, "sse")) && !before.contains(&(READER, "kms")));
     assert!(after.contains(&("root", "plain")), "{cause}: {after:?}");
     let added = after - before;

@@ -1,4 +1,5 @@
-//! The bytes that cross between two regions: through a spool, before their upload is complete, or for a pin.
+//! Data that is copied between two regions: through a spool, before its upload is complete, or for
+//! a pin.
 
 use std::fs;
 use std::path::PathBuf;
@@ -50,7 +51,7 @@ impl Run {
         });
     }
 
-    /// The parts of an open upload are no backlog, and don't hold up the safe point.
+    /// The parts of an open upload do not count as backlog, and don't delay the safe point.
     pub(crate) fn hold_parts(&mut self) {
         self.without_copies(|run| {
             let bucket = run.poll(|run| {
@@ -126,7 +127,8 @@ impl Run {
         pins.all("Pin").map(|it| it.text_of("State").into()).last()
     }
 
-    /// Runs `work` from a state without backlog, while no region copies. Does nothing once the west is lost.
+    /// Runs `work` with replication paused, starting without a backlog. Does nothing once the west
+    /// is lost.
     fn without_copies(&mut self, work: impl FnOnce(&mut Self)) {
         if !self.has_west {
             return;

@@ -30,7 +30,8 @@ impl Run {
         self.used_everywhere(Feature::DriveFaults);
     }
 
-    /// For steps that wait for background writes, which need their drives.
+    /// Clears any drive faults. Used by steps that wait for background writes, which need all
+    /// drives.
     pub(crate) fn repair_drives(&mut self) {
         if let Some(mut faults) = self.faults.take_if(|it| it.any()) {
             faults.heal(self);
@@ -114,7 +115,7 @@ impl Run {
         }
     }
 
-    /// Returns how many blobs it has moved.
+    /// Waits for a re-encode to finish, and returns the number of blobs that it moved.
     pub(crate) fn await_reencode(&mut self, bucket: &str) -> u64 {
         let report = self.await_report(&format!("buckets/{bucket}/reencode"), |it| {
             it["state"] == "done"

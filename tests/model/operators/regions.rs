@@ -1,4 +1,5 @@
-//! Two regions that copy everything to each other, until the west is lost. The loss shows whether the reports were true.
+//! Two regions that replicate everything to each other until the west is lost. The loss shows
+//! whether the reports were accurate.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -47,7 +48,7 @@ impl Run {
         self.used_everywhere(Feature::Regions);
     }
 
-    /// Without a backlog, every version is in both regions.
+    /// Checks that every version is in both regions once there is no backlog.
     pub(crate) fn compare_regions(&mut self) {
         if !self.has_west {
             return;
@@ -64,7 +65,8 @@ impl Run {
         }
     }
 
-    /// Exactly the versions are lost that `x-holdfast-durable-in`, `region plan` and `replication lost` name.
+    /// Loses the west. The lost versions must be exactly those that `x-holdfast-durable-in`,
+    /// `region plan` and `replication lost` predict or report.
     pub(crate) fn lose_region(&mut self) {
         self.end_background_work();
         for bucket in self.buckets_where(Bucket::is_writable) {
@@ -152,7 +154,8 @@ impl Run {
             json!({"regions": [{"region": EAST}]}),
         );
         self.keep_safe_point();
-        // Skips the minute for which the region's processes must have been silent.
+        // Backdate the heartbeats, to skip the minute for which the region must have been
+        // unreachable.
         let sql = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
         assert!(postgres().run(
             "psql",
@@ -169,7 +172,8 @@ impl Run {
         self.admin("POST", "workers/copy/resume", Value::Null);
     }
 
-    /// Reads everything. Only what was written after `copied_ms` may be lost.
+    /// Reads all versions and returns the lost ones. Only those written after `copied_ms` may be
+    /// lost.
     fn find_lost(&mut self, copied_ms: u64) -> BTreeSet<Place> {
         let mut lost = BTreeSet::new();
         for (place, version, response) in self.read_all("GET", &self.buckets_where(|_| true)) {
@@ -216,7 +220,7 @@ impl Run {
         self.call(&with_key(call, version.customer_key))
     }
 
-    /// All pages of a list of versions. Those that name no bucket are in `bucket`.
+    /// Fetches all pages of a version list. Entries without a bucket belong to `bucket`.
     fn listed_places(&mut self, first: &str, bucket: &str) -> BTreeSet<Place> {
         let (mut next, mut places) = (Some(first.to_owned()), BTreeSet::new());
         while let Some(path) = next {

@@ -1,5 +1,6 @@
-//! After the loss of the west, the east's safe point is a state of the reference that is no older than its reported
-//! time, and all its objects can be read. `replication restore` brings back nothing older, and does what its dry run says.
+//! Checks the east's safe point after the loss of the west. It must be a state of the reference
+//! that is no older than its reported time, and all its objects must be readable.
+//! `replication restore` must restore nothing older, and must match its dry run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,7 @@ impl Run {
             .cloned()
     }
 
-    /// Waits until the point is the bucket's present state.
+    /// Waits until the safe point is the bucket's current state.
     pub(super) fn await_current_point(&mut self, bucket: &str) {
         self.await_report("replication", |it| {
             Self::safe_point(it, bucket)
@@ -62,7 +63,8 @@ impl Run {
         }
     }
 
-    /// Names the point while the west is only down. It may have advanced since the report, but can't be older.
+    /// Saves the safe point as a named snapshot while the west is down but not forgotten. It may
+    /// have advanced since the report, but can't be older.
     pub(super) fn keep_safe_point(&mut self) {
         let report = self.report("replication");
         let trail = self.trail.as_mut().unwrap();
@@ -76,7 +78,7 @@ impl Run {
         self.admin("POST", &path, Value::Null);
     }
 
-    /// Returns the bucket, and the earliest state that the point can be.
+    /// Checks the safe point. Returns the bucket, and the earliest state that matches it.
     pub(super) fn compare_safe_point(&mut self) -> (String, State) {
         self.extend_trail();
         let Trail {
@@ -158,7 +160,7 @@ impl Run {
                         newest(key).etag == old.etag || *written_ms >= old.written.sent_ms,
                         "{bucket}/{key} came back older than the safe point"
                     ),
-                    // With versioning, a client may have deleted the survivor.
+                    // With versioning, a client may have deleted the surviving version.
                     None => assert!(
                         failed.contains(key)
                             || held.versioning != Versioning::Unversioned
@@ -178,7 +180,8 @@ impl Run {
         }
     }
 
-    /// The keys that came back, each with the time of its object, and those that a quota has refused.
+    /// Runs the restore after a dry run. Returns the restored keys with their objects' write times,
+    /// and the keys that a quota rejected.
     fn restore_after_dry_run(&mut self, bucket: &str) -> (BTreeMap<String, u64>, BTreeSet<String>) {
         let mut words = vec!["replication", "restore", "--json", "--bucket", bucket];
         // The model expects each object with its own ACL, tags and encryption.

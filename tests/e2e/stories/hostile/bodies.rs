@@ -1,4 +1,5 @@
-//! Bodies that are not what was announced: wrong digests, wrong lengths, cut and forged chunks.
+//! Bodies that do not match their headers: wrong digests, wrong lengths, and truncated or forged
+//! chunks.
 
 use super::{BUCKET, Case};
 use crate::support::client::{Call, Client, Payload};
@@ -8,7 +9,7 @@ use crate::support::xml::Element;
 
 pub(super) fn cases(client: &Client) -> Vec<Case> {
     let mut cases = Vec::new();
-    // The same on an object of each size class and on a part.
+    // Run the same cases on an object of each size class and on a part.
     for len in [8, 30_000, 1_200_000] {
         let body = Random::new(len).bytes(len as usize);
         let put = Call::object("PUT", BUCKET, "unwanted").body(&body);
@@ -28,7 +29,7 @@ pub(super) fn cases(client: &Client) -> Vec<Case> {
             .query("partNumber", "1")
             .body(&Random::new(2).bytes(100_000));
         cases.extend(wrong_checksums(client, &part, algorithm));
-        // A part of such an upload must carry its checksum, rightly or wrongly.
+        // A part of such an upload must carry a checksum, so add the correct one.
         let header = checksum_header(algorithm);
         let sound = checksum(algorithm, &part.body);
         let part = part.header(&header, &sound);
@@ -87,7 +88,7 @@ fn other_digests(client: &Client, call: &Call) -> Vec<Case> {
         let name = format!("Content-MD5: {malformed}");
         cases.push(Case::signed(client, name, &with, 400, "InvalidDigest"));
     }
-    // The signed hash is of other bytes.
+    // The body differs from the signed hash.
     let mut request = client.signed(call);
     let last = request.len() - 1;
     request[last] ^= 1;
@@ -252,10 +253,10 @@ fn flipped(mut request: Vec<u8>, body: &[u8]) -> Vec<u8> {
     request
 }
 
-/// The request up to where `mark` begins last, with a length that fits.
+/// Truncates the request at the last `mark`, and adjusts its Content-Length.
 fn cut_at(request: Vec<u8>, mark: &str) -> Vec<u8> {
     let at = find_last(&request, mark.as_bytes()).expect("the mark is in the request");
-    // What ends the chunk before stays.
+    // Keep the CRLF that ends the previous chunk.
     with_length(&request[..at + 2])
 }
 
@@ -264,7 +265,7 @@ fn replaced_tail(request: Vec<u8>, mark: &str, tail: &str) -> Vec<u8> {
     with_length(&[&request[..at], tail.as_bytes()].concat())
 }
 
-/// Changes the character behind the last `mark`.
+/// Changes the character after the last `mark`.
 fn replaced_last(mut request: Vec<u8>, mark: &str, one: char, other: char) -> Vec<u8> {
     let at = find_last(&request, mark.as_bytes()).expect("the mark is in the request");
     let at = at + mark.len();
@@ -273,7 +274,7 @@ fn replaced_last(mut request: Vec<u8>, mark: &str, one: char, other: char) -> Ve
     request
 }
 
-/// States the length that the body has now.
+/// Sets Content-Length to the body's actual length.
 fn with_length(request: &[u8]) -> Vec<u8> {
     let end = find(request, b"\r\n\r\n").expect("a head ends") + 4;
     let length = request.len() - end;

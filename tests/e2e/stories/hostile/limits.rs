@@ -1,4 +1,4 @@
-//! Each limit of the edge, met exactly and passed by one.
+//! Tests each limit of the S3 API with a request exactly at it and a request just over it.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::support::xml::Element;
 
 const BUCKET: &str = "limits";
 
-/// A limit: what is just within it, and what is just beyond.
+/// A limit, with one request just within it and one just beyond it.
 struct Limit {
     name: &'static str,
     within: Vec<u8>,
-    /// The status of what is within.
+    /// The expected status of `within`.
     taken: u16,
     beyond: Vec<u8>,
-    /// Status and code of what is beyond.
+    /// The expected status and error code of `beyond`.
     refused: (u16, &'static str),
     method: String,
 }
@@ -72,7 +72,7 @@ fn bucket(method: &str, word: &str, document: &str) -> Call {
         .body(document.as_bytes())
 }
 
-/// A limit of calls that `make` makes of a size.
+/// Builds a `Limit` of `most` from `make`, which creates a request of a given size.
 fn limit(
     client: &Client,
     name: &'static str,
@@ -96,12 +96,12 @@ fn heads(client: &Client) -> Vec<Limit> {
     let too_large = (400, "RequestHeaderSectionTooLarge");
     let list = Call::new("GET", "/");
     let plain = client.signed(&list);
-    // What stands in it anyway: the request line and five headers, and an empty line.
+    // A plain request already has the request line, five headers and an empty line.
     let lines = plain.split(|&byte| byte == b'\n').count() - 2;
     let headers = lines - 1;
     let head_len = plain.len() - "\r\n".len();
     let filler = |len: usize| "f".repeat(len);
-    // The server counts one byte more for the request line than there is.
+    // The server counts one extra byte for the request line.
     let for_filler = (16 << 10) - head_len - 1 - 3 * "x-1: \r\n".len();
     vec![
         limit(
@@ -201,7 +201,7 @@ fn names(client: &Client) -> Vec<Limit> {
     ]
 }
 
-/// An upload's id that no upload has.
+/// Returns the id of a nonexistent upload.
 fn uuid_of_nothing() -> String {
     md5_hex(b"no such upload")
 }
@@ -343,7 +343,7 @@ fn uploads(client: &Client) -> Vec<Limit> {
             .query("uploadId", &upload)
             .body(document.as_bytes())
     };
-    // None of these parts is there: that is found out only once the list is taken.
+    // None of these parts exists, but that is checked only after the list is accepted.
     let mut listed = limit(
         client,
         "10000 parts to complete",

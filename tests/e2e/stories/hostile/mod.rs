@@ -1,6 +1,7 @@
-//! Bad input on every operation, and the flaws that made us write our own S3 edge: each request is
-//! answered with S3's own status and code, and does nothing. At the end a sentinel object reads
-//! back, the bucket holds nothing else, and the server is alive.
+//! Invalid input for every operation, including the flaws of other S3 libraries that led us to
+//! write our own protocol layer. Each request must get S3's status and error code, and change
+//! nothing. At the end, a sentinel object must read back, the bucket must hold nothing else, and
+//! the server must be running.
 
 mod bodies;
 mod limits;
@@ -19,18 +20,18 @@ use crate::support::xml::Element;
 const BUCKET: &str = "hostile";
 const SENTINEL: &str = "sentinel";
 
-/// A request as bytes, and how it must be answered.
+/// A raw request and its expected response.
 struct Case {
     name: String,
     method: String,
     request: Vec<u8>,
-    /// Status and code; several where S3's own answers differ. A code is empty where an answer has
-    /// no body.
+    /// The acceptable statuses and error codes. There are several where S3's own responses vary.
+    /// The code is empty for a response without a body.
     answers: Vec<(u16, &'static str)>,
 }
 
 impl Case {
-    /// `call`, signed rightly.
+    /// A case that sends `call` with a valid signature.
     fn signed(
         client: &Client,
         name: impl Into<String>,
@@ -41,7 +42,7 @@ impl Case {
         Self::raw(name, &call.method, client.signed(call), status, code)
     }
 
-    /// These very bytes.
+    /// A case that sends exactly these bytes.
     fn raw(
         name: impl Into<String>,
         method: &str,
@@ -57,7 +58,7 @@ impl Case {
         }
     }
 
-    /// `call`, signed rightly, where any of `answers` will do.
+    /// A case that sends `call` with a valid signature and accepts any of `answers`.
     fn either(
         client: &Client,
         name: impl Into<String>,
@@ -97,7 +98,7 @@ fn no_route_answers_who_is_not_authenticated() {
     refuse_all("hostile-routes", routes::cases);
 }
 
-/// Sends all cases, says of all that were answered otherwise, and checks that nothing happened.
+/// Sends all cases, reports every unexpected response, and checks that nothing changed.
 fn refuse_all(name: &str, cases: impl FnOnce(&Client) -> Vec<Case>) {
     let server = Server::start(name);
     let client = server.client();
@@ -123,7 +124,7 @@ fn refuse_all(name: &str, cases: impl FnOnce(&Client) -> Vec<Case>) {
     println!("{count} hostile requests, each refused as S3 refuses it");
 }
 
-/// What is wrong with the answer, if anything.
+/// Returns what is wrong with the response, if anything.
 fn mistake(case: &Case, answer: &Response) -> Option<String> {
     let Case { name, answers, .. } = case;
     let shown = || answer.shown();

@@ -1,5 +1,4 @@
-//! Requests that are signed well and ask for what can't be: names, sub-resources, headers, XML,
-//! ranges, parts.
+//! Correctly signed requests with invalid names, sub-resources, headers, XML, ranges or parts.
 
 use super::{BUCKET, Case, SENTINEL};
 use crate::support::client::{Call, Client, Payload};
@@ -52,7 +51,7 @@ fn name_cases(client: &Client) -> Vec<Case> {
         let name = format!("{method} of a key of 1025 bytes");
         cases.push(Case::signed(client, name, &call, 400, "KeyTooLongError"));
     }
-    // 512 characters of two bytes and one more.
+    // 512 two-byte characters plus one byte.
     let call = Call::object("PUT", BUCKET, &("ü".repeat(512) + "x")).body(b"x");
     cases.push(Case::signed(
         client,
@@ -77,7 +76,7 @@ fn name_cases(client: &Client) -> Vec<Case> {
     cases
 }
 
-/// What is not built, or not even AWS's.
+/// The responses to an operation that Holdfast does not implement or that AWS does not have.
 const NOT_BUILT: &[(u16, &str)] = &[(501, "NotImplemented"), (405, "MethodNotAllowed")];
 const NO_DELETE: [&str; 5] = [
     "logging",
@@ -87,7 +86,7 @@ const NO_DELETE: [&str; 5] = [
     "requestPayment",
 ];
 
-/// Configurations that are answered, with what each is asked here.
+/// The implemented bucket configurations, as method and sub-resource.
 const BUILT: &[(&str, &str)] = &[
     ("GET", "acl"),
     ("PUT", "acl"),
@@ -127,7 +126,7 @@ const BUILT: &[(&str, &str)] = &[
     ("GET", "requestPayment"),
 ];
 
-/// What would fall back to something terrible if an unknown word were ignored.
+/// Requests that would become destructive operations if an unknown sub-resource were ignored.
 fn sub_resource_cases(client: &Client) -> Vec<Case> {
     let mut cases = Vec::new();
     for word in [
@@ -156,7 +155,8 @@ fn sub_resource_cases(client: &Client) -> Vec<Case> {
             }
             let name = format!("{method} bucket?{word}");
             let call = bucket(method).flag(word);
-            // What AWS itself does not have may also be 405. None of it deletes the bucket.
+            // An operation that AWS lacks may also get 405. None of these requests deletes the
+            // bucket.
             let has_no_delete = method == "DELETE" && NO_DELETE.contains(&word);
             let answers = if has_no_delete {
                 NOT_BUILT
@@ -228,7 +228,7 @@ fn sub_resource_cases(client: &Client) -> Vec<Case> {
     cases
 }
 
-/// Headers of object lock, in a bucket without.
+/// Object lock headers in a bucket without object lock.
 fn lock_header_cases(client: &Client) -> Vec<Case> {
     let date = "x-amz-object-lock-retain-until-date";
     let (mode, hold) = ("x-amz-object-lock-mode", "x-amz-object-lock-legal-hold");
@@ -253,7 +253,7 @@ fn lock_header_cases(client: &Client) -> Vec<Case> {
     .collect()
 }
 
-/// A customer's key that is none: nothing is stored as if it were.
+/// Invalid customer keys, with which nothing may be stored.
 fn customer_key_cases(client: &Client) -> Vec<Case> {
     const KEY: &str = "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=";
     const MD5: &str = "KYvwGXoFFJ42a2u2GDWhwQ==";
@@ -425,7 +425,7 @@ fn header_cases(client: &Client) -> Vec<Case> {
     cases
 }
 
-/// Documents that are none, and documents that are meant to hurt.
+/// Malformed and malicious XML documents.
 fn xml_cases(client: &Client) -> Vec<Case> {
     let deep = "<Object>".repeat(20_000);
     let entity = "<!DOCTYPE Delete [<!ENTITY a \"aaaaaaaaaa\"><!ENTITY b \"&a;&a;&a;&a;\">]>\
@@ -684,7 +684,7 @@ fn multipart_cases(client: &Client) -> Vec<Case> {
             cases.push(Case::signed(client, name, &call, 404, "NoSuchUpload"));
         }
     }
-    // The right id with another key is no upload either.
+    // A valid upload id with another key is not found either.
     let other = Call::object("DELETE", BUCKET, "another").query("uploadId", &id);
     cases.push(Case::signed(
         client,

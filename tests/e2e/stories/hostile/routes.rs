@@ -1,6 +1,7 @@
-//! Every route there is, in every way of sending a body and of not being who one says one is: 403,
-//! and nothing done. The routes come from the gateway's own table, so a new one is asked too; one
-//! that answers strangers must be listed here, and say why.
+//! Sends every route with every payload encoding and every kind of invalid authentication. Each
+//! request must get 403 and change nothing. The routes come from the gateway's own table, so new
+//! ones are covered automatically. A route that accepts unsigned requests must be listed here with
+//! the reason.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use super::{BUCKET, Case, SENTINEL};
 use crate::support::client::{Call, Client, Payload};
 use crate::support::digest::{checksum, checksum_header};
 
-/// Routes that have a check of their own in place of a signed head. A form carries its signature in
-/// its fields; a preflight has none, and tells what the bucket's rules tell everyone.
+/// Routes that are not authenticated by a request signature. A POST form carries its signature in
+/// its fields. A CORS preflight has none, and reveals only the bucket's public CORS rules.
 const OTHERWISE_CHECKED: [&str; 2] = ["PostObject", "OptionsObject"];
 
 pub(super) fn cases(client: &Client) -> Vec<Case> {
@@ -75,7 +76,7 @@ fn refused(client: &Client, entry: &Entry, call: &Call) -> Vec<Case> {
     cases
 }
 
-/// The ways of sending a body; without one there are but two.
+/// Returns the payload encodings for `verb`. Only two apply to requests without a body.
 fn payloads(verb: Verb) -> Vec<Payload> {
     let mut payloads = vec![Payload::Signed, Payload::Unsigned];
     if matches!(verb, Verb::Put | Verb::Post) {
@@ -98,7 +99,7 @@ fn payloads(verb: Verb) -> Vec<Payload> {
     payloads
 }
 
-/// A request of this kind, which would do something if it were signed.
+/// Returns a request for this operation that would have an effect if it were signed.
 pub(crate) fn request_of(entry: &Entry, bucket: &str, key: &str) -> Call {
     let method = match entry.verb {
         Verb::Get => "GET",

@@ -1,5 +1,5 @@
-//! What is secret is said nowhere: secrets are planted in every way that a client has, and looked
-//! for in logs at their most talkative, in metrics, in the admin API's answers and in errors.
+//! Checks that no secret leaks. Secrets are sent in every way that a client can, and then searched
+//! for in the most verbose logs, the metrics, admin API responses and error messages.
 
 use std::process::Command;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::support::client::{Call, Client, Payload};
 use crate::support::http;
 use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server};
 
-/// As long as a real one, and found nowhere by chance.
+/// As long as a real secret, and unlikely to appear by chance.
 const PLANTED_SECRET: &str = "canary-secret-Vq8xG2nLw0Rk7tYbZp4JmE";
 const PLANTED_KEY: &str = "CANARYKEY0123456789A";
 const PLANTED_BODY: &str = "canary-body-5d1c0be2";
@@ -67,7 +67,7 @@ fn no_secret_is_said_anywhere() {
     }
 }
 
-/// Requests that fail or succeed with something secret in them; what was answered, but for the
+/// Sends failing and succeeding requests that contain secrets. Returns the responses, excluding the
 /// object's own bytes.
 fn requests(client: &Client) -> Vec<String> {
     let liar = client.signing(|signer| signer.secret_key = format!("{PLANTED_SECRET}x"));
@@ -113,7 +113,7 @@ fn requests(client: &Client) -> Vec<String> {
         .collect()
 }
 
-/// What `holdfast admin` says, to people and to programs.
+/// Runs `holdfast admin` and returns its output.
 fn admin(server: &Server, arguments: &[&str]) -> String {
     let mut command = Command::new(crate::support::server::binary());
     command
@@ -133,7 +133,7 @@ fn admin(server: &Server, arguments: &[&str]) -> String {
             "{}",
             String::from_utf8_lossy(&made.stderr)
         );
-        // Making a key is the one moment at which its secret is shown.
+        // Creating a key is the only command that shows its secret, so skip its standard output.
         return String::from_utf8_lossy(&made.stderr).into_owned();
     }
     let done = command.output().unwrap();

@@ -1,4 +1,4 @@
-//! Who asks, for what, and when: everything that a signature must say and say rightly.
+//! Requests whose signature has a missing or wrong credential, scope, date or other component.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Writers that lock versions, and try to delete each other's.
+//! Writers that lock versions and try to delete each other's.
 //!
-//! Only its writer changes the lock of a version; anybody tries to delete it. So what a lock may be
-//! is known: what was acknowledged last, or the one change that is under way. A delete may succeed
-//! if at any time while it was under way the lock allowed it.
+//! Only a version's writer changes its lock, but any writer may try to delete it. The lock is
+//! therefore either the last acknowledged one or the one change in flight. A delete may succeed if
+//! the lock allowed it at any time while the delete was in flight.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,7 @@ use crate::support::xml::{Element, escape};
 const BUCKET: &str = "kept";
 const KEYS: u64 = 6;
 
-/// Two times that no test sees come; the later one extends the earlier.
+/// Two retention dates far in the future. The later one extends the earlier.
 const UNTIL: [&str; 2] = ["2090-01-01T00:00:00.000Z", "2095-01-01T00:00:00.000Z"];
 
 const MODE: &str = "x-amz-object-lock-mode";
@@ -30,10 +30,10 @@ const UNTIL_DATE: &str = "x-amz-object-lock-retain-until-date";
 const HOLD: &str = "x-amz-object-lock-legal-hold";
 const BYPASS: &str = "x-amz-bypass-governance-retention";
 
-/// What locks a version.
+/// A version's retention and legal hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Lock {
-    /// Whether it is compliance, and which of the times.
+    /// Whether the mode is COMPLIANCE, and the index into `UNTIL`.
     retention: Option<(bool, usize)>,
     hold: Option<bool>,
 }
@@ -76,11 +76,11 @@ const fn mode(is_compliance: bool) -> &'static str {
     }
 }
 
-/// Whether a version is still there.
+/// Whether a version still exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Presence {
     There,
-    /// A delete that its lock allowed was not answered.
+    /// A delete that the lock allowed got no response.
     Unknown,
     Gone,
 }
@@ -92,25 +92,25 @@ struct Version {
     hash: String,
     owner: u64,
     lock: Lock,
-    /// What its writer is just asking for, or asked for when the server died.
+    /// The lock that its writer is requesting, or was requesting when the server died.
     wished: Option<Lock>,
     presence: Presence,
-    /// Deletes that are under way, by a number.
+    /// The deletes in flight, by number.
     deletes: BTreeMap<u64, Delete>,
 }
 
-/// A delete that is under way.
+/// A delete in flight.
 #[derive(Debug, Clone, Copy)]
 struct Delete {
     bypass: bool,
     /// Whether the lock allowed it at any time since it was sent.
     may: bool,
-    /// Whether it did all the time.
+    /// Whether the lock allowed it the whole time.
     must: bool,
 }
 
 impl Version {
-    /// Its writer asks for another lock, which may hold from now on.
+    /// Records a request for a new lock, which may be in effect from now on.
     fn wish(&mut self, lock: Lock) {
         self.wished = Some(lock);
         for delete in self.deletes.values_mut() {
@@ -129,7 +129,7 @@ impl Version {
         self.deletes.insert(number, delete);
     }
 
-    /// What became of a delete: done, refused, or nobody knows.
+    /// Records a delete's outcome: succeeded, refused, or unknown (`None`).
     fn end_delete(&mut self, number: u64, done: Option<bool>) {
         let others = |version: &Self| version.deletes.values().any(|delete| delete.may);
         match done {
@@ -159,7 +159,7 @@ struct Target {
     number: u64,
 }
 
-/// See the module.
+/// The expected state of all versions in the locked bucket.
 #[derive(Default)]
 pub(super) struct Kept {
     versions: Mutex<BTreeMap<String, Version>>,
@@ -193,7 +193,7 @@ impl Kept {
         }
     }
 
-    /// Puts a version, locked in some way or not at all.
+    /// Puts a version with a random lock or none.
     fn put(&self, round: &Round<'_>, random: &mut Random, writer: u64) -> io::Result<()> {
         let key = format!("k/{}", random.below(KEYS));
         let len = if random.percent(10) { 150_000 } else { 900 };
@@ -226,7 +226,7 @@ impl Kept {
         Ok(())
     }
 
-    /// Changes the lock of a version of its own in a way that must be allowed.
+    /// Changes the lock of one of this writer's versions in a way that must be allowed.
     fn relock(&self, round: &Round<'_>, random: &mut Random, writer: u64) -> io::Result<()> {
         let Some((id, was)) = self.some_own_version(random, writer) else {
             return Ok(());
@@ -287,7 +287,8 @@ impl Kept {
             version.wished = None;
             match (answer.status, answer.code()) {
                 (200, _) => version.lock = wished,
-                // Somebody deleted it, who was allowed to: that is compared where he is answered.
+                // Another writer deleted the version. That writer checks whether the delete was
+                // allowed.
                 (404, "NoSuchVersion") => {}
                 _ => panic!("{was:?} to {wished:?}: {}", answer.shown()),
             }
@@ -295,7 +296,7 @@ impl Kept {
         Ok(())
     }
 
-    /// Tries to delete some version.
+    /// Tries to delete a random version.
     fn delete(&self, round: &Round<'_>, random: &mut Random) -> io::Result<()> {
         let bypass = random.percent(40);
         let Some(target) = self.begin_delete(random, bypass) else {
@@ -360,7 +361,7 @@ impl Kept {
                 match refused.get(&target.id).map(String::as_str) {
                     None => Some(true),
                     Some("AccessDenied") => Some(false),
-                    // What failed may have been done.
+                    // After any other error the outcome is unknown.
                     Some(_) => None,
                 }
             });
@@ -383,8 +384,8 @@ impl Kept {
         change(versions.get_mut(id).expect("the version is known"));
     }
 
-    /// Some version that is there and of this writer. One whose change was not answered is left
-    /// alone until it has been looked at after the restart.
+    /// Picks an existing version of this writer. Skips versions with an unresolved lock change
+    /// until they are checked after the restart.
     fn some_own_version(&self, random: &mut Random, owner: u64) -> Option<(String, Version)> {
         let versions = self.versions.lock().unwrap();
         let fitting: Vec<(&String, &Version)> = versions
@@ -399,7 +400,7 @@ impl Kept {
         Some(((*id).clone(), (*version).clone()))
     }
 
-    /// Picks some version that is there, of anybody, to delete it.
+    /// Picks an existing version of any writer, and records that a delete of it is in flight.
     fn begin_delete(&self, random: &mut Random, bypass: bool) -> Option<Target> {
         let mut versions = self.versions.lock().unwrap();
         let mut fitting: Vec<(&String, &mut Version)> = versions
@@ -420,8 +421,8 @@ impl Kept {
         })
     }
 
-    /// After a restart: every version is there with its lock and its bytes, or gone because it was
-    /// deleted. How many are locked, and how many are gone.
+    /// Checks after a restart that every version has its lock and bytes, unless it was deleted.
+    /// Returns the numbers of locked and deleted versions.
     pub(super) fn check(&self, client: &Client) -> (usize, usize) {
         let mut versions = self.versions.lock().unwrap();
         for (id, version) in versions.iter_mut() {
@@ -469,7 +470,7 @@ impl Kept {
     }
 }
 
-/// Deletes without naming a version: that may be done to anything, and removes nothing.
+/// Deletes without a version id, which is always allowed and only adds a delete marker.
 fn put_marker(round: &Round<'_>, random: &mut Random) -> io::Result<()> {
     let key = format!("k/{}", random.below(KEYS));
     let answer = answered(round.client.try_send(&Call::object("DELETE", BUCKET, &key)))?;
@@ -486,7 +487,7 @@ fn some_retention(random: &mut Random) -> Option<(bool, usize)> {
     }
 }
 
-/// An answer; one that says that the server is going counts as none.
+/// Converts a 5xx response to an error, because it means that the server is shutting down.
 pub(super) fn answered(result: io::Result<Response>) -> io::Result<Response> {
     match result {
         Ok(answer) if answer.status >= 500 => Err(io::Error::other(answer.shown())),
@@ -494,7 +495,7 @@ pub(super) fn answered(result: io::Result<Response>) -> io::Result<Response> {
     }
 }
 
-/// The totals are what a listing of all versions comes to.
+/// Checks that the bucket's totals match a listing of all versions.
 pub(super) fn recount(server: &Server, client: &Client) {
     let (mut count, mut bytes) = (0, 0);
     let (mut key, mut id) = (String::new(), String::new());
@@ -524,7 +525,7 @@ pub(super) fn recount(server: &Server, client: &Client) {
     assert_eq!(objects, (Some(count), Some(bytes)), "{told:#}");
 }
 
-/// What the admin API says of a bucket.
+/// Returns a bucket's entry from the admin API.
 pub(super) fn told(server: &Server, bucket: &str) -> Value {
     let list = server.admin_json(&["bucket", "list"]);
     let buckets = list["buckets"].as_array().expect("buckets are listed");

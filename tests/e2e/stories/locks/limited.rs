@@ -1,8 +1,8 @@
-//! Writers in a bucket with a quota that they use up all the time: objects put, overwritten and
-//! deleted, uploads begun, fed, completed, aborted and forgotten.
+//! Writers that constantly exhaust a bucket's quota. They put, overwrite and delete objects, and
+//! begin, extend, complete, abort and abandon multipart uploads.
 //!
-//! Each writer has keys of its own, so what a key may hold after the server died is known: what was
-//! acknowledged last, or what the one write that was not answered would have left.
+//! Each writer has its own keys. After a crash, a key therefore holds the last acknowledged value
+//! or that of the one write without a response.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,15 +22,15 @@ const KEYS: u64 = 8;
 const MAX_BYTES: u64 = 600_000;
 const MAX_OBJECTS: u64 = 15;
 
-/// What a key holds, by the hash of it.
+/// The expected value of a key, as a hash.
 #[derive(Debug, Clone, Default)]
 struct Key {
     body: Option<String>,
-    /// What writes would have left that were not answered.
+    /// The values of the writes that got no response.
     unknown: Vec<Option<String>>,
 }
 
-/// See the module.
+/// The expected state of the bucket with the quota.
 #[derive(Default)]
 pub(super) struct Limited {
     keys: Mutex<BTreeMap<String, Key>>,
@@ -71,7 +71,7 @@ impl Limited {
         self.write(round, key, Some(sha256_hex(&body)), &call)
     }
 
-    /// Sends a write that leaves `body` in `key`, if it is done.
+    /// Sends a write that leaves `body` in `key` if it succeeds.
     fn write(
         &self,
         round: &Round<'_>,
@@ -96,7 +96,7 @@ impl Limited {
         Ok(())
     }
 
-    /// Feeds an upload, begins or ends one.
+    /// Begins an upload, adds a part to it, or ends it.
     fn put_part(
         &self,
         round: &Round<'_>,
@@ -154,8 +154,8 @@ impl Limited {
         change(self.keys.lock().unwrap().entry(key.to_owned()).or_default());
     }
 
-    /// After a restart: each key holds what it may, the quota is kept, and the totals are what is
-    /// there. How many writes were done, and how many refused.
+    /// Checks after a restart that each key has a possible value, the quota holds, and the totals
+    /// are right. Returns the numbers of successful and rejected writes.
     pub(super) fn check(&mut self, server: &Server, client: &Client) -> (u64, u64) {
         for (key, held) in self.keys.get_mut().unwrap() {
             let answer = client.get(BUCKET, key);
@@ -199,7 +199,7 @@ fn list_call() -> Call {
     Call::new("GET", &format!("/{BUCKET}")).query("list-type", "2")
 }
 
-/// What one listing shows is there at one time.
+/// Checks that one listing, which is a consistent snapshot, is within the quota.
 fn assert_within(client: &Client) -> io::Result<()> {
     let answer = answered(client.try_send(&list_call()))?;
     assert_eq!(answer.status, 200, "{}", answer.shown());
@@ -211,8 +211,8 @@ fn assert_within(client: &Client) -> io::Result<()> {
     Ok(())
 }
 
-/// Nobody writes: objects and parts come to what the server counts, and to no more than it may. Then
-/// forgotten uploads are aborted, so that there is room again.
+/// With no writer running, checks that the objects and parts add up to the server's totals and stay
+/// within the quota. Then aborts the abandoned uploads to free space.
 fn recount(server: &Server, client: &Client) {
     let (count, of_objects) = listed(&Element::parse(&client.expect(200, &list_call()).body));
     let uploads = Call::new("GET", &format!("/{BUCKET}")).flag("uploads");

@@ -1,6 +1,6 @@
-//! Object lock and quotas across `kill -9`: whatever is tried while the server dies, again and
-//! again, and its database with it, an acknowledged lock holds, what it protects is there, no
-//! acknowledged write exceeds a quota, and the totals are what a recount says.
+//! Object lock and quotas across repeated `kill -9` and loss of the database. Acknowledged locks
+//! hold, locked versions survive, no acknowledged write exceeds a quota, and the totals match a
+//! recount.
 
 mod kept;
 mod limited;
@@ -21,11 +21,11 @@ const KEEPERS: u64 = 4;
 const SPENDERS: u64 = 3;
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// What a writer of a round needs.
+/// The state that the writers of a round share.
 struct Round<'r> {
     client: &'r Client,
     stop: AtomicBool,
-    /// Requests that were answered.
+    /// Number of requests that got a response.
     answered: AtomicU64,
 }
 
@@ -64,7 +64,7 @@ fn locks_and_quotas_hold_across_kill_9() {
                 scope.spawn(move || limited.work(round, writer, number));
             }
             let began = Instant::now();
-            // A writer that failed answers no more, and is told of at the scope's end.
+            // A writer that panicked stops counting, and its panic is reported when the scope ends.
             while round.answered.load(Ordering::SeqCst) < enough && began.elapsed() < DEADLINE {
                 thread::sleep(Duration::from_millis(2));
             }
@@ -72,7 +72,7 @@ fn locks_and_quotas_hold_across_kill_9() {
             round.stop.store(true, Ordering::SeqCst);
         });
         if number % 3 == 2 {
-            // The database goes with its log, and the journal of a drive.
+            // Delete the database with its WAL, and the journal on one drive.
             fs::remove_dir_all(server.data().join("metadata")).unwrap();
             fs::remove_dir_all(server.drive(number as usize % 6 + 1).join("metadata")).ok();
         }

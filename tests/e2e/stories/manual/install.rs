@@ -48,7 +48,7 @@ impl Machine {
         (1..=count).map(mount).collect()
     }
 
-    /// Runs a `serve` command until it answers requests.
+    /// Starts a `serve` command and waits until it responds to requests.
     fn serve(&self, command: &str) -> Serving {
         let log = self.path("serve.log");
         let file = File::create(&log).unwrap();
@@ -190,7 +190,7 @@ fn the_data_folder_is_lost(machine: &Machine, serve: &str) {
 }
 
 fn the_list_changes(machine: &Machine, disks: &mut Vec<SmallDisk>) {
-    // Disk 4 is not mounted, disk 1 is not listed, and a new folder is.
+    // Disk 4 is unmounted, disk 1 is removed from the list, and a new folder is added to it.
     disks.pop();
     let file = r#"[storage_node]
         drives = ["mnt/disk4", "mnt/unmounted", "mnt/disk3", "mnt/disk2"]

@@ -32,7 +32,7 @@ fn the_commands_of_the_readme_work() {
     for tested in ["docs/containers.md", "docs/kubernetes.md"] {
         assert_tested_in(&page.commands("Containers and Kubernetes"), tested);
     }
-    // They run this test.
+    // Skip these commands, because they run this test.
     page.skip("Test", &["tests/run ", "tests/run ci "]);
 }
 
@@ -80,7 +80,8 @@ fn three_machines(page: &mut Page) {
     assert_tested_in(&page.commands("Two regions"), "docs/several-sites.md");
 }
 
-/// For commands that need other machines or a container engine: the test of `page` runs the same lines.
+/// Checks that `commands` also appear in `page`, whose test runs them. Used for commands that need
+/// other machines or a container engine.
 fn assert_tested_in(commands: &str, page: &str) {
     let text = fs::read_to_string(crate::support::root().join(page)).unwrap();
     for command in commands.lines().map(without_comment) {

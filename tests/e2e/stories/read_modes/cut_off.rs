@@ -1,4 +1,4 @@
-//! The west reaches only its standby: the leader and the witness are silent.
+//! The west can reach only its standby. The leader and the witness do not respond.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -70,7 +70,8 @@ fn a_cut_off_region_refuses_at_once_and_serves_local_reads_after_a_restart() {
     };
     server.wait_until("the default applies", DEADLINE, is_local);
 
-    // Requests that began before the cut was noticed end with it, and don't wait for their deadline.
+    // Requests in flight fail as soon as the partition is detected, without waiting for their
+    // deadline.
     leader.delay_answers(SILENCE);
     let write = Call::object("PUT", BUCKET, "refused").body(b"new");
     thread::scope(|scope| {
@@ -104,7 +105,7 @@ fn a_cut_off_region_refuses_at_once_and_serves_local_reads_after_a_restart() {
         assert_eq!(http::get(probes, path).unwrap().status, status, "{path}");
     }
 
-    // A standby that lacks what the gateway has seen of the leader serves nothing.
+    // A standby that is behind the leader position that the gateway has seen serves no reads.
     let gateway = server.cluster().process("g2");
     assert!(gateway.stop());
     let saved = fs::read_to_string(&position).unwrap();

@@ -1,6 +1,8 @@
-//! Concurrent clients in both regions, checked against what `session` and `bounded` promise.
+//! Concurrent clients in both regions, checked against the guarantees of the `session` and
+//! `bounded` read modes.
 //!
-//! Each client counts up in a key of its own and reads everyone's, so a value says which write it is from.
+//! Each client increments a counter in its own key and reads all keys, so a value identifies its
+//! write.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -20,7 +22,7 @@ const BOUND_MS: u64 = 1000;
 struct History {
     /// By key: when the values 1, 2, ... were acknowledged.
     acknowledged: Mutex<[Vec<Instant>; CLIENTS]>,
-    /// How often the west answered in each way.
+    /// The number of the west's responses of each kind.
     outcomes: Mutex<BTreeMap<&'static str, usize>>,
     is_over: AtomicBool,
 }
@@ -90,7 +92,8 @@ impl History {
         }
     }
 
-    /// Holds the response to the staleness that it states, which is stricter than the bound.
+    /// Checks a bounded read against the staleness that its response states, which is stricter than
+    /// the bound.
     fn read_bounded(&self, stage: &Stage, key: usize) {
         let sent = Instant::now();
         let response = stage
@@ -125,7 +128,7 @@ impl History {
     }
 }
 
-/// 0 before the first write.
+/// Returns the counter in a response, or 0 before the first write.
 fn value(response: &Response) -> usize {
     match response.status {
         200 => String::from_utf8_lossy(&response.body).parse().unwrap(),

@@ -137,7 +137,8 @@ impl Stage {
         }
     }
 
-    /// Waits until the standby has all that was written, and returns a token that says so.
+    /// Waits until the standby has replayed all writes, and returns a session token that covers
+    /// them.
     fn replayed(&mut self) -> String {
         let session = put(&self.east, "mark", b"");
         let call = get("mark", "session").header(SESSION, &session);
@@ -251,7 +252,8 @@ impl Stage {
             b"new",
         );
         assert_archive(west, &get_objects("k"), "bounded=1h", b"new");
-        // The token of an archive covers objects that are read after its head, so only the leader has it.
+        // An archive's token must cover objects that are read after its headers are sent, so only
+        // the leader is sure to satisfy it.
         let in_session = get_objects("k").header(READ, "session");
         let archive = assert_archive(
             west,

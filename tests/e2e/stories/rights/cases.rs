@@ -184,7 +184,7 @@ impl Cases<'_> {
         self.expect(403, anonymous, &get("sparse", "private"));
     }
 
-    /// A backup holds every secret, so no policy or ACL opens it.
+    /// A backup holds every secret, so no policy or ACL can grant access to it.
     fn only_the_cluster_root_reads_a_backup(&mut self) {
         let stage = self.stage;
         let Stage { root, ann, .. } = stage;
@@ -242,7 +242,7 @@ fn object_elements(keys: &[&str]) -> String {
     keys.iter().map(element).collect()
 }
 
-/// The content of each member of the archive. That of an error begins with its code.
+/// Returns the content of each member of the archive. An error member begins with its error code.
 fn get_objects(client: &Client, bucket: &str, keys: &[&str]) -> Vec<String> {
     let document = format!("<GetObjects>{}</GetObjects>", object_elements(keys));
     let call = Call::new("POST", &format!("/{bucket}")).flag("x-holdfast-get-objects");

@@ -1,7 +1,9 @@
-//! Every way in which the server copies or lists objects for a caller, against each kind of Deny.
+//! Tests every operation in which the server copies or lists objects for a caller, against each
+//! kind of Deny.
 //!
-//! The caller is allowed everything. Each way must be refused with a Deny, and work without it. A report must
-//! hide the key instead. tests/identity/test_hidden_keys.py has the reports that need a damaged store.
+//! The caller is otherwise allowed everything. Each operation must be refused with a Deny, and work
+//! without it. A report must hide the key instead. tests/identity/test_hidden_keys.py covers the
+//! reports that need a damaged store.
 
 use std::process::Command;
 
@@ -15,7 +17,7 @@ use crate::support::server::binary;
 
 enum Way {
     S3(Call),
-    /// The words after `holdfast admin`.
+    /// The arguments of `holdfast admin`.
     Admin(&'static str),
     Trace,
     AuditEvent,
@@ -78,7 +80,8 @@ fn setting(bucket: &str, name: &str, document: &[u8]) -> Call {
         .body(document)
 }
 
-/// The bucket that the Denies are about, the Denies, and the ways that each must refuse.
+/// Each row has a bucket, Deny statements for it, and the operations that each statement must
+/// refuse.
 #[rustfmt::skip]
 fn table() -> [(&'static str, Vec<Value>, Vec<Way>); 3] {
     let read = |keys: &str| deny("s3:GetObject", &format!("{BUCKET}/{keys}"));
@@ -188,7 +191,8 @@ fn prepare(stage: &Stage) {
     }
 }
 
-/// Whether the request is allowed, or `None` if it fails for another reason, and a description.
+/// Sends the request. Returns whether it was allowed (`None` if it failed for another reason), and
+/// a description.
 fn send(stage: &Stage, way: &Way) -> (Option<bool>, String) {
     let client = &stage.ann.client;
     let (is_allowed, is_denied, shown) = match way {
@@ -242,7 +246,7 @@ fn send(stage: &Stage, way: &Way) -> (Option<bool>, String) {
     ((is_allowed || is_denied).then_some(is_allowed), shown)
 }
 
-/// Whether the caller's report names a key, once root's does.
+/// Waits until root's report names a secret key, and returns whether the caller's does too.
 fn report(stage: &Stage, call: &Call) -> (Option<bool>, String) {
     wait_until("the key in root's report", || {
         admin_text(stage, &stage.root, call).contains("secret/")

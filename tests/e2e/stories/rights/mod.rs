@@ -1,9 +1,9 @@
-//! The rights that each S3 operation needs.
+//! The permissions that each S3 operation needs.
 //!
 //! [`table`] lists requests with their actions, taken from AWS's documentation and not from the
 //! gateway. [`trial`] sends each of them as every kind of caller under every kind of policy.
-//! [`cases`] has the decisions that depend on more than actions. [`copies`] has the ways in which the server
-//! copies or lists objects for a caller. All share one server.
+//! [`cases`] tests the decisions that depend on more than actions. [`copies`] tests the operations
+//! in which the server copies or lists objects for a caller. All share one server.
 
 mod cases;
 mod copies;

@@ -7,7 +7,7 @@
 /// What exists before a request is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Given {
-    /// No bucket: only the caller's own policies count.
+    /// No bucket, so only the caller's own policies apply.
     Nothing,
     /// An empty bucket with object lock, and therefore with versions.
     Bucket,
@@ -29,7 +29,7 @@ pub(crate) struct Row {
     pub(super) has_acls: bool,
     /// The method, and the path and query below the bucket.
     pub(super) request: &'static str,
-    /// The fields, for a form.
+    /// The request headers, or the fields of a form.
     pub(super) headers: Vec<(&'static str, &'static str)>,
     pub(super) body: &'static str,
     /// The status if it is allowed.
@@ -318,9 +318,9 @@ fn history() -> Vec<Row> {
         row("CreateSnapshot", "POST ?x-holdfast-snapshot={unused}", 200, "holdfast:CreateSnapshot"),
         row("ListSnapshots", "GET ?x-holdfast-snapshots", 200, "holdfast:ListSnapshots"),
         row("DeleteSnapshot", "POST ?x-holdfast-snapshot-delete={snapshot}", 204, "holdfast:DeleteSnapshot"),
-        // The bucket has no feed, which only an allowed request learns.
+        // The bucket has no change feed, and only an allowed request gets this error.
         row("ListChanges", "GET ?x-holdfast-changes", 409, "holdfast:ReadChanges ListBucket"),
-        // The same for a store with one region, which has no pins.
+        // Likewise, a store with one region has no pins.
         row("CreatePin", "POST ?x-holdfast-pin", 400, "holdfast:PinObjects ListBucket"),
         row("ListPins", "GET ?x-holdfast-pin", 200, "holdfast:PinObjects ListBucket"),
         row("DeletePin", "POST ?x-holdfast-pin-delete", 404, "holdfast:PinObjects ListBucket"),

@@ -27,7 +27,7 @@ struct Trial<'a> {
     needs: Vec<(String, String)>,
     placeholders: Vec<(&'static str, String)>,
     bucket_policy: Vec<Value>,
-    /// Whether a request may have changed what the row needs to exist.
+    /// Whether a request may have changed the row's preconditions.
     is_stale: bool,
     snapshots_taken: u32,
     failures: Vec<String>,
@@ -45,7 +45,8 @@ pub(super) fn run(stage: &Stage, row: &Row, bucket: String) -> Vec<String> {
     trial.failures
 }
 
-/// Creates what a row needs in a new bucket. The result sends its request as the owner's root.
+/// Creates a row's preconditions in a new bucket. The returned closure sends its request as the
+/// owner's root.
 pub(crate) fn prepare<'a>(
     stage: &'a Stage,
     row: &'a Row,
@@ -195,7 +196,7 @@ impl<'a> Trial<'a> {
     }
 
     fn set_bucket_policy(&mut self, effect: fn(&str, &str) -> Value, principal: &Value) {
-        // First, because the new policy may forbid it.
+        // Prepare first, because the new policy may forbid it.
         self.prepare();
         self.bucket_policy = self.each_need(|action, resource| {
             with(effect(action, resource), "Principal", principal.clone())
@@ -228,7 +229,8 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// `None` if the response is neither the row's own nor a refusal.
+    /// Classifies a response. Returns `None` if it is neither the row's expected status nor a
+    /// denial.
     fn decision(&self, response: &Response) -> Option<Decision> {
         let body = String::from_utf8_lossy(&response.body);
         let is_per_key = matches!(self.row.operation, "DeleteObjects" | "GetObjects");
@@ -283,7 +285,7 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Creates what the row needs, unless it is still there.
+    /// Creates the row's preconditions, unless they still hold.
     fn prepare(&mut self) {
         if !std::mem::take(&mut self.is_stale) {
             return;

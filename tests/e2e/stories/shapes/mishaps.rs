@@ -1,4 +1,4 @@
-//! A second thing goes wrong while a small store recovers.
+//! A second fault occurs while a small store recovers.
 
 use std::fs;
 use std::process::Command;
@@ -49,7 +49,7 @@ fn one_of_two_disks_is_swapped_and_replaced_at_once() {
     store.survive(1, DataFolder::Lost);
 }
 
-/// A crash between the two commits of a replacement leaves what `drive add` does.
+/// A crash between the two commits of a replacement leaves the same state as `drive add`.
 #[test]
 #[ignore = "long: use tests/run"]
 fn a_replacement_whose_new_drive_is_recorded_already_is_finished() {
@@ -166,7 +166,7 @@ fn a_store_whose_objects_have_used_up_its_inodes_can_delete_them_after_a_restart
         .map(|it| it.parse().unwrap())
         .collect();
     remount(&drive, &format!("nr_inodes={}", counts[0] - counts[1] + 60));
-    // So that it knows the new limit at once.
+    // Restart, so that the server sees the new limit at once.
     store.restart_without(&[], DataFolder::Kept);
     let (client, body) = (store.server.client(), store.random.bytes(500_000));
     let put = |it| Call::object("PUT", BUCKET, &format!("filler {it}")).body(&body);

@@ -1,4 +1,5 @@
-//! Stores of one to eight drives that grow and shrink. Each must survive the loss that its own status promises.
+//! Stores of one to eight drives that grow and shrink. Each must survive the loss of as many drives
+//! as its status promises.
 
 mod mishaps;
 mod released;

@@ -1,4 +1,5 @@
-//! Stores whose journal release 0.22.0 had sized by their first layout (`tests/released/make_small_stores.py`).
+//! Stores from release 0.22.0, which sized the journal by the store's first layout
+//! (`tests/released/make_small_stores.py`).
 
 use std::fs;
 use std::process::Command;

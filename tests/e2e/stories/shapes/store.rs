@@ -1,4 +1,4 @@
-//! A store of any shape, and what its operator does with it.
+//! A test store with any number of drives and any layout, and the operator's actions on it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,11 +14,12 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 
 const DEADLINE: Duration = Duration::from_secs(40);
-/// Its objects follow the default policy.
+/// A bucket with the default policy.
 pub(super) const BUCKET: &str = "films";
-/// A bucket and its policy.
+/// The name of a second bucket and of its policy.
 pub(super) const STRONG: &str = "strong";
-/// Each has space for the largest upload, so only a full drive weakens the promise.
+/// Drive sizes. Each has space for the largest upload, so only a full drive reduces the promised
+/// redundancy.
 pub(super) const SIZES: [&str; 3] = ["size=8g", "size=12g", "size=30g"];
 const IDENTITY: &str = "holdfast-drive";
 
@@ -40,7 +41,7 @@ pub(super) enum DataFolder {
 }
 
 impl Store {
-    /// Not started yet.
+    /// Prepares a store without starting it.
     pub(super) fn prepare(name: &str, seed: u64, drives: usize) -> Self {
         let server = Server::prepare(name).on_sqlite();
         Self {
@@ -52,7 +53,8 @@ impl Store {
         }
     }
 
-    /// Gives each drive, also a later one, a file system of a drawn size. That needs the right to mount.
+    /// Gives each current and future drive a file system of a random size. Needs permission to
+    /// mount.
     pub(super) fn mount_drives(&mut self) {
         self.has_mounts = self.drives.clone().iter().all(|it| self.mount(it));
     }
@@ -65,7 +67,7 @@ impl Store {
         is_mounted
     }
 
-    /// The first start. Without a layout, the number of drives decides.
+    /// Starts the store for the first time. Without `layout`, the number of drives determines it.
     pub(super) fn create(mut self, layout: Option<&str>) -> Self {
         let drives = self.drives.len().to_string();
         let mut arguments = vec!["--drives", &drives];
@@ -78,11 +80,11 @@ impl Store {
         self
     }
 
-    /// Objects with packed fragments, and one whose fragments are files.
+    /// Writes objects with packed fragments, and one whose fragments are files.
     pub(super) fn put(&mut self, bucket: &str) {
         for len in [0, 900, 70_000, 1_700_000] {
             let (key, body) = (self.objects.len().to_string(), self.random.bytes(len));
-            // One of them needs the master key.
+            // One object is encrypted, so that it needs the master key.
             let mut call = Call::object("PUT", bucket, &key).body(&body);
             if len == 900 {
                 call = call.header("x-amz-server-side-encryption", "AES256");
@@ -126,7 +128,7 @@ impl Store {
     /// Waits until the store is healthy, and promises to survive the loss of this many drives.
     pub(super) fn await_promise(&mut self, drives: usize) {
         self.await_status(&format!("it survives {drives}"), |it| {
-            // The stories kill the server.
+            // The stories kill the server, so a finding about restarts is expected.
             let is_harmless =
                 |it: &Value| it["severity"] == "info" || it["code"] == "process-restarting";
             it["findings"].as_array().unwrap().iter().all(is_harmless)
@@ -202,7 +204,7 @@ impl Store {
         drives
     }
 
-    /// Kills the server, and starts it without these drives. They are only unplugged.
+    /// Kills the server, and starts it with these drives unplugged but intact.
     pub(super) fn restart_without(&mut self, lost: &[PathBuf], data: DataFolder) {
         println!("restarting without {lost:?}, data folder {data:?}");
         self.server.kill();
@@ -222,7 +224,8 @@ impl Store {
         self.server.set_arguments(&[]);
     }
 
-    /// The loss that the journal was last sized for, by the newest notice on the drives. It shrinks in the background.
+    /// Returns how many drive losses the journal is sized for, from the newest term file on the
+    /// drives. The number decreases in the background.
     fn may_lose(&self) -> usize {
         let folders = self.drives.iter().map(|it| it.join("metadata"));
         let files = folders.flat_map(|it| fs::read_dir(it).unwrap().map(Result::unwrap));
@@ -233,7 +236,7 @@ impl Store {
         number.unwrap().parse().unwrap()
     }
 
-    /// Takes these drives from the running server.
+    /// Unplugs these drives while the server runs.
     pub(super) fn unplug(&mut self, lost: &[PathBuf]) {
         for folder in lost {
             fs::rename(folder.join(IDENTITY), folder.join("unplugged")).unwrap();
@@ -296,7 +299,7 @@ impl Store {
         }
     }
 
-    /// Loses as many drives as the store promises to survive, for good, and recovers.
+    /// Permanently loses as many drives as the store promises to survive, and recovers.
     pub(super) fn survive(&mut self, drives: usize, data: DataFolder) {
         self.await_promise(drives);
         let dead = self.some_drives(drives);

@@ -1,6 +1,7 @@
-//! Shapes and histories that follow from a seed. The oracle is the promise in the store's own status.
+//! Random store configurations and changes, derived from a seed. Each must survive the losses that
+//! its own status promises.
 //!
-//! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_SHAPES` their number.
+//! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_SHAPES` is the number of seeds.
 
 use super::store::{BUCKET, DataFolder, SIZES, STRONG, Store, parts};
 use crate::support::drives::{fill, remount};
@@ -10,7 +11,7 @@ const LAYOUTS: [&str; 9] = [
     "copies:1", "copies:2", "copies:3", "2+1", "2+2", "3+2", "4+2", "3+3", "copies:5",
 ];
 const MOST_DRIVES: usize = 8;
-/// All pairs of six drives. Of more possible losses, this many are drawn.
+/// Enough for all pairs of six drives. If more combinations are possible, this many are sampled.
 const MOST_LOSSES: usize = 15;
 const AT_ONCE: u64 = 4;
 
@@ -96,7 +97,8 @@ fn resize(store: &mut Store) -> &'static str {
     layout
 }
 
-/// Starts without each set of `count` drives, with and without the data folder in turn, and reads. The drives then return.
+/// For each set of `count` drives, starts without them and reads all objects, then plugs them in
+/// again. The data folder is alternately kept and lost.
 fn unplug_each(store: &mut Store, count: usize, survives: usize, bucket: Option<&str>) {
     let mut sets: Vec<u32> = (0..1 << store.drives.len()).collect();
     sets.retain(|it| it.count_ones() as usize == count);

@@ -1,9 +1,11 @@
-//! Snapshots, moments, restores, forks and the change feed on the real binary: `tests/run full snapshots`.
+//! Snapshots, point-in-time reads, restores, forks and the change feed on the real binary:
+//! `tests/run full snapshots`.
 //!
-//! The reference model (`tests/model`) compares their contents.
-//! [`rights`] and [`retention`] test the refusals. Regions are in `cluster::wan::snapshots`.
+//! The reference model (`tests/model`) checks their contents. [`rights`] and [`retention`] test the
+//! refusals. Regions are in `cluster::wan::snapshots`.
 //!
-//! Most requests go to the admin API directly, because a process for each would dominate the CPU time.
+//! Most requests go to the admin API directly, because a process for each would dominate the CPU
+//! time.
 
 mod retention;
 mod rights;

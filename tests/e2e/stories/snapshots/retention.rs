@@ -35,7 +35,7 @@ fn a_moment_shows_no_later_write(client: &Client, admin: &Admin) {
     const BUCKET: &str = "window";
     client.create_bucket(BUCKET);
     client.put(BUCKET, "key", b"first");
-    // Returns the first full second after the cut that follows the previous one, once that second is over.
+    // Waits for the next cut, and returns the first full second after it once that second is over.
     let mut last_cut_ms = None;
     let mut next_moment = || {
         let is_newer = |it: &Value| it["last_cut_ms"].as_u64() > last_cut_ms;
@@ -57,7 +57,7 @@ fn a_moment_shows_no_later_write(client: &Client, admin: &Admin) {
 
     for &(second, content) in &moments {
         let past = alias(BUCKET, &moment(second));
-        // A moment is refused until it is 10 seconds old.
+        // A point in time can be read only once it is 10 seconds old.
         await_status(client, &on_bucket("HEAD", &past), 200);
         let expected = content.map(|it| ("key".to_owned(), md5_hex(it.as_bytes())));
         assert_eq!(

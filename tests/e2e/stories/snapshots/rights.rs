@@ -1,6 +1,6 @@
-//! Reading the past needs `holdfast:ReadHistory`, and no request can change it.
+//! Reading a bucket's history needs `holdfast:ReadHistory`, and no request can change the history.
 //!
-//! `stories::rights` has the actions of the operations on snapshots, for every kind of caller.
+//! `stories::rights` tests the actions of the snapshot operations for every kind of caller.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn a_restore_puts_acls_back(root: &Client, admin: &Admin) {
     assert_eq!(statuses(), [403, 403]);
 }
 
-/// Requests that read the past.
+/// Returns requests that read from the snapshot.
 fn reads(root: &Client) -> Vec<Call> {
     let begun = root.expect(200, &Call::object("POST", BUCKET, "parts").flag("uploads"));
     let begun = Element::parse(&begun.body);
@@ -135,7 +135,7 @@ fn all_of_s3_does_not_include_history(root: &Client) {
     expect_all(&[allow("s3:*")], 403);
     assert_eq!(ann.get(BUCKET, "kept").body, b"new");
     assert_error(&root.get(BUCKET, "copy"), 404, "NoSuchKey");
-    // Nor does the response show which snapshots and keys exist.
+    // The response does not reveal which snapshots and keys exist either.
     for (name, key) in [(PAST, "never"), (&alias(BUCKET, "v2"), "kept")] {
         assert_error(&ann.get(name, key), 403, "AccessDenied");
     }
@@ -144,7 +144,7 @@ fn all_of_s3_does_not_include_history(root: &Client) {
     assert_eq!(root.get(BUCKET, "copy").body, SECRET.as_bytes());
     root.expect(204, &Call::object("DELETE", BUCKET, "copy"));
 
-    // A Deny names the real bucket, and covers its past.
+    // A Deny on the real bucket also covers its snapshots.
     let deny = json!({"Effect": "Deny", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/deleted"});
     root.put_user_policy("ann", &[allow("*"), deny]);
     assert_error(&ann.get(PAST, "deleted"), 403, "AccessDenied");
@@ -159,7 +159,8 @@ fn the_header_must_be_signed(root: &Client) {
     let unsigned = get.clone().unsigned_header(AS_OF, "v1");
     assert_error(&root.send(&unsigned), 403, "AccessDenied");
     assert_error(&presigned(root, &unsigned), 403, "AccessDenied");
-    // In a query it must not be ignored, or the client would take the present for the past.
+    // As a query parameter it must not be ignored, or the client would mistake current data for
+    // historical data.
     let in_query = root.send(&get.query(AS_OF, "v1"));
     assert!(matches!(in_query.status, 400 | 501), "{}", in_query.shown());
     let both = Call::object("GET", PAST, "kept").header(AS_OF, "v1");

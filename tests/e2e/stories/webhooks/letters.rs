@@ -1,5 +1,5 @@
-//! Dead letters over the real binary: shown, posted again, thrown away; and a pause of deliveries,
-//! through `kill -9`.
+//! Dead letters in the real binary: listing, retrying and discarding them, and pausing deliveries
+//! across `kill -9`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -12,7 +12,7 @@ use super::{BUCKET, EVERYTHING, LONG, make, notify, queue};
 use crate::support::random::Random;
 use crate::support::server::Server;
 
-/// What is refused is put aside at once.
+/// A rejected event becomes a dead letter at once.
 const CONFIG: &str = "[worker]\nwebhook_patience_seconds = 0\n";
 const KEYS: usize = 20;
 const EVENTS: usize = 60;
@@ -44,7 +44,7 @@ fn worker_is(server: &Server, state: &str) -> bool {
     webhooks.is_some_and(|worker| worker["state"] == state)
 }
 
-/// First arrivals of each key, in order.
+/// Returns the sequencers of each key's events in arrival order, without duplicates.
 fn arrivals(receiver: &Receiver) -> BTreeMap<String, Vec<String>> {
     let mut seen = BTreeSet::new();
     let mut arrivals: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -75,7 +75,7 @@ fn letters_are_posted_again_in_order_through_kill_9() {
     assert!(aside.iter().all(|letter| text(letter, "bucket") == BUCKET));
     assert!(text(&aside[0], "reason").contains("422"), "{}", aside[0]);
 
-    // Refused again, it is put aside again: later than before.
+    // If the retry is rejected, the event becomes a dead letter again with a later time.
     let id = text(&aside[0], "id").to_owned();
     let at_ms = aside[0]["at_ms"].as_u64().unwrap();
     let said = server.admin_does(&["webhook", "retry", "hook", &id]);
@@ -85,7 +85,8 @@ fn letters_are_posted_again_in_order_through_kill_9() {
         letter["asked_ms"].is_null() && letter["at_ms"].as_u64() > Some(at_ms)
     });
 
-    // Asked for while deliveries are paused, and killed: neither is forgotten.
+    // Request a retry while deliveries are paused, then kill the server. Both the pause and the
+    // request must survive.
     server.admin_does(&["worker", "pause", "webhooks"]);
     server.wait_until("it is paused", LONG, |server| worker_is(server, "paused"));
     let said = server.admin_does(&["webhook", "retry", "hook", "--all"]);
@@ -129,7 +130,8 @@ fn letters_are_posted_again_in_order_through_kill_9() {
         let key = format!("poison/{number}");
         let mut of_key = arrivals[&key].clone();
         if number == 0 {
-            // What came after the letters may be told before them: its sequencer says so.
+            // An event newer than the dead letters may arrive before them, and its sequencer
+            // identifies it.
             let newest = of_key.iter().max().unwrap().clone();
             of_key.retain(|sequencer| *sequencer != newest);
         }
@@ -185,11 +187,11 @@ fn letters_are_thrown_away_by_name_or_all() {
     assert_eq!(said, "1 dead letters of hook discarded\n");
     server.admin_does(&["webhook", "discard", "hook", "--all"]);
     assert!(letters(&server).is_empty());
-    // A name of every kind of character.
+    // A name with every allowed kind of character.
     make(&server, "a-b_c.D", &receiver);
     server.admin_does(&["webhook", "status", "a-b_c.D"]);
     server.admin_does(&["webhook", "delete", "a-b_c.D"]);
-    // None of them is told, and what comes later is.
+    // The discarded events are never delivered, but later ones are.
     receiver.cure();
     client.put(BUCKET, "poison/0", b"y");
     server.wait_until("the new one is told", LONG, |_| receiver.taken().len() == 1);

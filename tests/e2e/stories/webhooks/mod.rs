@@ -1,5 +1,5 @@
-//! Webhooks over the real binary: what happens in buckets is told to a receiver in the test, once
-//! at least, each key in its order, through `kill -9` and a receiver that fails.
+//! Webhooks in the real binary. Bucket events reach a test receiver at least once and in order for
+//! each key, despite `kill -9` and receiver failures.
 
 mod letters;
 mod postgres;
@@ -49,8 +49,8 @@ fn notify(bucket: &str, inner: &str) -> Call {
 
 const EVERYTHING: [&str; 2] = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"];
 
-/// What the writers know: of each key, the ETags that were tried and those that were acknowledged,
-/// and how many of its deletes must have removed something.
+/// The writers' record of one key: the ETags that were attempted and acknowledged, and how many
+/// deletes must have removed an object.
 #[derive(Debug, Default)]
 struct Known {
     tried: BTreeSet<String>,
@@ -79,7 +79,7 @@ fn every_acknowledged_change_is_told_in_order_through_kill_9() {
     make(&server, "hook", &receiver);
     client.create_bucket(BUCKET);
     client.expect(200, &notify(BUCKET, &queue("all", "hook", &EVERYTHING, "")));
-    // A target that is not there, in another bucket: it holds up neither requests nor the other.
+    // An unreachable webhook on another bucket must delay neither requests nor the first webhook.
     let dead = Receiver::refusing();
     make(&server, "dead", &dead);
     client.create_bucket("dead-ends");
@@ -128,10 +128,11 @@ fn every_acknowledged_change_is_told_in_order_through_kill_9() {
     assert!(server.stop(), "it stops well while a target is down");
 }
 
-/// Each writer has keys of its own, on which it knows what is there, and fights over others.
+/// Writes until `stop` is set. Each writer has its own keys, whose state it knows, and also writes
+/// contended keys.
 fn write_until(stop: &AtomicBool, history: &History, client: &Client, writer: u64, round: u64) {
     let mut random = Random::new(round * 100 + writer);
-    // Of its own keys, which certainly hold something now.
+    // The writer's own keys that certainly exist now.
     let mut there = BTreeSet::new();
     while !stop.load(Ordering::SeqCst) {
         let is_own = random.percent(60);
@@ -170,12 +171,13 @@ fn write_until(stop: &AtomicBool, history: &History, client: &Client, writer: u6
     }
 }
 
-/// All that was acknowledged has arrived; all that arrived was tried; each key in its order.
+/// Checks that every acknowledged write was delivered, every delivered event was attempted, and
+/// each key's events are in order.
 fn check(server: &mut Server, receiver: &Receiver, history: &History) {
     server.wait_until("all is told", LONG, |_| {
         missing(receiver, history).is_empty()
     });
-    // Whatever else was committed comes too, until nothing more waits.
+    // Wait for the events of unacknowledged commits too, until the backlog is empty.
     server.wait_until("nothing waits", LONG, |server| {
         let list = server.admin_json(&["webhook", "list"]);
         let all = list["webhooks"].as_array().unwrap();
@@ -214,7 +216,7 @@ fn check(server: &mut Server, receiver: &Receiver, history: &History) {
     println!("{told} events, {again} of them told again");
 }
 
-/// What must have been told and was not yet.
+/// Returns the expected events that have not arrived yet.
 fn missing(receiver: &Receiver, history: &History) -> Vec<String> {
     let mut etags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let mut removals: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -270,7 +272,7 @@ fn only_what_was_meant_is_posted_to() {
             "{host}: {refused}"
         );
     }
-    // A name tells nothing by itself: it is judged whenever it is connected to.
+    // A host name is accepted at creation, and its address is checked at each connection.
     let url = format!("http://localhost:{port}/hook");
     server.admin_does(&["webhook", "create", "sly", "--url", &url]);
     let refused = server.admin_refuses(&["webhook", "test", "sly"]);
@@ -338,7 +340,7 @@ fn only_what_was_meant_is_posted_to() {
         "{raw}"
     );
 
-    // Nothing is said of a change to the rules that nobody is to hear of.
+    // No test event is sent if destination validation is skipped or the rules are removed.
     let before = receiver.requests().len();
     let silent = notify(BUCKET, &rule).header("x-amz-skip-destination-validation", "true");
     client.expect(200, &silent);

@@ -59,7 +59,8 @@ fn f90_events_continue_after_a_dump_into_another_server() {
     }
 }
 
-/// A session with an open transaction that has an id. It ends with its standard input.
+/// Starts a psql session with an open transaction that has an id. It ends when its standard input
+/// closes.
 fn open_transaction(database: &str) -> Child {
     let mut psql = postgres().client("psql");
     psql.args(["-XAtqd", database]);

@@ -1,5 +1,5 @@
-//! A webhook's receiver: takes events, or (if it is moody) fails, hangs up, or takes them and says
-//! nothing.
+//! A test webhook receiver. It accepts events, and in `Moody` mode it sometimes returns an error,
+//! disconnects, or accepts an event without responding.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,16 +11,16 @@ use serde_json::Value;
 
 use crate::support::random::Random;
 
-/// How it takes events.
+/// How the receiver responds to events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Manner {
     Good,
     Moody,
-    /// Refuses what is of a key that begins with `poison`, until it is cured.
+    /// Rejects events whose key begins with `poison`, until `cure` is called.
     Picky,
 }
 
-/// An event that was answered with 200, or was to be.
+/// An event that the receiver accepted, whether or not its response was sent.
 #[derive(Debug, Clone)]
 pub(super) struct Event {
     pub(super) name: String,
@@ -49,7 +49,7 @@ impl Receiver {
         let port = listener.local_addr().unwrap().port();
         let heard = Arc::new(Heard::default());
         let shared = Arc::clone(&heard);
-        // It ends with the test's process.
+        // The thread ends with the test process.
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let number = shared.connections.fetch_add(1, Ordering::SeqCst);
@@ -60,7 +60,7 @@ impl Receiver {
         Self { port, heard }
     }
 
-    /// Nobody listens there.
+    /// Returns a receiver whose port refuses connections.
     pub(super) fn refusing() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -82,17 +82,17 @@ impl Receiver {
         self.heard.connections.load(Ordering::SeqCst)
     }
 
-    /// From now on a picky one refuses nothing.
+    /// Makes a `Picky` receiver accept all events from now on.
     pub(super) fn cure(&self) {
         self.heard.is_cured.store(true, Ordering::SeqCst);
     }
 
-    /// All requests, as they came.
+    /// Returns all raw requests in arrival order.
     pub(super) fn requests(&self) -> Vec<String> {
         self.heard.requests.lock().unwrap().clone()
     }
 
-    /// All events that it took, in that order.
+    /// Returns the accepted events in arrival order.
     pub(super) fn taken(&self) -> Vec<Event> {
         self.heard.taken.lock().unwrap().clone()
     }
@@ -118,7 +118,7 @@ fn serve(stream: TcpStream, manner: Manner, heard: &Heard, number: u64) {
             99
         };
         let answer = match mood {
-            // Not taken.
+            // Reject the event with an error or by disconnecting.
             0..5 => "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n",
             5..8 => return,
             _ => {
@@ -126,7 +126,7 @@ fn serve(stream: TcpStream, manner: Manner, heard: &Heard, number: u64) {
                 "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"
             }
         };
-        // Taken, and nobody hears of it.
+        // Accept the event but send no response.
         if (8..10).contains(&mood) || stream.write_all(answer.as_bytes()).is_err() {
             return;
         }
@@ -148,7 +148,7 @@ fn take(heard: &Heard, body: &str) {
     }
 }
 
-/// As a form's values are decoded.
+/// Decodes a URL-encoded form value.
 fn decoded(text: &str) -> String {
     let spaced = text.replace('+', " ");
     let bytes = percent_encoding::percent_decode_str(&spaced);
