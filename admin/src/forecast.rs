@@ -9,10 +9,11 @@ use holdfast_types::{Drive, FragmentStore};
 use parking_lot::Mutex;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(600);
-/// A week.
+/// One week of samples.
 const MAX_SAMPLES: usize = 7 * 24 * 6;
 
-/// Drives on one file system count it several times, which cancels out in the estimate.
+/// One reading of the drives' space. Drives that share a file system count it several times, which
+/// cancels out in the estimate.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     at: Instant,
@@ -30,7 +31,8 @@ impl Sample {
         }
     }
 
-    /// The capacity that ZFS and btrfs report varies a little.
+    /// Returns whether two samples have about the same capacity. The capacity that ZFS and btrfs
+    /// report varies a little.
     fn has_same_drives(self, other: Self) -> bool {
         self.capacity_bytes.abs_diff(other.capacity_bytes) <= self.capacity_bytes / 5000
     }
@@ -98,7 +100,7 @@ mod tests {
         assert_eq!(full_in(sample(60, 1000, 800)), None);
         assert_eq!(full_in(sample(1000, 1000, 800)), Some(Some(8000)));
         assert_eq!(full_in(sample(1000, 1000, 950)), Some(None));
-        // An offline drive is not growth.
+        // A drive that goes offline does not count as data growth.
         assert_eq!(full_in(sample(1000, 500, 450)), None);
     }
 }

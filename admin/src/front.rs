@@ -1,9 +1,11 @@
-//! The admin listener of a gateway in a cluster. The gateway answers probes that need no signature, and requests that
-//! need only the [`Catalog`](crate::Catalog). It forwards the others unchanged to a worker, which authenticates and
-//! authorizes them with the client's address and transport as the gateway reports them (see `origin`).
+//! The admin listener of a gateway in a cluster. The gateway handles probes that need no signature,
+//! and requests that need only the [`Catalog`](crate::Catalog). It forwards the other requests
+//! unchanged to a worker. The worker authenticates and authorizes them, using the client's address
+//! and transport as the gateway reports them (see `origin`).
 //!
-//! With a worker in the same process there is still one listener. It chooses a worker as every gateway does, so that
-//! all machines give the same answers. Its own worker answers requests that were forwarded already, and the probes.
+//! With a worker in the same process there is still one listener. It chooses a worker as every
+//! gateway does, so that all machines give the same responses. The local worker handles the probes
+//! and the requests that were already forwarded.
 
 mod balancer;
 mod gather;
@@ -60,23 +62,23 @@ use crate::workers::lease_holder;
 use crate::writability::PolicyCache;
 use crate::{metrics, verification};
 
-/// See the module.
+/// The admin service of a gateway, which handles some requests and forwards the rest to a worker.
 pub struct GatewayFront {
-    /// Its id in the table of processes.
+    /// The gateway's id in the table of processes.
     pub id: Option<Uuid>,
-    /// What does not change.
+    /// Values that are fixed while the process runs.
     pub facts: AdminFacts,
-    /// Says which workers there are.
+    /// The metadata, which lists the workers.
     pub metadata: Metadata,
     /// The drives as this gateway sees them.
     pub drives: RemoteStore,
-    /// The policies, for readiness.
+    /// The storage policies, used to compute readiness.
     pub policies: PolicyCache,
-    /// What it counts of requests.
+    /// The gateway's request metrics.
     pub metrics: GatewayMetrics,
-    /// Its data path.
+    /// The gateway's data path.
     pub blobs: Blobs,
-    /// Its master keys.
+    /// The gateway's master keys.
     pub master_keys: Arc<MasterKeys>,
     /// The routes that need no worker: see [`Api::of_catalog`].
     pub catalog: Api,
@@ -88,9 +90,9 @@ pub struct GatewayFront {
 
 /// A worker in the gateway's own process.
 pub struct LocalWorker {
-    /// Its id in the table of processes.
+    /// The worker's id in the table of processes.
     pub id: Uuid,
-    /// Its admin API.
+    /// The worker's admin API.
     pub api: Api,
 }
 
@@ -102,7 +104,7 @@ impl GatewayFront {
             // The worker's metrics include the gateway's. Readiness is the gateway's, because balancers route S3 by it.
             let path = head.uri.path();
             let is_signed_probe = path == GetReadiness::PATH && openness == Openness::Signed;
-            // A backup's file belongs on the machine that the operator asked.
+            // A backup's file belongs on the machine that the operator sent the request to.
             let is_local = [GetMetrics::PATH, TakeBackup::PATH].contains(&path);
             if head.headers.contains_key(FORWARDED) || is_local || is_signed_probe {
                 return Ok(local.api.handle(Request::from_parts(head, body)).await);
@@ -180,7 +182,8 @@ impl GatewayFront {
         }
     }
 
-    /// The layout is that of the default policy. `commits` is the metadata's ability to write.
+    /// Returns the gateway's readiness and the default policy's layout. `commits` says whether the
+    /// metadata accepts writes.
     async fn readiness_and_layout(&self, commits: Result<(), String>) -> (Readiness, Layout) {
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
         let elsewhere = self.drives.drives_elsewhere();
@@ -188,7 +191,8 @@ impl GatewayFront {
             .policies
             .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
             .await;
-        // A gateway that is cut off from the leader must stay in its balancer for the reads that it can serve.
+        // A gateway that is cut off from the leader must stay in its load balancer for the reads
+        // that it can still serve.
         let (reads, writes) = match self.metadata.healthy() {
             Err(why) if self.metadata.serves_local_reads() => {
                 (Ok(()), Err(format!("{why}; strong reads are refused too")))
@@ -209,10 +213,16 @@ impl GatewayFront {
         (with_audit(readiness, self.audit().failure()), layout)
     }
 
-    /// Asks the workers one after another, those first that run, and that are in this region, until one answers.
-    /// All gateways there ask the same one for as long as it does. Only the one that has begun a verification knows of
-    /// it, so all are asked for that. An order to look for work goes to all: any of them may have the lease. Requests
-    /// about webhooks and repair go to the worker that has their lease.
+    /// Forwards a request to one worker after another until one responds. Running workers and those
+    /// of this region come first, so all gateways of a region use the same worker while it
+    /// responds.
+    ///
+    /// There are three exceptions:
+    ///
+    /// - Only the worker that started a verification knows of it, so all workers are tried.
+    /// - An order to run a background task goes to all workers, because any of them may hold the
+    ///   lease.
+    /// - Requests about webhooks and repair go to the holder of the corresponding lease.
     async fn ask_a_worker(&self, head: Parts, body: Bytes) -> Result<Response<Body>, AdminError> {
         let own = (&self.facts.region, &self.facts.first_region);
         let route = Route::find(&head.method, head.uri.path());
@@ -286,7 +296,7 @@ impl GatewayFront {
     }
 }
 
-/// The lease whose holder knows the answer to a request, if only one worker does.
+/// Returns the name of the lease whose holder must handle the request, if there is one.
 fn lease_of(choice: WorkerChoice, (own, first): (&Region, &Region)) -> Option<String> {
     let region = Some(own).filter(|own| *own != first);
     match choice {
@@ -301,9 +311,9 @@ fn signed_ms(head: &Parts) -> Option<u64> {
     Some(AmzDate::parse(date)?.unix_secs() * 1000)
 }
 
-/// The workers, in the order in which they are asked: those that live, and then those that were seen last; of
-/// those that live, the one named `preferred` first, and then the region's own. Among equals, one whose clock would
-/// refuse a signature from `signed_ms` comes last.
+/// Sorts the workers in the order in which they are tried. Live workers come first, then the others
+/// by their last heartbeat. Among the live workers, `preferred` comes first, then those of this
+/// region. Among equals, a worker whose clock would refuse a signature from `signed_ms` comes last.
 fn workers(
     mut processes: Vec<SeenProcess>,
     (own, first): (&Region, &Region),
@@ -348,7 +358,8 @@ impl AdminService for GatewayFront {
             Err(error) => {
                 tracing::info!(request_id = %id, code = error.code, "admin request refused: {}", error.message);
                 let response = error.response(id).map(Body::new);
-                // No worker may have recorded it. The response is an error already, so a failing log changes nothing.
+                // Audit the request here, because possibly no worker did. The response is already
+                // an error, so a failure of the log is ignored.
                 if let Ok(entry) = self.audit().begin(AuditService::Admin, &mut head, id) {
                     note_request(entry.trail(), &head);
                     error.note(entry.trail());

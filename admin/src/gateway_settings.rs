@@ -11,10 +11,10 @@ handlers!(Catalog: show, set);
 
 const MINIO_COMPAT: &str = "minio_compat";
 
-/// Whether MinIO compatibility is on for the whole store.
+/// Returns whether MinIO compatibility is on for the whole store.
 ///
 /// # Errors
-/// Those of [`Metadata::setting`].
+/// The errors of [`Metadata::setting`].
 pub async fn minio_compat(metadata: &Metadata) -> Result<bool, MetadataError> {
     Ok(metadata.setting(MINIO_COMPAT).await?.as_deref() == Some("true"))
 }

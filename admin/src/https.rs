@@ -1,8 +1,9 @@
 //! The HTTPS certificate of a process, and its replacement on all processes by one request.
 //!
-//! The process that gets the request saves the pair in its data folder, and names it in its heartbeats. Every other
-//! process fetches the latest pair from one that has it (`sharing`). So the private key is never in the database or its
-//! backups, and a restored database does not bring an old certificate back.
+//! The process that gets the request saves the certificate and key in its data folder, and
+//! announces them in its heartbeats. Every other process fetches the latest pair from a process
+//! that has it (`sharing`). The private key is therefore never in the database or its backups, and
+//! a restored database does not bring an old certificate back.
 
 pub(crate) mod routes;
 mod sharing;
@@ -21,19 +22,19 @@ use holdfast_runtime::durable;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-/// The HTTPS state of a process; by default, plain HTTP. Clones share it.
+/// The HTTPS state of a process. The default is plain HTTP. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct Https {
     tls: Option<Tls>,
     file: PathBuf,
-    /// `None` in `serve`.
+    /// The process's peer identity. `None` in `serve`.
     peers: Option<PeerIdentity>,
     saving: Arc<Mutex<()>>,
     failure: Arc<Mutex<Option<String>>>,
 }
 
 impl Https {
-    /// Loads the configured pair, and its replacement in the folder `data`.
+    /// Loads the configured certificate and key, and any replacement saved in the folder `data`.
     ///
     /// # Errors
     /// If the configured pair is unusable.
@@ -56,26 +57,26 @@ impl Https {
         })
     }
 
-    /// Where a data folder has the replacement.
+    /// Returns the path of the saved replacement in a data folder.
     #[must_use]
     pub fn file_in(data: &Path) -> PathBuf {
         data.join("https.pem")
     }
 
-    /// For a process of a cluster.
+    /// Adds the peer identity of a process in a cluster.
     #[must_use]
     pub fn with_peers(mut self, peers: PeerIdentity) -> Self {
         self.peers = Some(peers);
         self
     }
 
-    /// For the S3 listener.
+    /// Returns the TLS configuration for the S3 listener.
     #[must_use]
     pub fn tls(&self) -> Option<Tls> {
         self.tls.clone()
     }
 
-    /// For the admin listener, which other processes connect to.
+    /// Returns the TLS configuration for the admin listener, which other processes connect to.
     #[must_use]
     pub fn admin_tls(&self) -> Option<Tls> {
         match self.tls() {
@@ -84,12 +85,13 @@ impl Https {
         }
     }
 
-    /// `None` without a peer certificate.
+    /// Returns the transport to other processes' admin listeners, or `None` without a peer
+    /// certificate.
     pub(crate) fn peer_wire(&self) -> Option<Wire> {
         self.peers.as_ref()?.admin_wire()
     }
 
-    /// `None` with plain HTTP.
+    /// Describes the served certificate. Returns `None` with plain HTTP.
     #[must_use]
     pub fn report(&self) -> Option<HttpsReport> {
         let pair = self.tls.as_ref()?.served()?;
@@ -146,16 +148,17 @@ fn decode(text: &str) -> Result<Replacement, String> {
 /// A problem with a certificate's dates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expiry {
-    /// How urgent it is.
+    /// The severity of the problem.
     pub severity: Severity,
     /// Whether clients refuse the certificate now.
     pub is_invalid: bool,
-    /// Completes "the certificate ...".
+    /// The problem, worded to complete "the certificate ...".
     pub text: String,
 }
 
 impl Expiry {
-    /// ACME clients renew when a third of the lifetime is left, so the warning begins at a fifth.
+    /// Returns the problem with a certificate's dates, if any. ACME clients renew when a third of
+    /// the lifetime is left, so the warning begins at a fifth.
     #[must_use]
     pub fn of(begins_ms: u64, ends_ms: u64, now_ms: u64) -> Option<Self> {
         let (life_ms, left_ms) = (
@@ -188,5 +191,5 @@ impl Expiry {
 }
 
 const DAY_MS: u64 = 86_400_000;
-/// Between this machine and the issuer of a new certificate.
+/// Tolerated clock difference between this machine and the issuer of a new certificate.
 const CLOCK_SKEW_MS: u64 = 10_000;

@@ -1,7 +1,8 @@
-//! Sizes SQLite's journal by the drives, the policies and the layouts of the stored data.
+//! Sizes SQLite's journal according to the drives, the policies and the layouts of the stored data.
 //!
-//! A command that changes one of these calls [`fit`], which never takes a copy away. Only [`follow`] does, because it takes a
-//! census to know that no stored object has the stronger layout any more.
+//! A command that changes one of these calls [`fit`], which never reduces the number of copies.
+//! Only [`follow`] does, because only a census can show that no stored object has the stronger
+//! layout any more.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +16,15 @@ use holdfast_replication::Risk;
 use holdfast_types::Clock;
 use tokio::sync::watch;
 
-/// Less than clients wait for a response.
+/// How long a command waits for the resize. It is less than the clients' timeout.
 const COMMAND_WAIT: Duration = Duration::from_secs(20);
-/// Catches up after a command that failed half way.
+/// Interval of the periodic check, which catches up after a command that failed halfway.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Uploads that began under the stronger policy can commit meanwhile. Later ones raise the size again.
+/// Delay before the journal shrinks, so that uploads that began under the stronger policy can
+/// commit. A later commit raises the size again.
 const SHRINK_DELAY_MS: u64 = 60_000;
 
-/// The size that the policies and the drives' duties require.
+/// Returns the journal size that the policies and the drives' duties require.
 ///
 /// # Errors
 /// The metadata could not be read.
@@ -42,12 +44,13 @@ pub async fn required(metadata: &Metadata) -> Result<JournalSize, MetadataError>
     Ok(size)
 }
 
-/// Applies a committed change of drives or policies to the journal, and waits for it unless the database is large.
+/// Applies a committed change of drives or policies to the journal. Waits for the resize, but a
+/// large database may take longer than the wait.
 pub(crate) async fn fit(metadata: &Metadata) {
     resize(metadata, COMMAND_WAIT).await;
 }
 
-/// Has the journal check its drives now.
+/// Makes the journal check its drives now.
 pub(crate) async fn check_drives(metadata: &Metadata) {
     resize(metadata, Duration::ZERO).await;
 }
@@ -59,7 +62,7 @@ async fn resize(metadata: &Metadata, limit: Duration) {
     }
 }
 
-/// Keeps the journal's size right for as long as the `census` runs.
+/// Keeps the journal's size up to date for as long as the `census` runs.
 #[boxed]
 pub async fn follow(
     metadata: Metadata,
@@ -87,7 +90,8 @@ pub async fn follow(
     }
 }
 
-/// The required size, and the loss that the journal is sized for now. `None` with PostgreSQL.
+/// Returns the required size, and the number of drive losses that the journal is currently sized
+/// for. Returns `None` with PostgreSQL.
 async fn read(metadata: &Metadata) -> Option<(JournalSize, usize)> {
     let may_lose = metadata.journal_status()?.may_lose;
     let size = required(metadata).await;

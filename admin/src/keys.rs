@@ -1,4 +1,4 @@
-//! Access keys: listed without their secrets, made or imported, removed.
+//! Handlers that list, create, import and delete access keys. Lists never include the secrets.
 
 use std::collections::HashMap;
 
@@ -128,7 +128,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
     }
 }
 
-/// Refuses a key with limits that could read all others out of a backup of the metadata.
+/// Refuses a limited key that could read a metadata backup, which contains the secrets of all keys.
 async fn refuse_readers_of_backups(
     catalog: &Catalog,
     policy: &KeyPolicy,
@@ -163,13 +163,14 @@ async fn delete(catalog: &Catalog, call: &Call<api::DeleteKey>) -> Reply<Deleted
     deleted(access_key)
 }
 
-/// Whether it is the root key of this process, or the one that another process of the cluster has set since.
+/// Returns whether `key` is this process's root key, or a root key that another process of the
+/// cluster has set since.
 fn is_root(key: &AccessKey, root_access_key: &str) -> bool {
     key.has_root_owner()
         && (key.access_key == root_access_key || key.description == ROOT_KEY_DESCRIPTION)
 }
 
-/// What a key gets that is to have limits; without any it has no policy and may do everything.
+/// Builds the policy of a limited key. A key without limits has no policy and may do everything.
 fn policy_of(
     s3_only: bool,
     read_only: bool,

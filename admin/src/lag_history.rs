@@ -22,7 +22,7 @@ const MAX_READINGS: usize = (MAX_MINUTES * 60 / SAMPLE_EVERY.as_secs()) as usize
 pub struct LagHistory(Mutex<VecDeque<LagReading>>);
 
 impl LagHistory {
-    /// In a cluster, takes readings until the result is dropped. Needs a Tokio runtime.
+    /// In a cluster, starts to take readings until the result is dropped. Needs a Tokio runtime.
     #[must_use]
     pub fn start(metadata: &Metadata, nodes: Option<RemoteStore>) -> Arc<Self> {
         let history = Arc::new(Self::default());
@@ -58,12 +58,13 @@ impl LagHistory {
     }
 }
 
-/// Unknown while objects from before the policy named the region are missing.
+/// Returns the time up to which the region has all writes. It is unknown while objects written
+/// before the policy named the region are missing.
 pub(crate) fn complete_until_ms(lag: &Lag) -> Option<u64> {
     lag.oldest_ms.filter(|_| lag.older == 0)
 }
 
-/// A cluster with one region sends no query.
+/// Samples the lag periodically. A cluster with one region sends no query.
 async fn sample(history: Weak<LagHistory>, metadata: Metadata, nodes: RemoteStore) {
     let (mut pause, mut throttle) = (SAMPLE_EVERY, Throttle::default());
     loop {

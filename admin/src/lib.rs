@@ -1,13 +1,16 @@
-//! The admin API: what an operator and their programs may ask and tell a running Holdfast, and what
-//! does it.
+//! The admin API: the handlers with which operators and their programs inspect and control a
+//! running Holdfast.
 //!
-//! JSON under `/admin/v1`, each request signed with SigV4 for the service `holdfast-admin`, so that
-//! nothing signed for S3 is worth anything here, nor the other way round. What is answered without a
-//! signature, `/healthz`, `/readyz` and `/metrics`, is in `open`. A new route is a row of `endpoints!` in
-//! `holdfast-admin-api`, and a name in `handlers!` in the file of its topic here. The signature is checked before
-//! the route is looked up, so a client without a key can't learn which routes exist.
+//! The API is JSON under `/admin/v1`. Each request is signed with SigV4 for the service
+//! `holdfast-admin`, so an S3 signature is not valid here, and vice versa. The signature is checked
+//! before the route is looked up, so a client without a key can't learn which routes exist. The
+//! routes that need no signature, `/healthz`, `/readyz` and `/metrics`, are in `open`.
 //!
-//! Imports point one way: `server`, `router`, the handlers, `state`, then the parts that the state holds.
+//! To add a route, add a row to `endpoints!` in `holdfast-admin-api`, and a name to `handlers!` in
+//! the file of its topic here.
+//!
+//! Modules import in one direction: `server`, `router`, the handlers, `state`, then the components
+//! that the state holds.
 
 mod access;
 mod account_limits;

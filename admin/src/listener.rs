@@ -1,7 +1,7 @@
 //! The admin listener.
 //!
-//! It is here, and not where it is started, so that the path of a request is compiled with this crate: a future is
-//! compiled by the crate that polls it.
+//! It is defined here rather than where it is started, so that the request path is compiled as part
+//! of this crate. A future is compiled by the crate that polls it.
 
 use std::sync::Arc;
 

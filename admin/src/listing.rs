@@ -1,7 +1,7 @@
-//! No response names a key of a bucket that the caller is denied to list.
+//! Ensures that no response names an object key of a bucket that the caller is denied listing.
 //!
-//! A list of one bucket's keys is refused, because its cursors contain keys too. Other reports keep their rows and
-//! counts, and hide the names.
+//! A request for a list of one bucket's keys is refused, because its cursors contain keys too.
+//! Other reports keep their rows and counts, and hide the names.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ pub(crate) const LIST_BUCKET: &str = "s3:ListBucket";
 const HIDDEN: &str = "(hidden: s3:ListBucket is denied)";
 
 impl Caller {
-    /// For a response that can show any key of a bucket. For every prefix, `needed` must be allowed, and neither
-    /// `s3:ListBucket` nor `implied` denied.
+    /// Authorizes a response that can show any key of a bucket. For every prefix, `needed` must be
+    /// allowed, and neither `s3:ListBucket` nor `implied` may be denied.
     pub(crate) async fn authorize_listing(
         &self,
         metadata: &Metadata,
@@ -64,7 +64,8 @@ impl Caller {
         }
     }
 
-    /// `bucket` is `None` if it has been deleted. The caller's own Denies still apply then.
+    /// Evaluates `action` for any prefix. `bucket` is `None` if it has been deleted, and the
+    /// caller's own Deny statements then still apply.
     fn decide_listing<T>(
         &self,
         action: &str,
@@ -88,7 +89,7 @@ impl Caller {
     }
 }
 
-/// Decides each bucket of one response once.
+/// Hides object keys in one response, and caches the decision for each bucket.
 pub(crate) struct KeyFilter<'a> {
     caller: &'a Caller,
     metadata: &'a Metadata,

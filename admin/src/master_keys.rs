@@ -1,6 +1,6 @@
-//! The master keys through the admin API: which there are, a new one, and an old one's end.
+//! Handlers that list, rotate and retire master keys.
 //!
-//! [`MasterKeys`] keeps them; the metadata knows what uses them.
+//! [`MasterKeys`] stores the keys. The metadata records which data uses each key.
 
 mod custody;
 mod error;
@@ -89,7 +89,7 @@ async fn all(admin: &Admin) -> Reply<MasterKeysView> {
     Ok(MasterKeysView { keys })
 }
 
-/// Says of each key which processes do not have it, also of keys that only other processes have.
+/// Records for each key which processes lack it, and adds the keys that only other processes have.
 fn note_who_lacks(keys: &mut Vec<MasterKeyView>, processes: &[SeenProcess]) {
     let processes = processes.iter().filter(|seen| seen.may_serve());
     let processes: Vec<&ClusterProcess> = processes.map(|seen| &seen.process).collect();
@@ -107,15 +107,15 @@ fn note_who_lacks(keys: &mut Vec<MasterKeyView>, processes: &[SeenProcess]) {
     }
 }
 
-/// Makes a new one, which wraps from then on.
+/// Creates a master key, which wraps all new data keys from then on.
 async fn rotate(admin: &Admin, _: &Call<api::RotateMasterKey>) -> Reply<MasterKeyView> {
     let id = admin.master_keys.rotate(admin).await?.to_string();
     let made_ms = Some(admin.clock.now_ms());
     Ok(master_key(id, "newest", made_ms, None))
 }
 
-/// Forgets one by which nothing is wrapped any more; with `?lost=accept` one that nobody has, whatever it
-/// wraps.
+/// Retires a master key that no longer wraps anything. With `?lost=accept`, gives up a key that no
+/// process has, even if it still wraps data.
 async fn retire(admin: &Admin, call: &Call<api::RetireMasterKey>) -> Reply<DeletedView> {
     let id = call.params.id.as_str();
     let key: MasterKeyId = id

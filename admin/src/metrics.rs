@@ -1,9 +1,10 @@
-//! The metrics page: what the gateway counts of requests, and all that is read from the rest of the
-//! process when the page is asked for.
+//! The metrics page: the gateway's request counters, and the values that are read from the rest of
+//! the process at each scrape.
 //!
-//! A new metric is a row in the file of its topic: its name, what it says, its kind, and where its number
-//! is. The rows of one table are read from the same thing. Labels are names in the code, or ids and names
-//! of what operators and users have made: none has what a stranger sent.
+//! To add a metric, add a row to the file of its topic, with its name, help text, kind and a
+//! function that reads its value. All rows of one table read from the same source. Label values are
+//! names in the code, or the ids and names of things that operators and users have created. No
+//! label contains text from an unauthenticated client.
 
 mod buckets;
 mod checks;
@@ -36,7 +37,7 @@ use crate::error::AdminError;
 use crate::state::Admin;
 
 impl Admin {
-    /// The page that Prometheus reads.
+    /// Renders the page that Prometheus scrapes.
     pub(crate) async fn metrics_page(&self) -> Result<String, AdminError> {
         let requests = self.metrics.gateway.render();
         let requests = requests
@@ -77,7 +78,8 @@ impl Admin {
     }
 }
 
-/// The page of a gateway of a cluster: what only it knows. Workers have the rest.
+/// Renders the page of a gateway in a cluster, with the metrics that only the gateway has. Workers
+/// export the rest.
 pub(crate) fn gateway_page(
     facts: &AdminFacts,
     requests: &GatewayMetrics,

@@ -54,8 +54,9 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// One finding for each error: after a database outage, every worker has the same one until it retries. Copying fails
-/// while a region is offline, and that region's finding says so.
+/// Returns one finding per distinct error, because after a database outage every worker has the
+/// same error until it retries. The worker `copy` is skipped while a region is offline, because
+/// that region's finding covers it.
 pub(super) fn failing_workers(facts: &Facts) -> Vec<Finding> {
     let has_offline_region = facts.regions().into_iter().any(|it| facts.is_offline(it));
     let mut reported = BTreeSet::from_iter(has_offline_region.then_some("copy"));
@@ -162,7 +163,8 @@ fn clock(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-/// A store without backups may be protected by other means. One whose backups have stopped is worth a warning.
+/// Warns if the last backup has expired. A store without any backup gets no warning, because it may
+/// be protected by other means.
 fn backup(facts: &Facts) -> Option<Finding> {
     let backup = facts.records.as_ref().ok()?.last_backup.as_ref()?;
     (backup.expires_ms <= facts.now_ms).then(|| {

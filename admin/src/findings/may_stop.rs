@@ -1,7 +1,7 @@
-//! Whether the database can do without the servers on machines that are about to stop.
+//! Decides whether the database can run without the servers on machines that are about to stop.
 //!
-//! A stop is refused only if the other servers would be enough once they are well. If they never are, waiting does not
-//! help, and the operator gets a warning.
+//! A stop is refused only if the other servers would be enough once they are healthy. If they would
+//! never be enough, waiting does not help, and the operator gets a warning instead.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub(crate) struct DatabaseStop {
     pub(crate) warnings: Vec<String>,
 }
 
-/// The database's servers, split by a stop.
+/// The database's servers, split into those that stop and those that remain.
 struct Servers<'f> {
     probe: &'f DatabaseProbe,
     stopping: Vec<&'f ServerProbe>,
@@ -29,7 +29,8 @@ struct Servers<'f> {
 }
 
 impl Facts {
-    /// Empty if no database server shares a machine with these nodes.
+    /// Returns the effects on the database of stopping `nodes`. The result is empty if no database
+    /// server shares a machine with them.
     pub(crate) fn database_stop(&self, nodes: &BTreeSet<&str>) -> DatabaseStop {
         let mut stop = DatabaseStop::default();
         let Some(probe) = &self.database else {
@@ -56,7 +57,8 @@ impl Facts {
 }
 
 impl Servers<'_> {
-    /// A server that looks offline may be in use: open connections outlast a refusal of new ones.
+    /// Returns an obstacle for each stopping server whose state is unknown. A server that looks
+    /// offline may be in use, because open connections keep working when new ones are refused.
     fn unknown_states(&self) -> Vec<String> {
         let has_leader = self.probe.servers.iter().any(is_leader);
         let unknown = self.stopping.iter().filter_map(|it| {
@@ -124,7 +126,8 @@ impl Servers<'_> {
         }
     }
 
-    /// Each server's machine has a member. The monitors count the members that work, but don't name them.
+    /// Checks that etcd keeps its majority. Each server's machine has one member. The monitors
+    /// count the working members, but don't name them.
     fn check_etcd(&self, stop: &mut DatabaseStop) {
         let counts = self.probe.servers.iter().filter_map(etcd_members);
         let Some((working, members)) = counts.max() else {
@@ -159,7 +162,8 @@ impl Servers<'_> {
         settings.fold(usize::from(self.probe.needs_standby), usize::max)
     }
 
-    /// A new leader has a setting of its own. Only the configuration says under which name a standby connects.
+    /// Returns whether `server` can confirm commits after the stop. A new leader would have its own
+    /// setting. A standby's connection name is known only if the configuration gives it.
     fn is_synchronous(&self, server: &ServerProbe) -> bool {
         let mut leaders = self.remaining.iter().filter(|it| is_leader(it));
         is_leader(server)
@@ -172,7 +176,7 @@ impl Servers<'_> {
         matches!(role, DatabaseRole::Leader | DatabaseRole::Standby)
     }
 
-    /// Why the server could neither lead nor confirm commits now.
+    /// Returns the reason why the server can neither lead nor confirm commits now, if any.
     fn fault(&self, server: &ServerProbe) -> Option<String> {
         let status = database_status(server, self.probe);
         let fault = match status.role {

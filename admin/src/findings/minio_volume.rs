@@ -13,15 +13,15 @@ use holdfast_minio::{Activity, Volume, folders_of};
 
 use super::facts::Facts;
 
-/// An import from a volume.
+/// An import from a volume, which is the set of folders of a stopped MinIO.
 #[derive(Clone)]
 pub(super) struct VolumeImport {
     import: Import,
-    /// The link's, which follows a moved volume.
+    /// The address in the link, which is updated when the volume moves.
     address: String,
-    /// MinIO's traces when the last copy was ordered.
+    /// A stamp of MinIO's activity on the volume when the last copy was requested.
     activity: String,
-    /// The same for the last comparison of users, on the volume of `holdfast server`.
+    /// The same stamp for the last comparison of users. Only for the volume of `holdfast server`.
     users_activity: Option<String>,
 }
 
@@ -47,7 +47,8 @@ pub(super) async fn volume_imports(
     Ok(imports.iter().filter_map(of_volume).collect())
 }
 
-/// The addresses of the volumes with changes by MinIO that this store has not followed.
+/// Returns the addresses of the volumes that MinIO has changed since this store last copied from
+/// them.
 pub(super) async fn used_volumes(imports: &[VolumeImport]) -> BTreeSet<String> {
     let mut known = BTreeSet::new();
     for it in imports {
@@ -76,7 +77,8 @@ pub(super) fn returned(imports: &[Import]) -> BTreeSet<String> {
     returned.map(|it| it.name.clone()).collect()
 }
 
-/// The imported buckets that their volume lacks, each with whether it is served without the volume.
+/// Returns the imported buckets that are missing from their volume, each with whether it can be
+/// served without the volume.
 pub(super) async fn lost_sources(imports: Vec<VolumeImport>) -> Vec<(String, bool)> {
     if imports.is_empty() {
         return Vec::new();
@@ -172,7 +174,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 impl Facts {
-    /// Whether and how to delete MinIO's files. `None` if no import reads any.
+    /// Returns advice on whether and how to delete MinIO's files, or `None` if no import reads such
+    /// files.
     pub(crate) fn advice_on_minio_files(&self) -> Option<String> {
         let links = &self.background.as_ref()?.links;
         let imports = links.imports.iter().filter(|it| it.source_is_volume);
@@ -186,7 +189,7 @@ impl Facts {
     }
 }
 
-/// The advice while a release would be refused for its drives.
+/// Returns the advice to keep MinIO's files while offline drives would make a release fail.
 fn keep_files(release: &ReleaseOutlook) -> Option<String> {
     let offline = release.offline_drives.as_ref()?;
     Some(format!(

@@ -9,7 +9,7 @@ use super::facts::Facts;
 use super::storage::LOW_SPACE_DIVISOR;
 
 impl Facts {
-    /// The sum over the readable drives of all regions.
+    /// Sums the old copies on the readable drives of all regions.
     pub(crate) fn old_copies(&self) -> OldCopies {
         let mut sum = OldCopies::default();
         for on_drive in self.drives.iter().map(|it| self.old_copies_on(it)) {

@@ -6,9 +6,9 @@ use holdfast_admin_api::units::duration;
 
 use super::facts::Facts;
 
-/// Longer than most backups take.
+/// Age at which an open transaction is reported. It is longer than most backups take.
 const LIMIT_MS: u64 = 3_600_000;
-/// For a session whose start PostgreSQL hides.
+/// The limit in later transactions, for a session whose start time PostgreSQL hides.
 const LIMIT_TRANSACTIONS: u64 = 1_000_000;
 
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {

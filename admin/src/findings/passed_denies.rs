@@ -1,11 +1,11 @@
-//! Findings about rules and forks that get around a Deny.
+//! Findings about rules and forks that bypass a Deny statement.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};
 
 use super::facts::Facts;
 
-/// The most rules or forks that a finding names.
+/// Maximum number of rules or forks that a finding names.
 const SHOWN: usize = 3;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {

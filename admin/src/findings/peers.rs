@@ -11,11 +11,12 @@ use holdfast_remote::RemoteStore;
 
 use super::facts::Facts;
 
-/// Gateways and workers report their certificates with their heartbeats.
+/// The certificates of this process and of the nodes. Gateways and workers report theirs in their
+/// heartbeats.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerFacts {
     pub(super) own: Option<CertificateStatus>,
-    /// Of the nodes that respond, by name.
+    /// The certificate validity of each responding node, with the node's name.
     pub(super) nodes: Vec<(String, Validity)>,
 }
 
@@ -50,7 +51,8 @@ impl Validity {
         }
     }
 
-    /// A short-lived certificate is reported only well after the usual time for its renewal, its last third.
+    /// Returns the severity of the remaining validity. Renewal is due in the last third of the
+    /// lifetime, so a short-lived certificate is reported only in the last sixth.
     fn severity(self, warning_days: u64) -> Option<Severity> {
         let warning = (warning_days * DAY).min(self.lifetime_seconds / 6);
         match self.seconds_left {
@@ -89,7 +91,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 "All peer certificates expire with it, which stops the cluster.",
                 format!("Run `holdfast admin certs replace begin` {WHERE}"),
             ));
-            // Renewal does not help the certificates that end with the authority.
+            // Skip the certificates that expire with the authority, because renewal does not help
+            // them.
             certificates.retain(|_, it| it.seconds_left + REPORT_AGE_SECONDS < left);
         }
     }
@@ -99,7 +102,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// By holder, such as `node/n1`.
+/// Returns the validity of each certificate by its holder, such as `node/n1`.
 fn certificates(facts: &Facts, own: &CertificateStatus) -> BTreeMap<String, Validity> {
     let reports = running(facts).filter_map(|it| it.storage.certificate.as_ref());
     let reported = reports.map(|it| {
@@ -174,5 +177,5 @@ const WHERE: &str =
 const DAY: u64 = 86_400;
 const CERTIFICATE_WARNING_DAYS: u64 = 30;
 const AUTHORITY_WARNING_DAYS: u64 = 300;
-/// Allows for the age of a report and for clocks that differ.
+/// Tolerance for the age of a report and for clock differences.
 const REPORT_AGE_SECONDS: u64 = 120;

@@ -1,4 +1,4 @@
-//! Findings about the journal from which the drives can rebuild PostgreSQL.
+//! Findings about the journal on the drives, from which the PostgreSQL database can be rebuilt.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding, Subject};
@@ -8,7 +8,8 @@ use holdfast_metadata::row_journal::RegionJournal;
 
 use super::facts::Facts;
 
-/// Longer than a failover of the database or a change of workers delays the journal.
+/// Maximum age of the recovery point. A database failover or a change of workers delays the journal
+/// by less.
 const LIMIT_MS: u64 = 30_000;
 
 const NEXT_STEP: &str = "`holdfast admin worker list` in that region shows the progress or the error of the worker \

@@ -1,4 +1,5 @@
-//! Findings about the stored data of this region: the census, rolled-back drives and damage.
+//! Findings about the stored data of this region: blobs at risk according to the census,
+//! rolled-back drives and damage.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
@@ -36,8 +37,8 @@ pub(super) fn findings(facts: &Facts, has_database: bool) -> Vec<Finding> {
     findings
 }
 
-/// Whether the objects of a region can be read, in one or two sentences. "All" needs a census that is newer than
-/// every failure, and nothing else that stops reads.
+/// Describes in one or two sentences whether a region's objects can be read. It says "all" only if
+/// the census is newer than every failure and nothing else prevents reads.
 pub(super) fn readability(facts: &Facts, region: &Region) -> String {
     if *region != facts.region {
         if let Some(counted) = facts.availability().filter(|it| !it.unreadable.is_partial) {
@@ -81,7 +82,8 @@ pub(super) fn readability(facts: &Facts, region: &Region) -> String {
     }
 }
 
-/// The census trusts the metadata and the drives. It can't after a rollback of either, or after damage was found.
+/// Returns whether the census may be wrong. It trusts the metadata and the drives, which is unsafe
+/// after a rollback of either or after damage was found.
 fn is_in_doubt(facts: &Facts, background: &Background) -> bool {
     let mut records = facts.records.iter();
     records.any(|it| it.reconcile_pending_since_ms.is_some() || !it.rolled_back.is_empty())
@@ -89,7 +91,7 @@ fn is_in_doubt(facts: &Facts, background: &Background) -> bool {
         || inconsistencies(facts).is_some()
 }
 
-/// How many more drive failures the worst blobs survive.
+/// Describes how many more drive failures the least redundant blobs survive.
 fn margin(risk: &Risk) -> Option<String> {
     let (spares, blobs) = risk.at_risk_by_spares.range(0..).next()?;
     let blobs = count(*blobs, "blob");
@@ -104,7 +106,7 @@ fn margin(risk: &Risk) -> Option<String> {
 
 fn census(facts: &Facts, background: &Background) -> Option<Finding> {
     let mut here = facts.drives.iter().filter(|it| it.region == facts.region);
-    // Their findings already say what is at risk.
+    // The findings about offline drives already say what is at risk.
     let has_offline_drives = here.any(|drive| !drive.state.readable());
     let blocked = background.blocked_fragments;
     let risk = background

@@ -12,7 +12,7 @@ use super::facts::Facts;
 use super::text::listed;
 use crate::regions::metadata_loss::{MANAGED_REGION, is_stretched};
 
-/// A copy that has waited longer is late even if its bucket has no objective.
+/// A copy that has been pending for longer is late, even if its bucket has no objective.
 const LAG_LIMIT_MS: u64 = 15 * 60 * 1000;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -31,7 +31,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// A region whose setup is unfinished. A cluster without any drives has a finding of its own.
+/// Reports a region that runs processes but has no drives yet. A cluster without any drives has its
+/// own finding.
 fn without_drives(facts: &Facts, region: &Region) -> Option<Finding> {
     if facts.drives.is_empty() || RegionState::of(region, &facts.drives) != RegionState::Empty {
         return None;
@@ -53,14 +54,16 @@ fn without_drives(facts: &Facts, region: &Region) -> Option<Finding> {
     is_running.then(|| finding.about(Subject::region(region)))
 }
 
-/// Checks only the configuration: a server that is offline has a finding of its own.
+/// Reports a database whose servers are all in one region. Only the configuration is checked,
+/// because an offline server has its own finding.
 fn database_in_one_region(facts: &Facts) -> Option<Finding> {
     let (servers, first) = (facts.database_statuses(), facts.drives.first()?);
     if is_stretched(&servers) || facts.drives.iter().all(|it| it.region == first.region) {
         return None;
     }
     let region = servers.first()?.region.as_ref();
-    // A managed service has one address, and its standbys can't be listed. A warning could never be cleared.
+    // A managed service has one address, and its standbys can't be listed. This is only an info,
+    // because a warning could never be cleared.
     let is_own = |site: &str| facts.regions().iter().any(|it| it.as_str() == site);
     if let Some(site) = region.filter(|it| it.as_str() == MANAGED_REGION && !is_own(MANAGED_REGION))
     {
@@ -138,7 +141,7 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
             facts.age(since_ms)
         ));
     }
-    // An operator who declared it down knows of the outage.
+    // An operator who declared the region down already knows of the outage.
     let severity = if down_ms.is_some() && !is_here {
         Warning
     } else {
@@ -150,7 +153,7 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
     })
 }
 
-/// The offline processes and database servers of a region.
+/// Lists the offline processes and database servers of a region.
 fn other_casualties(facts: &Facts, region: &Region) -> Vec<String> {
     let processes = facts.process_statuses().into_iter();
     let processes = processes.filter(|it| !it.online && it.region == region.as_str());

@@ -1,7 +1,7 @@
 //! Estimates when repair of an offline drive starts.
 //!
-//! The worker `lost-drives` decides that, in whichever process has its lease. Every process sees the same drives go
-//! offline, so each can estimate it from its own observation.
+//! The worker `lost-drives` makes that decision, in the process that holds its lease. Every process
+//! sees the same drives go offline, so each can estimate the start from its own observations.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Since when each drive has been unreadable.
+/// The time at which each drive was first seen unreadable.
 pub(super) struct RepairTimer(Arc<Mutex<HashMap<DriveId, Instant>>>);
 
 impl RepairTimer {
-    /// Watches the drives until it is dropped.
+    /// Starts a task that watches the drives until the timer is dropped.
     pub(super) fn start(store: &Arc<dyn FragmentStore>) -> Self {
         let timer = Self(Arc::default());
         let (since, store) = (Arc::downgrade(&timer.0), Arc::downgrade(store));

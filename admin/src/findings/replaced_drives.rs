@@ -1,4 +1,5 @@
-//! Offline drives whose data has been rebuilt elsewhere. They only wait for their removal, so no rule counts them as failures.
+//! Findings about offline drives whose data has been rebuilt elsewhere. They only await their
+//! removal, so no rule counts them as failures.
 
 use holdfast_admin_api::findings::Severity::Info;
 use holdfast_admin_api::findings::{Code, Finding, Subject};
@@ -7,7 +8,8 @@ use holdfast_types::Drive;
 use super::facts::Facts;
 
 impl Facts {
-    /// Moves such drives from `drives` to the records. Those of an offline node stay a part of that node's failure.
+    /// Moves replaced drives from `drives` to the records. The drives of an offline node stay, as
+    /// part of that node's failure.
     pub(super) fn without_replaced_drives(mut self) -> Self {
         if let Ok(records) = &mut self.records {
             let is_replaced = |drive: &mut Drive| {

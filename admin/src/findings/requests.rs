@@ -16,7 +16,7 @@ use crate::outcomes::{Reports, explains, is_everywhere};
 /// A process's name and report.
 type Reporter<'a> = (&'a str, &'a ServiceReport);
 
-/// The part at which a failure's error points.
+/// The component that a failure's error points to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Suspect {
     Database,
@@ -25,7 +25,8 @@ pub(super) enum Suspect {
 }
 
 impl Suspect {
-    /// The errors are the fixed texts of the probes and of the gateway's responses.
+    /// Classifies a failure by its error, which is one of the fixed texts of the probes and of the
+    /// gateway's responses.
     pub(super) fn of(failure: &RequestFailure) -> Self {
         if failure.error.contains("metadata") {
             Self::Database
@@ -56,7 +57,8 @@ pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     }
 }
 
-/// The status must not say that requests work while they fail in `region`, nor that they fail while other gateways serve them.
+/// Adjusts `readiness` to the observed failures. The status must not claim that requests work while
+/// they fail in `region`, nor that they fail while other gateways serve them.
 pub(crate) fn observed(
     mut readiness: Readiness,
     findings: &[Finding],
@@ -79,7 +81,7 @@ pub(crate) fn observed(
 }
 
 impl Facts {
-    /// The latest report of each running process.
+    /// Returns the latest report of each running process.
     pub(super) fn service_reports(&self) -> Reports {
         let heartbeats = self.online_processes().into_iter().map(|it| {
             let region = it.region.as_ref().unwrap_or(&self.first_region);
@@ -91,7 +93,8 @@ impl Facts {
     }
 }
 
-/// By the name of the process. Empty unless the finding is about failing reads or writes.
+/// Returns the failures behind a finding, each with the name of its process. Empty unless the
+/// finding is about failing reads or writes.
 pub(super) fn failures_behind(facts: &Facts, finding: &Finding) -> Vec<(String, RequestFailure)> {
     if !matches!(finding.code, Code::ReadsFailing | Code::WritesFailing) {
         return Vec::new();
@@ -160,7 +163,8 @@ fn requests(
 }
 
 fn next_step(facts: &Facts, failure: &RequestFailure, places: &str, others_work: bool) -> String {
-    /// sqlx puts this before a server's error. The network to that server works.
+    /// The prefix that sqlx gives to an error from the server. It shows that the network to that
+    /// server works.
     const RESPONSE: &str = "error returned from database";
     match (Suspect::of(failure), others_work) {
         // EMFILE, whose text differs between C libraries.
@@ -183,7 +187,7 @@ fn next_step(facts: &Facts, failure: &RequestFailure, places: &str, others_work:
     }
 }
 
-/// The reporters that are gateways. 0 without the database.
+/// Counts the reporters that are gateways. Returns 0 without the database.
 fn count_gateways(facts: &Facts, reporters: &[Reporter<'_>]) -> usize {
     let rows = facts.records.iter().flat_map(|it| &it.processes);
     let gateways = rows.filter(|it| it.process.role == ProcessRole::Gateway);
@@ -194,7 +198,7 @@ fn count_gateways(facts: &Facts, reporters: &[Reporter<'_>]) -> usize {
         .count()
 }
 
-/// Such as `at one of four gateways`.
+/// Formats the share of failing gateways, such as `at one of four gateways`.
 fn share(failing: usize, gateways: usize) -> String {
     const WORDS: [&str; 10] = [
         "none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine",
@@ -214,7 +218,8 @@ fn address(facts: &Facts, reporters: &[Reporter<'_>], region: &Region) -> Option
         .iter()
         .filter_map(|(name, it)| Some((*name, it.address.as_ref()?)));
     let failures: Vec<_> = failures.collect();
-    // The machine that holds the address may reach it when no other does.
+    // Compare the counts, because the machine that holds the address may reach it when no other
+    // machine does.
     let reaching = reporters.iter().filter(|it| it.1.reaches_address).count();
     let (severity, risk) = match failures.len() >= reaching {
         true => (Critical, "Clients of that address can't reach the store."),
@@ -241,7 +246,7 @@ fn commonest<'r>(failures: &[(&str, &'r RequestFailure)]) -> Option<&'r RequestF
     })
 }
 
-/// `None` without failures.
+/// Describes the failures, or returns `None` if there are none.
 fn describe(
     facts: &Facts,
     failures: &[(&str, &RequestFailure)],
@@ -262,7 +267,7 @@ fn describe(
         listed(&places.collect::<Vec<_>>()),
         commonest.error
     );
-    // The reports that were fetched during an outage of the database have no cause.
+    // Reports that were fetched during a database outage have no cause.
     match all().find(|it| !it.cause.is_empty()) {
         _ if !commonest.cause.is_empty() => text += &format!(" ({})", commonest.cause),
         Some(other) => text += &format!("; also: {} ({})", other.error, other.cause),

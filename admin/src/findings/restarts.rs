@@ -7,7 +7,8 @@ use holdfast_types::Region;
 
 use super::facts::Facts;
 
-/// One or two are a power cut, or an operator's `kill`.
+/// Minimum number of unclean restarts to report. One or two may be a power cut or an operator's
+/// `kill`.
 const LEAST_RESTARTS: u64 = 3;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -34,7 +35,8 @@ fn finding(facts: &Facts, process: &str, region: &Region, report: &ServiceReport
              \"Out of memory\". In a container, check the memory limit and the liveness probe."
         ),
     );
-    // The process's name changes with each restart, and would begin a new series in the metrics.
+    // Use the machine, because the process's name changes with each restart and would start a new
+    // metric series.
     finding.about(Subject {
         process: Some(machine),
         ..Subject::region(region)

@@ -1,4 +1,5 @@
-//! Findings about a database that has less than the drives. They replace advice that would lose the better state.
+//! Findings about a database that lacks records of data on the drives. They replace advice that
+//! would destroy the more complete state.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use super::facts::Facts;
 
 const RUNBOOK: &str = "The runbook \"A lost database\" has the command's other options, and the steps to restore its file.";
 
-/// What the database is known to have lost.
+/// The evidence that the database has lost rows.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Losses {
     points: Vec<RestorePoint>,
@@ -72,7 +73,8 @@ pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     }
 }
 
-/// One region's drives are enough to recover a point.
+/// Reports a restore point that is incomplete in every region. One region's drives are enough to
+/// recover a point.
 fn incomplete_points(facts: &Facts, losses: &Losses) -> Option<Finding> {
     let regions = BTreeSet::from_iter(facts.drives.iter().map(|it| it.region.to_string()));
     let name = losses.points.iter().map(RestorePoint::name).find(|name| {

@@ -1,4 +1,4 @@
-//! The page of the manual that continues a finding's next step.
+//! Maps each finding to the page of the manual with its further steps.
 
 use holdfast_admin_api::findings::Code;
 

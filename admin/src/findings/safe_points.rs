@@ -11,17 +11,17 @@ use holdfast_types::Region;
 use super::facts::Facts;
 use super::history::buckets;
 
-/// The same as for the backlog, whose finding explains most late points.
+/// Age at which a safe point is late. The replication backlog's finding explains most late points.
 const LATE_MS: u64 = 3_600_000;
 
-/// The ages of the points, and those that need attention.
+/// The ages of the safe points, and the points that need attention.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PointFacts {
-    /// Bucket, region and age in milliseconds, of each point that exists.
+    /// The bucket, region and age in milliseconds of each existing point.
     pub(crate) ages: Vec<(String, Region, u64)>,
-    /// The same of the late ones.
+    /// The same values for the late points.
     pub(crate) late: Vec<(String, Region, u64)>,
-    /// The buckets with a point that was given up for lack of space.
+    /// The buckets with a point that was dropped for lack of space.
     pub(crate) dropped: Vec<String>,
     /// The regions for which `region forget` has begun and not ended.
     pub(crate) partly_forgotten: Vec<Region>,

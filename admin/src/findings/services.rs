@@ -1,4 +1,5 @@
-//! Findings about the outside services of a process: its audit log, key service, identity providers and database.
+//! Findings about the external services of a process: its audit log, key service, identity
+//! providers and database.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn alert_webhook(facts: &Facts) -> Option<Finding> {
-    /// Retries are more frequent, so an older failure is of a webhook that is no longer configured.
+    /// Maximum age of a reported failure. Retries are more frequent, so an older failure belongs to
+    /// a webhook that is no longer configured.
     const RECENT_MS: u64 = 20 * 60 * 1000;
     let failure = facts.records.as_ref().ok()?.alert_failure.as_ref()?;
     (facts.now_ms.abs_diff(failure.at_ms) < RECENT_MS).then(|| {
@@ -52,7 +54,7 @@ fn alert_webhook(facts: &Facts) -> Option<Finding> {
     })
 }
 
-/// One finding for each provider, with the processes that can't use it.
+/// Returns one finding for each provider, with the processes that can't use it.
 fn providers(facts: &Facts) -> Vec<Finding> {
     let reports = failures(facts, Some(&facts.provider_failures), |it| {
         Some(&it.provider_failures).filter(|all| !all.is_empty())
@@ -81,7 +83,7 @@ fn providers(facts: &Facts) -> Vec<Finding> {
     findings.collect()
 }
 
-/// One finding for all processes, because they usually share the cause.
+/// Returns one finding for all processes, because they usually share the cause.
 fn slow_database(facts: &Facts) -> Option<Finding> {
     let reports = failures(facts, facts.slow_database.as_ref(), |it| {
         it.slow_database.as_ref()
@@ -106,7 +108,8 @@ fn slow_database(facts: &Facts) -> Option<Finding> {
     }))
 }
 
-/// One for each process. This process's own failure counts only until a heartbeat has reported one.
+/// Returns the failure that each online process has reported. This process's `own` failure is used
+/// only if no heartbeat has reported a failure.
 fn failures<'f, F>(
     facts: &'f Facts,
     own: Option<&'f F>,
@@ -137,7 +140,8 @@ fn described(facts: &Facts, process: Option<&str>) -> String {
 }
 
 fn key_service(process: &str, cause: &str) -> Finding {
-    // The failure of a request begins with its key. Any other cause is from the periodic check of Vault.
+    // The cause of a failed request begins with the KMS key. Any other cause comes from the
+    // periodic check of Vault.
     if !cause.starts_with("key ") {
         return Finding::new(
             Warning,

@@ -14,7 +14,7 @@ use super::text::{listed, quoted};
 struct SlowNode<'f> {
     drives: BTreeMap<DriveId, &'f Drive>,
     delay_ms: u64,
-    /// The addresses of the processes that measured it. Empty for `serve`.
+    /// The addresses of the processes that measured the delay. Empty for `serve`.
     observers: BTreeSet<&'f str>,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     nodes.values().filter_map(|it| finding(facts, it)).collect()
 }
 
-/// Drives in other states take no writes, and have findings of their own.
+/// Returns the online drives. Drives in other states take no writes, and have their own findings.
 fn online_drives(facts: &Facts) -> impl Iterator<Item = &Drive> {
     let drives = facts.drives.iter();
     drives.filter(|it| it.state == DriveState::Online)

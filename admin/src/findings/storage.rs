@@ -17,7 +17,7 @@ use super::text::{listed, quoted};
 /// Space is low when less than this fraction of a drive is free: one tenth.
 pub(super) const LOW_SPACE_DIVISOR: u64 = 10;
 
-/// What is wrong with a drive on a node that responds.
+/// A problem with a drive on a node that responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trouble {
     Missing,
@@ -81,7 +81,7 @@ fn offline_nodes(facts: &Facts, region: &Region) -> Vec<Finding> {
     findings
 }
 
-/// An offline zone or node. `nodes` is not empty.
+/// Builds the finding for an offline zone or node. `nodes` must not be empty.
 fn outage(
     facts: &Facts,
     region: &Region,
@@ -149,7 +149,7 @@ fn empty_node(node: &NodeStatus) -> Finding {
     })
 }
 
-/// One finding for the drives of a node that have the same trouble.
+/// Returns one finding for each group of drives on a node that have the same problem.
 fn drives(facts: &Facts) -> Vec<Finding> {
     let is_offline = |name: &str| facts.nodes.iter().any(|it| it.name == name && !it.online);
     let mut groups: BTreeMap<(Trouble, &str), Vec<&Drive>> = BTreeMap::new();
@@ -194,7 +194,7 @@ impl Trouble {
     }
 }
 
-/// `drives` is not empty.
+/// Builds the finding for drives with the same problem. `drives` must not be empty.
 fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
     let first = drives[0];
     let folders: Vec<String> = drives.iter().map(|drive| drive.path.clone()).collect();
@@ -311,7 +311,8 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
     })
 }
 
-/// A sentence with a leading space, or nothing where this process can't tell.
+/// Returns a sentence, with a leading space, on when repair starts. It is empty if this process
+/// does not know.
 fn repair_start(facts: &Facts, drives: &[&Drive], is_zone: bool) -> String {
     let is_here = drives.iter().all(|drive| drive.region == facts.region);
     let Some(background) = facts
@@ -339,7 +340,8 @@ fn repair_start(facts: &Facts, drives: &[&Drive], is_zone: bool) -> String {
     }
 }
 
-/// Policies that can't be written. An offline region's finding has those that it causes.
+/// Reports the policies that can't accept writes. Those that fail because of an offline region are
+/// in that region's finding.
 fn writes(facts: &Facts) -> Option<Finding> {
     if facts.is_offline(&facts.region) {
         return None;
@@ -382,7 +384,7 @@ fn writes(facts: &Facts) -> Option<Finding> {
     Some(Finding::new(severity, code, cause, risk, next_step).about(Subject::region(&facts.region)))
 }
 
-/// ` of region NAME`, unless it is this process's region.
+/// Returns ` of region NAME`, or an empty string for this process's region.
 fn elsewhere(facts: &Facts, region: &Region) -> String {
     match *region == facts.region {
         true => String::new(),

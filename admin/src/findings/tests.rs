@@ -1,4 +1,5 @@
-//! The rules, case by case: each case changes the facts of a healthy store and names the findings that follow.
+//! Table tests of the rules. Each case changes the facts of a healthy store and lists the expected
+//! findings.
 
 mod cases;
 mod causes;
@@ -26,8 +27,8 @@ use crate::writability::Writability;
 
 const NOW_MS: u64 = 1_000_000_000;
 
-/// A name, a change of the facts, `SEVERITY CODE` of each finding, and fragments of their text. A fragment that
-/// begins with `!` must be absent.
+/// A name, a change of the facts, `SEVERITY CODE` of each finding, and substrings of their text. A
+/// substring that begins with `!` must be absent.
 type Case = (
     &'static str,
     fn(&mut Facts),
@@ -39,7 +40,8 @@ fn region(name: &str) -> Region {
     Region::parse(name).unwrap()
 }
 
-/// Six nodes of two drives in the zones a, b and c; a gateway, two workers and three database servers.
+/// Returns a cluster with six two-drive nodes in zones a, b and c, a gateway, two workers and three
+/// database servers.
 fn cluster() -> Facts {
     let mut facts = serve();
     facts.is_cluster = true;
@@ -76,7 +78,8 @@ fn cluster() -> Facts {
     facts
 }
 
-/// Four machines m1 to m4 with all roles, whose host names differ from that. The first three have the database servers.
+/// Returns four machines m1 to m4 with all roles, whose host names differ from their node names.
+/// The first three run the database servers.
 fn machines() -> Facts {
     let mut facts = cluster();
     (facts.drives, facts.nodes) = Default::default();
@@ -98,7 +101,7 @@ fn machines() -> Facts {
     facts
 }
 
-/// One process with one drive, just started.
+/// Returns one freshly started process with one drive.
 fn serve() -> Facts {
     let drives = vec![drive(0, "east", "local", "local")];
     Facts {
@@ -218,7 +221,8 @@ impl Facts {
         });
     }
 
-    /// Its durations are in seconds: since its last heartbeat, since its start, and since the first use of its folder.
+    /// Adds a gateway. The array holds the seconds since its last heartbeat, since its start, and
+    /// since the first use of its folder.
     fn add_gateway(&mut self, host: &str, folder: &str, [silent, started, created]: [u64; 3]) {
         self.add_process(ProcessRole::Gateway, "east", host, silent);
         let row = self.rows().processes.last_mut().unwrap();
@@ -229,7 +233,7 @@ impl Facts {
         });
     }
 
-    /// With nodes x1 and x2, a gateway, a worker and the database server db3.
+    /// Adds region west, with nodes x1 and x2, a gateway, a worker and the database server db3.
     fn add_west(&mut self, silent_seconds: u64) {
         self.add_node("west", "a", "x1");
         self.add_node("west", "b", "x2");
@@ -377,7 +381,7 @@ fn healthy_stores_have_no_findings() {
     regions.add_lag(5, 0);
     regions.add_backup(NOW_MS + 1);
     regions.certificates.own = Some(certificate(200));
-    // Another issuer renews a certificate of one day after 16 hours.
+    // An external issuer renews a one-day certificate after 16 hours.
     let short = super::peers::Validity::new(8 * 3600, 86_400);
     regions.certificates.nodes.push(("n1".to_owned(), short));
     for facts in [serve(), cluster(), regions] {

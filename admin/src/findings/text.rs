@@ -2,7 +2,7 @@
 
 pub(super) use holdfast_types::shell_word as quoted;
 
-/// The first few of `names`, and how many more there are.
+/// Lists the first few `names`, followed by the number of the rest.
 pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
     const SHOWN: usize = 8;
     let shown: Vec<&str> = names.iter().take(SHOWN).map(AsRef::as_ref).collect();

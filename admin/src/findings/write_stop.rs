@@ -1,4 +1,5 @@
-//! States of PostgreSQL's leader that stop writes. The status and `/readyz?writes` report them before requests have kept failing.
+//! Detects states of PostgreSQL's leader that stop writes. The status and `/readyz?writes` report
+//! them without waiting for requests to fail.
 
 use std::time::Duration;
 
@@ -9,11 +10,12 @@ use super::database_access::blocks_requests;
 use super::database_age::STOP_AGE;
 use crate::sampled::Sampled;
 
-/// A server that hangs makes each probe take this long, and the pause between two is a multiple of it.
+/// Timeout of a probe. A hung server makes each probe take this long, and the pause between probes
+/// is a multiple of that time.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
-/// Half of the second that Kubernetes gives a health check.
+/// How long a caller waits for a probe: half of the second that Kubernetes gives a health check.
 const WAIT: Duration = Duration::from_millis(500);
-/// Longer than that pause.
+/// Maximum age of a usable sample. It is longer than the pause between probes.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
 pub(crate) fn write_stop(probe: &DatabaseProbe) -> Option<&'static str> {
@@ -26,7 +28,8 @@ pub(crate) fn write_stop(probe: &DatabaseProbe) -> Option<&'static str> {
     }
 }
 
-/// Any client may ask for readiness, so `sample` bounds the connections that this opens.
+/// Returns the sampled reason why writes are stopped. Any client may query readiness, so `sample`
+/// limits the connections that this opens.
 pub(crate) async fn sampled_write_stop(
     sample: &Sampled<Option<&'static str>>,
     metadata: &Metadata,

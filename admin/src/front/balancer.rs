@@ -1,11 +1,16 @@
-//! `GET /healthz?balancer`: a gateway leaves its load balancer while another one of its region can serve more.
+//! `GET /healthz?balancer`: a gateway leaves its load balancer while another gateway of its region
+//! can serve more kinds of requests.
 //!
-//! Each gateway publishes a *rank* in this response. One with less than the best rank requests its peers' ranks directly,
-//! because the database may be the part that it can't reach. That runs in the background, so a check never waits.
+//! Each gateway publishes a *rank* in this response. A gateway below the best rank queries its
+//! peers' ranks directly, because the database may be what it can't reach. The queries run in the
+//! background, so a check never waits.
 //!
-//! **Never all leave.** A gateway first withdraws its own rank, and leaves only if it then still finds a higher one. So
-//! the last to withdraw finds none, and stays. A gateway that no balancer checks publishes no rank. Nor does one before
-//! 0.12.0, which ignores the parameter and always passes.
+//! **At least one gateway always stays.** A gateway first withdraws its own rank, and leaves only
+//! if it then still finds a higher rank. The last gateway to withdraw therefore finds none, and
+//! stays.
+//!
+//! A gateway that no balancer checks publishes no rank. Neither does a gateway older than 0.12.0,
+//! which ignores the parameter and always passes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -37,7 +42,8 @@ use crate::outcomes::RequestHealth;
 #[derive(Debug, Default)]
 pub struct BalancerCheck {
     state: Mutex<State>,
-    /// Set while the check fails. Balancers keep open connections, so the listeners must end them.
+    /// Set while the check fails. Balancers keep existing connections open, so the listeners must
+    /// close them.
     pub has_left: Arc<AtomicBool>,
 }
 
@@ -49,7 +55,8 @@ struct State {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Stage {
-    /// It passes the check and publishes no rank: no balancer checks it, or it is about to leave.
+    /// The gateway passes the check but publishes no rank, because no balancer checks it or it is
+    /// about to leave.
     #[default]
     Unranked,
     Ranked(u8),
@@ -74,7 +81,7 @@ impl Stage {
 }
 
 impl BalancerCheck {
-    /// A check whose state `health` reports.
+    /// Creates a check that reports its state through `health`.
     #[must_use]
     pub fn new(health: &RequestHealth) -> Self {
         Self {
@@ -147,23 +154,26 @@ impl GatewayFront {
         })
     }
 
-    /// Gateways of different releases compare these numbers, so their order must not change.
+    /// Computes this gateway's rank. Gateways of different releases compare these numbers, so their
+    /// order must not change.
     async fn rank(&self) -> u8 {
         // A missing standby delays all gateways alike, so it must not move clients between them.
         let (readiness, layout) = self.readiness_and_layout(self.metadata.writable()).await;
         let is_offline = |drive: &Drive| self.drives.is_on_offline_node(drive.id);
         let reads_all = is_within_parity(&self.drives.drives(), is_offline, layout);
-        // Readiness allows time for a failover. If a peer has a leader, there is no failover to wait for.
+        // Readiness allows time for a failover, but the rank does not: if a peer has a leader,
+        // there is no failover to wait for.
         let has_leader = self.metadata.has_leader();
         match readiness.reads && (has_leader || self.metadata.serves_local_reads()) {
-            // It serves only clients that adopt its time.
+            // With a wrong clock, the gateway serves only clients that adopt its time.
             true if self.facts.requests.has_wrong_clock.load(Ordering::Relaxed) => 1,
             true => 1 + u8::from(reads_all) + 2 * u8::from(readiness.writes && has_leader),
             false => 0,
         }
     }
 
-    /// The admin listeners of other gateways in this region. `None` without the database.
+    /// Returns the admin listeners of other gateways in this region, or `None` without the
+    /// database.
     async fn peers(&self) -> Option<Vec<String>> {
         let standby = match self.metadata.healthy() {
             Ok(()) => None,
@@ -179,7 +189,8 @@ impl GatewayFront {
                 && Some(it.process.id) != self.id
                 && *region.unwrap_or(&self.facts.first_region) == self.facts.region
         });
-        // A standby that is cut off soon shows no recent heartbeat.
+        // An empty list from a standby is not trusted, because a standby that is cut off soon shows
+        // no recent heartbeats.
         if standby.is_some() && rows.is_empty() {
             return None;
         }
@@ -189,7 +200,7 @@ impl GatewayFront {
     }
 }
 
-/// The first peer to respond with a higher rank.
+/// Returns the first peer that responds with a higher rank.
 async fn better_peer<'p>(https: &Https, peers: &'p [String], rank: u8) -> Option<&'p str> {
     if rank == BEST_RANK {
         return None;
@@ -213,8 +224,9 @@ async fn rank_of(https: &Https, address: &str) -> Option<u8> {
     view_of::<HealthView>(response).await?.rank
 }
 
-/// Whether evenly spread objects can be read without the offline nodes. A gateway must not leave for an outage that the
-/// parity covers: the few gateways that don't see that outage would get all the load.
+/// Returns whether evenly spread objects can be read without the offline nodes. A gateway must not
+/// leave for an outage that the parity covers, or the few gateways that don't see that outage would
+/// get all the load.
 fn is_within_parity(drives: &[Drive], is_offline: impl Fn(&Drive) -> bool, layout: Layout) -> bool {
     let mut zones: BTreeMap<&str, BTreeMap<&str, bool>> = BTreeMap::new();
     for drive in drives {
@@ -229,16 +241,18 @@ fn is_within_parity(drives: &[Drive], is_offline: impl Fn(&Drive) -> bool, layou
     offline_fragments.sum::<usize>() <= usize::from(layout.m())
 }
 
-/// It can write, and read all objects.
+/// The rank of a gateway that can write and can read all objects.
 const BEST_RANK: u8 = 4;
-/// A request of another gateway, which does not show that a balancer uses this one.
+/// The query that marks a request from another gateway, so that it is not counted as a balancer's
+/// check.
 const PEER_QUERY: &str = "balancer=peer";
 const INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PEERS_INTERVAL: Duration = Duration::from_secs(15);
-/// Twice the interval of cloud load balancers' checks.
+/// How long after its last check a balancer is assumed to use this gateway: twice the check
+/// interval of cloud load balancers.
 const IN_USE_FOR: Duration = Duration::from_secs(60);
-/// Bounds the requests while a failure affects all gateways.
+/// Maximum number of peers to query. It limits the requests while a failure affects all gateways.
 const MAX_PEERS: usize = 8;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Requests whose response combines those of many processes: traffic, traces and the search for an audit event.
+//! Requests whose response combines the responses of many processes: traffic, traces and the search
+//! for an audit event.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,18 +25,18 @@ use crate::response::json;
 use crate::route::Reply;
 use crate::status::successors::without_replaced;
 
-/// A chart or a trace does not wait for a process that hangs.
+/// Timeout for traffic and traces, which must not wait for a hung process.
 pub(super) const LIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A search reads the end of a file.
+/// Timeout for an audit search, which reads the end of a file.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
-/// An event with 5,000 keys fits.
+/// Maximum size of one process's response. An event with 5,000 keys fits.
 const MAX_VIEW_LEN: usize = 8 << 20;
 
 const GATEWAYS: &[ProcessRole] = &[ProcessRole::Gateway];
 const ALL: &[ProcessRole] = &[ProcessRole::Gateway, ProcessRole::Worker];
 
 impl GatewayFront {
-    /// The combined response, or `None` for another route.
+    /// Returns the combined response, or `None` if the route is not one that combines responses.
     pub(super) async fn gathered(
         &self,
         route: &Route,
@@ -55,7 +56,8 @@ impl GatewayFront {
         })
     }
 
-    /// Asks the others only after this process has authorized the request. `add` gets `None` for each that fails.
+    /// Handles the request locally, which authorizes it, and then queries the other processes.
+    /// `add` gets `None` for each process that fails.
     async fn gather<V: Serialize + DeserializeOwned>(
         &self,
         head: &Parts,
@@ -93,19 +95,21 @@ impl GatewayFront {
         Ok(json(StatusCode::OK, &all).map(Body::new))
     }
 
-    /// The admin listeners of the other processes, and the number of processes that are missing without being asked.
-    /// One with two roles has two rows and one listener.
+    /// Returns the admin listeners of the other processes, and the number of processes that count
+    /// as missing without being queried. A process with two roles has two rows but one listener.
     async fn other_listeners(&self, roles: &[ProcessRole]) -> Reply<(Vec<String>, usize)> {
         let own = [self.id, self.worker.as_ref().map(|it| it.id)];
         let rows = self.metadata.processes().await?;
         let mut others = without_replaced(&rows);
-        // A gateway without heartbeats is the one whose errors a chart is opened for. A trace does not wait for it.
+        // Traffic includes gateways without heartbeats, because their errors are what an operator
+        // looks for. A trace does not wait for them.
         others.retain(|it| {
             roles.contains(&it.process.role)
                 && (it.seen_ms_ago <= LIVES_MS || roles == GATEWAYS)
                 && !own.contains(&Some(it.process.id))
         });
-        // A restored database lists the addresses of another cluster.
+        // Don't contact a process last seen before this one started: a restored database lists the
+        // addresses of another cluster.
         let running_ms = self.facts.began.elapsed().as_millis() as u64;
         let (recent, old): (Vec<_>, Vec<_>) = others
             .into_iter()

@@ -1,6 +1,7 @@
-//! Watches the heartbeats of the other processes: compares this machine's clock with theirs, and requests the reports
-//! of gateways whose heartbeats have stopped. Those are the gateways that can't write to the database. It also notes whether
-//! writes fail in the whole region, for this process's readiness.
+//! Watches the heartbeats of the other processes. The task compares this machine's clock with
+//! theirs, and fetches the reports of gateways whose heartbeats have stopped because they can't
+//! write to the database. It also records whether writes fail in the whole region, for this
+//! process's readiness.
 
 use std::sync::atomic::Ordering;
 
@@ -25,14 +26,15 @@ use crate::peer::LIVES_MS;
 use crate::sampled::QUERY_LIMIT;
 use crate::status::successors::without_replaced;
 
-/// The query of `/healthz` that returns a [`PeerReport`]. It needs no signature, which would need the database.
+/// The query of `/healthz` that returns a [`PeerReport`]. It needs no signature, because checking a
+/// signature needs the database.
 pub(super) const REPORT_QUERY: &str = "report=peer";
-/// Bounds the requests while a failure affects all gateways.
+/// Maximum number of reports to fetch. It limits the requests while a failure affects all gateways.
 const MAX_FETCHED: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct PeerReport {
-    /// Another process may have taken over the address.
+    /// The id of the responding process, because another process may have taken over the address.
     pub(super) id: Option<Uuid>,
     pub(super) service: ServiceReport,
 }
@@ -87,7 +89,8 @@ fn check_own_clock(facts: &AdminFacts, rows: &[SeenProcess], database_ms: u64) {
     health.has_wrong_clock.store(is_wrong, Ordering::Relaxed);
 }
 
-/// Only those that sent a heartbeat while this process ran: a restored database lists the addresses of another cluster.
+/// Returns the other gateways that sent a heartbeat while this process ran. Older rows may come
+/// from a restored database, with the addresses of another cluster.
 fn other_gateways(facts: &AdminFacts, mut rows: Vec<SeenProcess>) -> Vec<SeenProcess> {
     rows.retain(|it| {
         it.process.role == ProcessRole::Gateway

@@ -16,7 +16,8 @@ use crate::open::{Openness, has_parameter};
 use crate::probes::{health_answer, ready_answer};
 use crate::response::with_common_headers;
 
-/// Alive but not ready. Without the database no client can be authenticated, so the details are only in the log.
+/// An admin service that reports the process as alive but not ready. Without the database no client
+/// can be authenticated, so the details are only in the log.
 pub struct WaitingFront {
     /// When the process began to wait.
     pub since: Instant,
@@ -60,7 +61,7 @@ impl AdminService for WaitingFront {
     }
 }
 
-/// Enough to connect to a distant leader and to migrate its schema.
+/// Duration of a normal start: enough to connect to a distant leader and migrate the schema.
 const NORMAL_START: Duration = Duration::from_secs(20);
 
 const WAITING: &str = "this process is waiting for the metadata database: check that PostgreSQL \

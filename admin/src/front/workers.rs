@@ -1,4 +1,5 @@
-//! The list of background workers. Only the process that holds a worker's lease knows its state, so a gateway asks the holders too.
+//! Completes the list of background workers. Only the process that holds a worker's lease knows its
+//! state, so a gateway queries the lease holders too.
 
 use axum::body::Body;
 use bytes::Bytes;

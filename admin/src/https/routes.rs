@@ -72,7 +72,7 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
         )));
     }
     let rows = catalog.metadata.processes().await?;
-    // Later than every earlier replacement, whatever the clocks say.
+    // Make the timestamp later than that of every earlier replacement, regardless of the clocks.
     let earlier = rows
         .iter()
         .filter_map(|it| it.process.https.as_ref()?.replacement.clone());
@@ -82,7 +82,8 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
         .chain(https.tls().and_then(|it| it.served()?.set_ms))
         .map(|ms| ms + 1)
         .fold(now_ms, u64::max);
-    // The cluster's own certificates name every machine's address, which few others do.
+    // The cluster's own certificates cover every machine's address, which few other certificates
+    // do, so replacing them may drop names.
     let served = https.tls.as_ref().and_then(Tls::served);
     let may_drop_names = new.drop_names || served.is_some_and(|it| it.renews_itself());
     for server in servers(catalog, rows) {

@@ -38,7 +38,7 @@ impl Https {
         }
     }
 
-    /// Repeats [`Self::catch_up`] until it is dropped.
+    /// Repeats [`Self::catch_up`] until the future is dropped.
     #[boxed]
     pub async fn follow(self, metadata: Metadata) {
         while self.tls.is_some() {
@@ -47,7 +47,8 @@ impl Https {
         }
     }
 
-    /// Fetches the latest replacement, if another process has a later one. Heartbeats report a failure.
+    /// Fetches the latest replacement if another process has a newer one. A failure is reported in
+    /// the heartbeats.
     #[boxed]
     pub async fn catch_up(&self, metadata: &Metadata) {
         if self.tls.is_none() {
@@ -119,5 +120,5 @@ impl AdminService for Sharing {
 const PATH: &str = "/peer/v1/https";
 const INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// Bounds the delay of a start.
+/// Maximum number of processes to try, which limits the delay of a start.
 const MAX_SOURCES: usize = 3;

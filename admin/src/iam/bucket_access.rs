@@ -24,7 +24,8 @@ use crate::route::{Call, Reply, handlers};
 
 handlers!(Catalog: show, change);
 
-/// Each failed attempt means that another change of the same bucket committed.
+/// Maximum number of attempts. Each failed attempt means that another change of the same bucket
+/// committed.
 const MAX_ATTEMPTS: usize = 8;
 
 async fn show(catalog: &Catalog, call: &Call<api::GetBucketAccess>) -> Reply<BucketAccessView> {
@@ -148,7 +149,8 @@ fn edited(bucket: &BucketContext, old: &Parts, request: &BucketAccessRequest) ->
     Ok(new)
 }
 
-/// Publishing lifts the block on public policies. It is put back when the last public statement is unpublished.
+/// Returns the public access block after the change. Publishing lifts the block on public policies,
+/// and unpublishing the last public statement restores it.
 fn block_after(
     bucket: &BucketContext,
     old: &Parts,
@@ -244,7 +246,8 @@ pub(crate) async fn guard_audit_log(catalog: &Catalog, caller: &Caller, name: &s
     }
 }
 
-/// Decides as for the S3 request. In another account an administrator acts as that account's root.
+/// Authorizes `action` on a bucket as for an S3 request. In another account an administrator acts
+/// as that account's root.
 pub(crate) async fn authorize(
     catalog: &Catalog,
     caller: &Caller,

@@ -61,7 +61,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
     })
 }
 
-/// Returns the key that the change created, if any.
+/// Applies the change, and returns the access key that it created, if any.
 async fn make(
     iam: &Session,
     request: &IamRequest,
@@ -165,7 +165,8 @@ async fn set_status(iam: &Session, access_key: &str, status: KeyStatus) -> Reply
     Ok(iam.update_access_key(user, access_key, status).await?)
 }
 
-/// Makes room for the next update after this one, so that a refused update deletes nothing.
+/// Stores a new default version, then deletes old versions to make space for the next update. In
+/// this order a refused update deletes nothing.
 async fn update_policy(iam: &Session, policy: &str, document: &str) -> Reply<()> {
     let arn = iam.resolve_policy(policy).await?;
     iam.create_policy_version(&arn, document, Activation::SetAsDefault)
@@ -187,7 +188,7 @@ async fn delete_policy(iam: &Session, policy: &str) -> Reply<()> {
     Ok(iam.delete_policy(&arn).await?)
 }
 
-/// Keeps the version in force and the newest `keep` others.
+/// Deletes all versions except the default version and the newest `keep` others.
 async fn delete_old_versions(iam: &Session, arn: &str, keep: usize) -> Reply<()> {
     let mut versions = iam.list_policy_versions(arn, &whole_list()).await?.items;
     versions.retain(|it| !it.is_default);

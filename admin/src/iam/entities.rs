@@ -55,7 +55,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListIamEntities>) -> Reply<Ent
     for name in &names.items {
         match entity(&session, kind, name).await {
             Ok(entity) => entities.push(entity),
-            // It was deleted after the page was read.
+            // The entity was deleted after the page was read.
             Err(error) if error.status == http::StatusCode::NOT_FOUND => {}
             Err(error) => return Err(error),
         }

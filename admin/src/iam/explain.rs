@@ -53,7 +53,8 @@ async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<Ex
     })
 }
 
-/// The warnings about the principal's policies, and about the bucket's if the caller may enter its account.
+/// Returns the warnings about the principal's policies, and about the bucket's policy if the caller
+/// has access to the bucket's account.
 async fn policy_warnings(
     catalog: &Catalog,
     session: &Session,
@@ -125,7 +126,7 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
     }
     if found.is_none() && may_be("role") {
         found = match session.role_identity(name).await {
-            // A caller without rights on roles still learns that the name is nothing else.
+            // A caller without rights on roles still gets "not found" for an unknown name.
             Err(IamError::AccessDenied(_)) if kind.is_none() => None,
             role => optional(role)?,
         };

@@ -22,7 +22,7 @@ use crate::error::AdminError;
 use crate::route::Reply;
 
 impl Catalog {
-    /// The checker for the policies of `account`.
+    /// Returns the checker for the policies of `account`.
     fn policy_checker<'a>(&'a self, caller: &'a Caller, account: AccountId) -> PolicyChecker<'a> {
         PolicyChecker {
             metadata: &self.metadata,
@@ -32,13 +32,14 @@ impl Catalog {
         }
     }
 
-    /// The caller's session in `account`, a name or an id; by default in its own account.
+    /// Returns the caller's IAM session in `account`, which is a name or an id. The default is the
+    /// caller's own account.
     pub(crate) async fn iam_session(
         &self,
         caller: &Caller,
         account: Option<&str>,
     ) -> Reply<Session> {
-        // The IAM service would take an unknown scheme for plain HTTP.
+        // The IAM service would treat an unknown origin as plain HTTP.
         let origin = match caller.origin {
             None if !caller.identity.is_cluster_root() => {
                 return Err(AdminError::denied(
@@ -67,7 +68,7 @@ impl Catalog {
     }
 }
 
-/// The request for a list that the limits of IAM keep within one page.
+/// Returns the page request for a list that IAM's limits keep within one page.
 fn whole_list() -> PageRequest {
     PageRequest {
         max_items: Some(1000),

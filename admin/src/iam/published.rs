@@ -1,4 +1,5 @@
-//! A bucket policy as two parts: the statement that `bucket publish` maintains, and all the others.
+//! Splits a bucket policy into two parts: the statement that `bucket publish` maintains, and all
+//! other statements.
 
 use std::collections::BTreeSet;
 
@@ -9,22 +10,24 @@ use crate::error::AdminError;
 use crate::route::Reply;
 
 const SID: &str = "HoldfastPublish";
-/// Only in this version of the language can `*`, `?` and `$` be escaped.
+/// The only version of the policy language in which `*`, `?` and `$` can be escaped.
 const VERSION: &str = "2012-10-17";
 
 /// The two parts of the policy of one bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Parts {
-    /// The published prefixes. The empty one stands for the whole bucket.
+    /// The published prefixes. The empty prefix stands for the whole bucket.
     pub(super) prefixes: BTreeSet<String>,
     /// The document with the other statements, as a list; `None` if there are none.
     pub(super) rest: Option<Value>,
-    /// Whether the document has invisible characters without escapes. Otherwise it is written with escapes again.
+    /// Whether the document has unescaped invisible characters. If not, such characters are escaped
+    /// when it is written back.
     pub(super) has_invisible: bool,
 }
 
 impl Parts {
-    /// Validates and splits a document. A statement that was edited by hand is not ours any more.
+    /// Validates and splits a document. A publish statement that was edited by hand counts as one
+    /// of the other statements.
     pub(super) fn split(bucket: &str, text: &str) -> Reply<Self> {
         let malformed = |cause: &dyn std::fmt::Display| {
             AdminError::invalid(format!(
@@ -53,7 +56,7 @@ impl Parts {
         })
     }
 
-    /// The whole document; `None` if it has no statement.
+    /// Joins the parts into one document. Returns `None` if there is no statement.
     pub(super) fn join(&self, bucket: &str) -> Reply<Option<String>> {
         if self.prefixes.is_empty() {
             return Ok(self.rest.as_ref().map(|it| self.text_of(it)));
@@ -84,12 +87,13 @@ impl Parts {
         }
     }
 
-    /// Whether the other statements grant something to everyone.
+    /// Returns whether the other statements grant something to everyone.
     pub(super) fn is_rest_public(&self) -> bool {
         self.rest_policy().is_some_and(|rest| rest.is_public())
     }
 
-    /// Whether one of the other statements can deny an anonymous read of a published prefix.
+    /// Returns whether one of the other statements can deny an anonymous read of a published
+    /// prefix.
     pub(super) fn may_be_denied(&self, bucket: &str) -> bool {
         self.rest_policy().is_some_and(|rest| {
             let mut arns = self.prefixes.iter().map(|it| arn::object(bucket, it));
@@ -114,7 +118,7 @@ fn statement(bucket: &str, prefixes: &BTreeSet<String>) -> Value {
     })
 }
 
-/// The prefixes, if `found` is a statement that [`statement`] could have written.
+/// Returns the published prefixes, if `found` is a statement that [`statement`] could have written.
 fn prefixes_of(bucket: &str, found: &Value) -> Option<BTreeSet<String>> {
     let start = arn::object(bucket, "");
     let prefix = |resource: &Value| {
@@ -134,7 +138,7 @@ fn prefixes_of(bucket: &str, found: &Value) -> Option<BTreeSet<String>> {
     (expected == *found).then_some(prefixes)
 }
 
-/// Keeps a prefix from being read as a wildcard or a variable.
+/// Escapes a prefix, so that it is not read as a wildcard or a variable.
 fn escape(prefix: &str) -> String {
     let escaped = prefix.chars().map(|it| match it {
         '*' | '?' | '$' => format!("${{{it}}}"),

@@ -1,4 +1,4 @@
-//! The settings of roles and of OpenID Connect providers, as requests and the command line have them.
+//! Applies the settings of roles and OpenID Connect providers from admin requests.
 
 use holdfast_admin_api::iam::roles::RoleSettings;
 use holdfast_iam::{IamError, RoleUpdate, Session};
@@ -14,7 +14,8 @@ pub(super) fn role_update(settings: &RoleSettings) -> RoleUpdate<'_> {
     }
 }
 
-/// Creates the provider of an issuer, or replaces its settings. Returns a warning if it fails its test.
+/// Creates the provider of an issuer, or replaces its settings. Returns a warning if the provider
+/// then fails its test.
 pub(super) async fn put_provider(iam: &Session, settings: &OidcSettings) -> Reply<Option<String>> {
     match iam.create_provider(settings, |_| Ok(())).await {
         Err(IamError::EntityAlreadyExists(_)) => {}

@@ -1,4 +1,5 @@
-//! The keys and settings that differ from another store, and the choice of a side.
+//! Lists the keys and settings that differ from another store, and resolves them in favour of one
+//! side.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::differences::{
@@ -22,13 +23,13 @@ struct Side {
     destination: Option<String>,
     /// Whether the destination is a bucket of this store.
     is_local: bool,
-    /// Whether it is the source of the import, or the mirror to that source.
+    /// Whether this side is the source of the import, or the mirror to that source.
     is_import: bool,
 }
 
 type Entry<'a> = (&'a Side, DifferenceRecord);
 
-/// In the order of their routes' ids.
+/// Returns the bucket's import source, then its destinations in the order of their routes' ids.
 async fn sides(catalog: &Catalog, name: &str) -> Reply<Vec<Side>> {
     let bucket = find_bucket(catalog, name).await?.id;
     let mut sides = vec![Side {

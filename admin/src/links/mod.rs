@@ -1,4 +1,4 @@
-//! Other stores: links, replication to other buckets, and imports.
+//! Handlers for other stores: links, replication to other buckets, and imports.
 
 pub(crate) mod differences;
 pub(crate) mod imports;

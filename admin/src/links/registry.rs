@@ -1,4 +1,5 @@
-//! Links: other S3 services, each with a key. Changing one needs all rights, because it decides where objects go.
+//! Links: other S3 services, each with a key. Changing a link needs all rights, because it decides
+//! where objects go.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
 const MAX_PARALLEL: usize = 256;
-/// With less for each transfer, stores close connections as stalled.
+/// Minimum rate of each transfer in bytes per second. Stores close slower connections as stalled.
 const MIN_RATE_PER_KEY: u64 = 8 << 10;
 
 handlers!(Admin: list, add, update, compare_secret, remove);
@@ -37,7 +38,7 @@ fn link_view(name: String, settings: LinkSettings) -> LinkView {
     }
 }
 
-/// The settings and the secret, with the fields that are not given taken from `old`.
+/// Returns the link's settings and secret. Omitted fields are taken from `old`.
 fn resolve_fields(fields: LinkFields, old: Option<LinkSettings>) -> Reply<(LinkSettings, String)> {
     let old = old.unwrap_or(LinkSettings {
         region: DEFAULT_REGION.to_owned(),
@@ -105,7 +106,7 @@ fn resolve_fields(fields: LinkFields, old: Option<LinkSettings>) -> Reply<(LinkS
     Ok((settings, secret))
 }
 
-/// The service, without storing a link.
+/// Connects to the remote service without storing a link.
 pub(super) async fn open_remote(fields: LinkFields) -> Reply<Arc<Remote>> {
     let (settings, secret) = resolve_fields(fields, None)?;
     Ok(Remote::open(settings, secret).await?)
@@ -172,7 +173,7 @@ async fn compare_secret(
     let link = require(admin, &call.params.name).await?;
     let stored = admin.metadata.link_secret(&link);
     let (_, given) = resolve_fields(call.body()?, Some(link.settings))?;
-    // Digests, so that the time of the comparison says nothing about the secret.
+    // Compare hashes, so that the timing reveals nothing about the secret.
     Ok(SecretComparisonView {
         is_equal: stored.map(Sha256::digest) == Some(Sha256::digest(given)),
     })

@@ -1,4 +1,5 @@
-//! The release of MinIO's volume. The command, the console and the step of a single import all begin it here.
+//! Releases MinIO's volume, which deletes its files after they are copied. The command, the console
+//! and the step of a single import all start a release here.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::imports::{PathSample, ReleaseSpaceView, VolumeRequest, VolumeView};
@@ -55,7 +56,8 @@ async fn release_volume(admin: &Admin, call: &Call<api::ReleaseVolume>) -> Reply
     })
 }
 
-/// Without obstacles, also returns the imports for `Metadata::begin_import_phase`.
+/// Previews a release. If there are no obstacles, also returns the imports to pass to
+/// `Metadata::begin_import_phase`.
 async fn forecast(
     admin: &Admin,
     link: &str,
@@ -99,7 +101,7 @@ async fn forecast(
     Ok((view, planned))
 }
 
-/// Begins the release of all these buckets, or of none if the forecast has an obstacle.
+/// Begins the release of all requested buckets, or of none if the forecast has an obstacle.
 pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) -> Reply<VolumeView> {
     let (view, mut planned) = forecast(admin, link, request).await?;
     if !view.obstacles.is_empty() {
@@ -108,7 +110,8 @@ pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) ->
             "the release did not start: {obstacles}"
         )));
     }
-    // The buckets that are copied free the space that the others need.
+    // Start with the buckets that are already copied, because they free the space that the others
+    // need.
     planned.sort_by_key(|it| it.job.source.volume.as_ref().map(|it| it.missing_bytes));
     for import in planned {
         match admin.metadata.begin_import_phase(&import).await {

@@ -1,4 +1,4 @@
-//! The checks of an import's next step.
+//! Validates the next step of an import.
 
 use holdfast_admin_api::findings::RegionState;
 use holdfast_links::{ImportStep, TransferError};
@@ -10,7 +10,7 @@ use crate::error::AdminError;
 use crate::route::Reply;
 use crate::state::Admin;
 
-/// A refusal depends on the store's state, so it is a conflict.
+/// Maps a refusal to a conflict, because it depends on the store's state.
 pub(super) fn conflict(error: TransferError) -> AdminError {
     match error {
         TransferError::Refused(reason) => AdminError::exists(reason),
@@ -18,7 +18,8 @@ pub(super) fn conflict(error: TransferError) -> AdminError {
     }
 }
 
-/// The import for `Metadata::begin_import_phase`; `None` if there is nothing to do.
+/// Returns the import to pass to `Metadata::begin_import_phase`, or `None` if there is nothing to
+/// do.
 pub(super) async fn plan(
     admin: &Admin,
     bucket: &Bucket,
@@ -29,7 +30,7 @@ pub(super) async fn plan(
     let Some(mut import) = planned.map_err(conflict)? else {
         return Ok(None);
     };
-    // So an import outlives the loss of the region that began it.
+    // Move the job to this region, so that an import survives the loss of the region that began it.
     if bucket.admits(admin.metadata.region()) {
         import.job.region = admin.metadata.region().clone();
     }
@@ -37,7 +38,8 @@ pub(super) async fn plan(
     Ok(Some(import))
 }
 
-/// Copies in a region that is declared down don't count, and those in an offline one may never be readable again.
+/// Refuses a step that depends on an unavailable region. Copies in a region that is declared down
+/// don't count, and those in an offline region may never be readable again.
 async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply<()> {
     let down = admin.metadata.regions_down().await?;
     let is_down = |region: &Region| down.iter().any(|(name, _)| name == region);

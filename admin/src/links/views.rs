@@ -11,7 +11,7 @@ use holdfast_types::Region;
 pub(crate) fn import_view(import: Import) -> ImportView {
     let (job, tally) = (&import.job, import.job.pass.tally.clone());
     let is_moving = job.phase.is_running() && job.pass.error.is_none();
-    // The totals are those of the pass before, and the source may have grown since.
+    // The totals come from the previous pass, and the source may have grown since.
     let total = |known: u64, done| {
         if job.phase == ImportPhase::Counting {
             known
@@ -46,7 +46,8 @@ pub(crate) fn import_view(import: Import) -> ImportView {
     }
 }
 
-/// The reason why the import waits, if it belongs to another region than this worker's and no worker runs there.
+/// Returns the reason why the import waits, if it belongs to another region and no worker runs
+/// there.
 pub(crate) fn missing_worker(
     import: &ImportView,
     processes: &[SeenProcess],

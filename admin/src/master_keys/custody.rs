@@ -1,11 +1,15 @@
-//! Keeps the master keys of a single server: as shares on its drives, and in the key file if that is on no drive.
+//! Stores the master keys of a single server as secret shares on its drives, and in the key file if
+//! that is not on a drive's disk. A *set* is a group of shares that were generated together.
 //!
-//! Each pass reads everything that holds a key, draws a set if none fits, and only then erases. These rules make a crash, a
-//! failing drive or a returning one safe at any point:
+//! Each pass reads every file that holds a key, generates a new set if no existing set fits, and
+//! only then erases. These rules make a crash, a failing drive or a returning drive safe at any
+//! point:
 //!
-//! - A key that is found is kept until it is retired, or the environment supplies it.
-//! - Nothing is erased until one durable set has all kept keys and survives the promised loss.
-//! - A set or a file with a key that is not kept stays, so drives that return can complete it.
+//! - A key that is found is kept until it is retired or the environment supplies it.
+//! - Nothing is erased until one durable set has all kept keys and survives the promised loss of
+//!   drives.
+//! - A set or a file with a key that is not kept is left in place, so that returning drives can
+//!   complete it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,7 +33,8 @@ pub(super) struct Conditions {
     pub(super) shape: Shape,
     /// The store's drives that may be online.
     pub(super) holders: Vec<Holder>,
-    /// Drives that the metadata does not know, as after a restore. They are only read.
+    /// Drives that the metadata does not know, such as after a restore. They are read but never
+    /// written.
     pub(super) strangers: Vec<Holder>,
     pub(super) known: Vec<MasterKeyUse>,
     /// Whether older releases, which need the key files, are locked out.
@@ -45,7 +50,7 @@ pub(super) struct Custody {
     pub(super) is_file_beside_drive: bool,
     /// The ids of the environment's keys.
     pub(super) supplied: BTreeSet<String>,
-    /// All other keys, newest first.
+    /// All keys that the environment does not supply, newest first.
     pub(super) keys: Vec<MasterKey>,
 }
 
@@ -58,7 +63,7 @@ pub(super) struct Pass<'a> {
 }
 
 impl Custody {
-    /// Begins a pass: adds the keys that the file and the drives have.
+    /// Begins a pass by adding the keys found in the file and on the drives.
     pub(super) fn gather<'a>(
         &'a mut self,
         conditions: &'a Conditions,
@@ -67,7 +72,8 @@ impl Custody {
         let survey = Survey::take(self.cluster, &all);
         let known = |key: &MasterKey| conditions.use_of(key.id().as_str());
         let is_retired = |key: &MasterKey| known(key).is_some_and(|it| it.retired);
-        // A retired key is taken only from the file, which supplies it for an old backup, or from the set that it went into.
+        // A retired key is taken only from the file, where it serves an old backup, or from the set
+        // that it was then added to.
         let mut found = vec![file::read(&self.file)?];
         let mut unfinished = Vec::new();
         for set in &survey.sets {
@@ -88,7 +94,8 @@ impl Custody {
             keys.retain(|it| !self.supplied.contains(it.id().as_str()));
             merge(&mut self.keys, keys);
         }
-        // The key of an interrupted rotation may be on too few drives, so it must not become the one that wraps.
+        // The key of an interrupted rotation may be on too few drives, so it goes last and does not
+        // become the wrapping key.
         for key in unfinished {
             if !self.has(key.id().as_str()) {
                 self.keys.push(key);
@@ -116,7 +123,8 @@ impl Conditions {
 }
 
 impl Pass<'_> {
-    /// Whether some shares are of a key that the store uses and lacks. The others may be on drives that are offline.
+    /// Returns whether some shares belong to a key that the store uses but lacks. The missing
+    /// shares may be on offline drives.
     pub(super) fn awaits_drives(&self) -> bool {
         let mut keys = self.survey.sets.iter().flat_map(|it| &it.header.keys);
         keys.any(|key| {
@@ -124,8 +132,8 @@ impl Pass<'_> {
         })
     }
 
-    /// Makes the drives hold a set of all keys. Returns it if it survives the promised loss. A set that does not is drawn only
-    /// if `may_fall_short`.
+    /// Ensures that the drives hold a set with all keys. Returns the set if it survives the
+    /// promised loss. A weaker set is generated only if `may_fall_short`.
     pub(super) fn share(&self, may_fall_short: bool) -> Option<SetHeader> {
         let mut holders = self.conditions.holders.clone();
         holders.retain(|it| self.survey.drives.contains_key(&it.id));
@@ -159,7 +167,7 @@ impl Pass<'_> {
         let on_one_disk = self.survey.most_on_one_disk(&drives);
         SetHeader {
             cluster: self.custody.cluster,
-            // The clock orders it after the sets on offline drives.
+            // Using the clock orders this set after any set on offline drives.
             generation: newest.saturating_add(1).max(self.conditions.now_ms),
             id: uuid::Uuid::now_v7(),
             threshold: self.plan.threshold(drives.len(), on_one_disk),
@@ -169,7 +177,8 @@ impl Pass<'_> {
         }
     }
 
-    /// An existing set that does as well as `wanted`. One with further drives is replaced as soon as a new one `is_enough`.
+    /// Returns an existing set that is as good as `wanted`. A set with additional drives no longer
+    /// fits once a new set `is_enough`.
     fn fitting(&self, wanted: &SetHeader, is_enough: bool) -> Option<&SetHeader> {
         let mut sets = self.survey.sets.iter().filter(|it| it.keys.is_some());
         let found = sets.find(|set| {
@@ -182,7 +191,7 @@ impl Pass<'_> {
         found.map(|it| &it.header)
     }
 
-    /// Writes a set, and removes it again if any drive fails.
+    /// Generates and writes a set, and removes it again if any drive fails.
     fn draw(&self, set: &SetHeader, holders: &[Holder]) -> Vec<io::Result<()>> {
         let shares = Vec::from_iter(holders.iter().zip(set.split(&self.custody.keys)));
         let results = in_parallel(&shares, |(holder, share)| holder.write(share));
@@ -190,13 +199,14 @@ impl Pass<'_> {
             let (drives, threshold) = (holders.len(), set.threshold);
             tracing::info!(drives, threshold, "drew new shares of the master keys");
         } else {
-            // A later pass erases any share that stays.
+            // A later pass erases any share that can't be removed now.
             in_parallel(holders, |it| it.remove(&set.file_name()));
         }
         results
     }
 
-    /// Erases what `current`, the result of [`Pass::share`], replaces, and brings the key file up to date.
+    /// Erases the shares and copies that `current`, the result of [`Pass::share`], replaces, and
+    /// updates the key file.
     pub(super) fn finish(&self, current: Option<&SetHeader>) -> Result<(), MasterKeysError> {
         let (custody, file) = (&*self.custody, &self.custody.file);
         let is_safe = current.is_some() || custody.keys.is_empty();
@@ -212,7 +222,8 @@ impl Pass<'_> {
         if is_on_drive && is_safe && self.conditions.is_upgraded {
             return file::erase(file).map_err(|it| MasterKeysError::Write(file.clone(), it));
         }
-        // An offline drive may be on the data folder's disk.
+        // An offline drive may be on the data folder's disk, so create the file only when all
+        // drives are online.
         let is_sure = self.online().len() == self.conditions.shape.drives;
         if !in_file.is_empty() || (!is_on_drive && is_sure) {
             self.write_file(in_file)?;
@@ -220,7 +231,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Makes the file hold the kept keys. Those that the environment has too stay in it.
+    /// Writes the kept keys to the file. Keys in the file that the environment also supplies stay
+    /// in it.
     pub(super) fn write_file(&self, mut in_file: Vec<MasterKey>) -> Result<(), MasterKeysError> {
         let Custody {
             file,
@@ -267,7 +279,8 @@ impl Pass<'_> {
         });
     }
 
-    /// Whether erasing a source of this key loses nothing. A key that was given up as lost may still protect objects.
+    /// Returns whether a share or copy of this key can be erased without loss. A key that was given
+    /// up as lost may still protect objects.
     fn is_covered(&self, key: &str) -> bool {
         let known = self.conditions.use_of(key);
         self.custody.has(key) || known.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
@@ -280,7 +293,8 @@ impl Pass<'_> {
             .collect()
     }
 
-    /// The data folder's disk, unless the operator has linked or mounted a key file from elsewhere.
+    /// Returns the data folder's disk, or `None` if the operator has linked or mounted the key file
+    /// from elsewhere.
     fn file_disk(&self) -> Option<DiskId> {
         let file = &self.custody.file;
         let disk = disk_of(file.parent()?).ok()?;
@@ -289,7 +303,8 @@ impl Pass<'_> {
         (!is_elsewhere).then_some(disk)
     }
 
-    /// Whether the file would let a drive's disk reveal the keys. On a disk with enough shares it changes nothing.
+    /// Returns whether the key file would let a drive's disk reveal the keys. On a disk that
+    /// already has enough shares, the file makes no difference.
     fn is_file_on_drive(&self) -> bool {
         let online = self.online();
         let threshold = self.wanted(online.clone()).threshold;
@@ -299,7 +314,7 @@ impl Pass<'_> {
         })
     }
 
-    /// What the drives hold after the pass.
+    /// Reads the drives again, and returns how well they cover the keys after the pass.
     pub(super) fn coverage(&self) -> Coverage {
         let survey = Survey::take(self.custody.cluster, &self.conditions.holders);
         let mut coverage = survey.coverage(&self.custody.keys);
@@ -308,7 +323,8 @@ impl Pass<'_> {
     }
 }
 
-/// A failure is only logged: the store must work with a full or broken drive.
+/// Returns whether a drive operation succeeded. A failure is only logged, because the store must
+/// work with a full or broken drive.
 fn succeeded(holder: &Holder, result: &io::Result<()>) -> bool {
     if let Err(error) = result {
         let drive = holder.path.display();

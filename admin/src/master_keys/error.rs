@@ -1,4 +1,4 @@
-//! The errors of keeping master keys.
+//! The errors of master key management.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,32 +6,32 @@ use std::path::PathBuf;
 use holdfast_metadata::MetadataError;
 use holdfast_sealing::{BadKeyring, MasterKeyId};
 
-/// The variable that gives master keys, newest first, with commas between them.
+/// The environment variable with master keys, comma-separated and newest first.
 pub(super) const VARIABLE: &str = "HOLDFAST_MASTER_KEYS";
 
-/// Why there are no master keys that can be used.
+/// The reason why the master keys can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum MasterKeysError {
-    /// The environment gives something that is no key.
+    /// The environment variable contains an invalid key.
     #[error("a key in {VARIABLE}")]
     Variable(#[source] BadKeyring),
-    /// The file can't be read.
+    /// The key file can't be read.
     #[error("can't read {}", .0.display())]
     Read(PathBuf, #[source] io::Error),
-    /// A line of the file is no key.
+    /// A line of the key file is not a valid key.
     #[error("{}, line {}", .0.display(), .1)]
     Line(PathBuf, usize, #[source] BadKeyring),
-    /// The file is there and has none.
+    /// The key file exists but contains no key.
     #[error(
         "{} holds no master key: restore it from a backup, or remove it if the drives have shares of \
          the keys or nothing was ever encrypted",
         .0.display()
     )]
     EmptyFile(PathBuf),
-    /// The first one could not be kept.
+    /// The first key could not be saved.
     #[error("can't write a master key to {}", .0.display())]
     Make(PathBuf, #[source] io::Error),
-    /// A change could not be kept.
+    /// A change of the key file could not be saved.
     #[error("can't write {}", .0.display())]
     Write(PathBuf, #[source] io::Error),
     /// Neither the file nor the drives have the keys that objects need.
@@ -42,18 +42,18 @@ pub enum MasterKeysError {
         .0.display(), .1
     )]
     Lost(PathBuf, String),
-    /// The newest one must not wrap any more.
+    /// The newest key is retired, so it must not wrap new data keys.
     #[error("master key {0} was retired and can't encrypt new data: put a new key before it")]
     Retired(MasterKeyId),
     /// The process is stopping.
     #[error("the work on the master keys was interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
-    /// The metadata could not be asked.
+    /// A metadata query failed.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
 }
 
-/// An error with its causes.
+/// Formats an error with its chain of causes.
 pub(super) fn whole(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes
@@ -62,16 +62,16 @@ pub(super) fn whole(error: &dyn std::error::Error) -> String {
         .join(": ")
 }
 
-/// Why a master key was not made or forgotten.
+/// The reason why a master key was not created or retired.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KeeperError {
-    /// Do something else first: the message says what.
+    /// A precondition is not met. The message names the step to take first.
     #[error("{0}")]
     Refused(String),
     /// There is no such key.
     #[error("there is no master key {0}")]
     NoSuchKey(MasterKeyId),
-    /// It failed; try again when the reason is gone.
+    /// The operation failed, and can be retried once the cause is fixed.
     #[error("{0}")]
     Failed(String),
 }

@@ -1,4 +1,5 @@
-//! The file of the master keys: newest key first, written whole or not at all, and only we can read it.
+//! The master key file. It lists the newest key first, is replaced atomically, and is readable only
+//! by its owner.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -11,12 +12,12 @@ use zeroize::Zeroizing;
 
 use super::error::MasterKeysError;
 
-/// What the file begins with, so that nobody takes it for something to be tidied away.
+/// The file's header, which warns the operator against deleting it.
 const HEADER: &str = "# The master keys of this store, newest first: id, key, time. Encrypted objects \
                       can't be read without them.\n# Keep this file secret, and keep a copy on \
                       another machine.\n";
 
-/// The keys in the file; none where there is no file.
+/// Reads the keys in the file. Returns none if the file does not exist.
 pub(super) fn read(file: &Path) -> Result<Vec<MasterKey>, MasterKeysError> {
     let text = match fs::read_to_string(file).map(Zeroizing::new) {
         Ok(text) => text,
@@ -48,8 +49,8 @@ pub(super) fn read(file: &Path) -> Result<Vec<MasterKey>, MasterKeysError> {
     Ok(keys)
 }
 
-/// Written whole or not at all, durable when it is done, and never readable by others. Without keys there
-/// is no file: an empty one is taken for a damaged one.
+/// Replaces the file atomically and durably, never readable by other users. Without keys the file
+/// is erased, because an empty file counts as damaged.
 pub(super) fn write(file: &Path, keys: &[MasterKey]) -> io::Result<()> {
     if keys.is_empty() {
         return erase(file);
@@ -75,7 +76,8 @@ pub(super) fn erase(file: &Path) -> io::Result<()> {
         let open = fs::File::options().write(true).open(path);
         fs::remove_file(path)?;
         durable::sync_parent(path)?;
-        // Another link may be the operator's backup.
+        // Overwrite only if no hard link is left, because another link may be the operator's
+        // backup.
         if let Ok(mut open) = open
             && let found = open.metadata()?
             && found.nlink() == 0

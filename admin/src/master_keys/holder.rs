@@ -1,8 +1,8 @@
-//! Reads and writes the shares on one drive.
+//! Reads and writes the shares of the master keys on one drive.
 //!
-//! The keys are needed before the store opens its drives, so this works on the folder. Each call checks that the folder still
-//! holds the drive, and gives up on a disk that hangs. A share is written under its final name, which is never reused: a torn
-//! one fails its checksum.
+//! The keys are needed before the store opens its drives, so this module works directly on the
+//! folder. Each call checks that the folder still holds the drive, and times out on a hung disk. A
+//! share is written under its final name, which is never reused. A torn share fails its checksum.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ const GIT_IGNORE: &str = ".gitignore";
 const IDENTITY: &str = "holdfast-drive";
 /// `server` up to release 0.23 kept a copy of the key file on each drive.
 const COPY: &str = "master-keys";
-/// Enough for 255 drives and 5,000 keys.
+/// Maximum size of a share file: enough for 255 drives and 5,000 keys.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A drive that may hold shares.
@@ -34,11 +34,11 @@ pub(super) struct Holder {
     pub(super) disk: Arc<dyn Disk>,
 }
 
-/// What a drive holds.
+/// The shares and keys found on one drive.
 pub(super) struct Contents {
     pub(super) holder: Holder,
     pub(super) disk: Option<DiskId>,
-    /// The names of its share files, also of those that can't be read.
+    /// The names of the drive's share files, including unreadable files.
     pub(super) names: Vec<String>,
     pub(super) shares: Vec<Share>,
     /// The keys in an older release's copy of the key file.
@@ -122,7 +122,7 @@ impl Holder {
     }
 }
 
-/// Runs `job` for all items at once, so that slow disks are waited for only once.
+/// Runs `job` for all items in parallel, so that the delays of slow disks overlap.
 pub(super) fn in_parallel<I: Sync, T: Send>(items: &[I], job: impl Fn(&I) -> T + Sync) -> Vec<T> {
     let job = &job;
     std::thread::scope(|scope| {

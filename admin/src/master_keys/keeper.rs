@@ -1,10 +1,11 @@
-//! The master keys of a process: those of the environment, and those that it keeps.
+//! The master keys of a process: those from the environment, and those that the process stores.
 //!
-//! A new key is durable before anything is wrapped by it. A key is forgotten only after the metadata has made sure that
-//! nothing is wrapped by it, and never will be. A single server keeps its keys in a [`Custody`].
+//! A new key is durable before it wraps anything. A key is deleted only after the metadata has
+//! ensured that it wraps nothing and never will. A single server stores its keys in a [`Custody`].
 //!
-//! Of a cluster all gateways and workers are given the same keys. The database decides which of them wraps,
-//! and one that lacks a key in use serves nothing that needs it, and says so.
+//! In a cluster, all gateways and workers are given the same keys, and the database decides which
+//! key wraps new data keys. A process that lacks a key in use reports that, and serves no request
+//! that needs the key.
 
 mod alone;
 
@@ -27,31 +28,32 @@ use super::file::{read, write};
 use super::plan::ShapeSource;
 use super::survey::Coverage;
 
-/// The keys, where they are kept, and who knows what they wrap.
+/// The master keys, their storage, and the metadata that records what they wrap.
 pub struct MasterKeys {
     keyring: Keyring,
     file: PathBuf,
     from_environment: BTreeSet<MasterKeyId>,
     metadata: Metadata,
     clock: Arc<dyn Clock>,
-    /// `None` in a cluster. A change holds the lock until it has left the disks, even if its request is dropped.
+    /// The storage of a single server's keys. `None` in a cluster. A change holds the lock until
+    /// its disk I/O has ended, even if its request is dropped.
     custody: Option<Arc<Mutex<Custody>>>,
     /// The result of the last pass.
     pub(super) coverage: Arc<parking_lot::Mutex<Coverage>>,
-    /// The drives that have been offline for long.
+    /// The drives that have been offline long enough to count as lost.
     pub(super) lost_drives: parking_lot::Mutex<BTreeSet<DriveId>>,
-    /// One command at a time.
+    /// The lock that serializes commands.
     changing: Mutex<()>,
-    /// Of a cluster's process: the keys in use that it lacks.
+    /// In a cluster, the keys in use that this process lacks.
     missing: Option<watch::Sender<Vec<String>>>,
 }
 
 impl MasterKeys {
-    /// The keys of a cluster's process. Where there are none one is made, if it is the first of its cluster.
-    /// None of them wraps before [`MasterKeys::follow`] has said which.
+    /// Loads the keys of a process in a cluster. Creates a key if neither the process nor the
+    /// cluster has one yet. No key wraps anything until [`MasterKeys::follow`] selects it.
     ///
     /// # Errors
-    /// Why they can't be used, for an operator.
+    /// The reason why the keys can't be used, worded for the operator.
     #[boxed]
     pub async fn in_cluster(
         file: PathBuf,
@@ -78,7 +80,8 @@ impl MasterKeys {
         })
     }
 
-    /// Uses the keys as all processes of the cluster have agreed.
+    /// Adopts the wrapping key that the cluster has agreed on, and records the keys that this
+    /// process lacks.
     pub fn follow(&self, in_use: MasterKeysInUse) {
         let before = self.keyring.wrapping().ok();
         self.keyring.wrap_by(in_use.wraps);
@@ -98,7 +101,8 @@ impl MasterKeys {
         missing.send_replace(in_use.missing);
     }
 
-    /// What this process lacks of the master keys in use, in words for an operator. It is not ready then.
+    /// Returns a message for the operator for each master key in use that this process lacks. The
+    /// process is not ready while there is any.
     #[must_use]
     pub fn missing(&self) -> Vec<String> {
         if !self.is_in_cluster() && self.keys().is_empty() {
@@ -112,7 +116,7 @@ impl MasterKeys {
             .collect()
     }
 
-    /// The names of all keys, newest first.
+    /// Returns the ids of all keys, newest first.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         let keys = self.keyring.keys();
@@ -123,18 +127,18 @@ impl MasterKeys {
         self.missing.is_some()
     }
 
-    /// The ring that everything in this process uses.
+    /// Returns the keyring that the whole process shares.
     #[must_use]
     pub fn keyring(&self) -> Keyring {
         self.keyring.clone()
     }
 
-    /// All keys that can be used now, newest first.
+    /// Returns all usable keys, newest first.
     pub(super) fn keys(&self) -> Vec<Arc<MasterKey>> {
         self.keyring.keys()
     }
 
-    /// Makes a key that is the newest from now on, and keeps it durably before it is used.
+    /// Creates a key that becomes the newest, and stores it durably before it is used.
     pub(super) async fn rotate(
         &self,
         server: &dyn ShapeSource,
@@ -157,7 +161,7 @@ impl MasterKeys {
         self.add_key(server).await
     }
 
-    /// Forgets a key, by which nothing is wrapped any more.
+    /// Retires and deletes a key that no longer wraps anything.
     pub(super) async fn retire(
         &self,
         server: &dyn ShapeSource,
@@ -219,7 +223,8 @@ impl MasterKeys {
         changed.await?
     }
 
-    /// Gives a key up that is lost for ever: what it encrypts stays unreadable, and nobody waits for it.
+    /// Gives up a key that is permanently lost. The data that it encrypts stays unreadable, and no
+    /// process waits for the key.
     pub(super) async fn give_up(&self, id: &MasterKeyId) -> Result<(), KeeperError> {
         let is_here = self.keyring.keys().iter().any(|key| key.id() == id);
         let given_up = match is_here {
@@ -245,7 +250,8 @@ impl MasterKeys {
     }
 }
 
-/// The keys that the environment and the file give, newest first, and which are the environment's.
+/// Returns the ids of the environment's keys, and all keys from the environment and the file,
+/// newest first.
 fn given(
     mut keys: Vec<MasterKey>,
     file: &Path,
@@ -260,7 +266,7 @@ pub(super) fn environment_keys() -> Result<Vec<MasterKey>, MasterKeysError> {
     from_variable(variable.as_ref().map_or("", |text| text))
 }
 
-/// Makes the first key, and keeps it in the file.
+/// Creates the first key and saves it in the file.
 fn make(file: &Path, clock: &Arc<dyn Clock>) -> Result<MasterKey, MasterKeysError> {
     let keys = [MasterKey::random(clock.now_ms())];
     write(file, &keys).map_err(|error| MasterKeysError::Make(file.to_owned(), error))?;

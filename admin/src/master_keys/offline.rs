@@ -1,4 +1,4 @@
-//! The master keys for commands that run without a server. They change nothing.
+//! Read-only access to the master keys, for commands that run without a server.
 
 use std::path::Path;
 
@@ -17,12 +17,13 @@ use super::survey::{Survey, merge};
 /// The keys in a store's key file and on its drives.
 pub struct StoredKeys {
     keys: Vec<MasterKey>,
-    /// The ids of further keys in the newest shares, of which too few were found.
+    /// The ids of the keys in the newest set for which too few shares were found.
     pub incomplete: Vec<String>,
 }
 
 impl StoredKeys {
-    /// Blocks on the disks. `drives` are those of one store, with its id.
+    /// Reads the keys from the file and the drives. Blocks on disk I/O. `drives` holds the id and
+    /// the drives of one store.
     ///
     /// # Errors
     /// If the file exists and can't be read.
@@ -47,19 +48,20 @@ impl StoredKeys {
         Ok(Self { keys, incomplete })
     }
 
-    /// Their ids, newest first.
+    /// Returns the ids of the keys, newest first.
     #[must_use]
     pub fn ids(&self) -> Vec<String> {
         ids(&self.keys)
     }
 
-    /// The content of a key file with them.
+    /// Returns the text of a key file with these keys.
     #[must_use]
     pub fn file_text(&self) -> Zeroizing<String> {
         file::text(&self.keys)
     }
 
-    /// A ring for decrypting, with the environment's keys and the one `derived` from MinIO's. It may be empty.
+    /// Returns a keyring for decryption, which also has the environment's keys and the key
+    /// `derived` from MinIO's. It may be empty.
     ///
     /// # Errors
     /// If the environment has a malformed key.

@@ -1,7 +1,9 @@
-//! Chooses the threshold of a set of shares.
+//! Chooses the threshold of a set of shares: the number of shares needed to rebuild the master
+//! keys.
 //!
-//! It is one more than the loss that the store promises to survive, so drives that fail together reveal nothing. It is lower
-//! where the rest could not rebuild the keys otherwise, and 1 only where an object can be on every drive.
+//! The threshold is one more than the number of drive losses that the store promises to survive, so
+//! drives that fail together reveal nothing. It is lower if the remaining drives could not rebuild
+//! the keys otherwise, and 1 only if an object can be on every drive.
 
 use async_trait::async_trait;
 use holdfast_metadata::{Metadata, MetadataError};
@@ -10,22 +12,22 @@ use holdfast_types::Layout;
 
 use super::share::SetHeader;
 
-/// The drives and layouts that decide what the keys must survive.
+/// The drives and layouts that determine which losses the keys must survive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
-    /// The store's drives, online or not.
+    /// Number of drives in the store, online or not.
     pub(super) drives: usize,
-    /// Those that have been offline for so long that repair does without them.
+    /// Number of drives that have been offline so long that repair treats them as lost.
     pub(super) lost: usize,
     pub(super) layouts: Vec<Layout>,
     /// The highest parity of the stored objects; `None` until they are counted.
     pub(super) stored_parity: Option<usize>,
 }
 
-/// A running server. Each pass reads its shape anew, once it is the only pass.
+/// A running server. Each pass reads the server's shape again once it holds the lock.
 #[async_trait]
 pub(crate) trait ShapeSource: Sync {
-    /// The store's shape now, and its readable drives.
+    /// Returns the store's current shape and its readable drives.
     async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError>;
 }
 
@@ -53,10 +55,10 @@ impl Plan {
         }
     }
 
-    /// The threshold for so many holders, of which up to `on_one_disk` share a disk.
+    /// Returns the threshold for `holders` drives, of which up to `on_one_disk` share a disk.
     ///
-    /// It hides the keys from that disk only if they survive its loss and the promised one. The disk may be the system's, and
-    /// hold no objects any more.
+    /// The threshold hides the keys from that disk only if the keys survive the loss of the disk
+    /// plus the promised loss. The disk may be the system disk and no longer hold objects.
     pub(super) fn threshold(self, holders: usize, on_one_disk: usize) -> usize {
         let most = holders.saturating_sub(self.may_lose);
         let above_a_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= most);
@@ -69,10 +71,12 @@ impl Plan {
     }
 }
 
-/// The layouts of the policies, and that of the weakest stored object if no policy has it any more.
+/// Returns the layouts of the policies, plus that of the weakest stored object if no policy has
+/// that layout any more.
 ///
-/// A policy keeps small objects as copies with the same parity. Those would outlast its other objects in a store that lacks
-/// drives, but that is not promised, and would put a whole key on each drive.
+/// The layouts for small objects, which are copies with the same parity, are left out. Those
+/// objects would outlast the others in a store that lacks drives, but that is not promised, and
+/// matching it would put a whole key on each drive.
 pub(super) async fn promised_layouts(
     metadata: &Metadata,
     mut weakest: Option<Layout>,

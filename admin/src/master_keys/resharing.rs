@@ -1,4 +1,5 @@
-//! Keeps the shares of the master keys in line with the drives and the promise of a running server.
+//! Keeps the shares of the master keys consistent with the drives of a running server and with the
+//! losses that it promises to survive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,14 +18,15 @@ use super::error::{VARIABLE, whole};
 use super::plan::{Shape, ShapeSource, promised_layouts};
 use crate::state::Admin;
 
-/// Between two comparisons of the drives' states and the census, which are in memory.
+/// Interval for checking the drives' states and the census, which are in memory.
 const POLL: Duration = Duration::from_secs(1);
-/// Before a pass that fell short is repeated.
+/// Delay before repeating a pass whose shares do not survive the promised loss.
 const RETRY: Duration = Duration::from_secs(30);
-/// Between two passes without a change. They replace damaged shares.
+/// Interval between passes while nothing changes. These passes replace damaged shares.
 const RECHECK: Duration = Duration::from_secs(600);
 
-/// What decides whether a pass is due. Commands that change policies or duties run one themselves.
+/// The state whose change triggers a pass. Commands that change policies or duties run a pass
+/// themselves.
 #[derive(PartialEq, Eq)]
 struct Trigger {
     /// Whether each drive can be read.
@@ -34,7 +36,8 @@ struct Trigger {
 }
 
 impl Admin {
-    /// Runs until it is dropped. A drive that is offline for `lost_after` no longer counts on returning.
+    /// Keeps the shares up to date until the future is dropped. A drive that is offline for
+    /// `lost_after` is no longer expected to return.
     #[boxed]
     pub async fn keep_key_shares(self: Arc<Self>, lost_after: Duration) {
         let (mut offline_since, mut last, mut due) = (BTreeMap::new(), None, Instant::now());
@@ -54,7 +57,8 @@ impl Admin {
                 census: self.stored_layouts(),
             });
             if trigger != last || Instant::now() >= due {
-                // A start with missing drives or a full disk has left this open, and the old key files wait for it.
+                // A start with missing drives or a full disk leaves the upgrade unfinished, and the
+                // old key files can't be erased until it is finished.
                 let is_upgraded = self.metadata.finish_upgrade().await.unwrap_or(false);
                 let is_done = self.reshare_keys().await && is_upgraded;
                 (last, due) = (
@@ -66,7 +70,8 @@ impl Admin {
         }
     }
 
-    /// Draws new shares if the drives or the policies have changed. Whether the shares meet the promise.
+    /// Generates new shares if the drives or the policies have changed. Returns whether the shares
+    /// survive the promised loss.
     pub(crate) async fn reshare_keys(&self) -> bool {
         let done = self.master_keys.reshare(self).await;
         let warn = |error| {
@@ -78,13 +83,13 @@ impl Admin {
         done.map_err(warn).unwrap_or(false)
     }
 
-    /// The layout of the weakest stored object, and the highest parity of any.
+    /// Returns the layout of the weakest stored object, and the highest parity of any object.
     fn stored_layouts(&self) -> Option<(Option<Layout>, u8)> {
         let census = self.risk.borrow();
         (census.as_ref()).map(|it| (it.weakest.map(|it| it.1), it.most_parity))
     }
 
-    /// Adds to a promise where the master keys fall short of it.
+    /// Amends the reported protection if the master keys survive fewer losses than the data.
     pub(crate) fn with_key_promise(&self, mut promise: ProtectionView) -> ProtectionView {
         let online = self.drives.drives().into_iter();
         let online = BTreeSet::from_iter(online.filter(|it| it.state.readable()).map(|it| it.id));

@@ -1,11 +1,11 @@
-//! What the status says about the secrets of access keys.
+//! The status warnings about the secrets of access keys.
 
 use holdfast_metadata::identity::{PlainReason, SecretsReport};
 
-/// Unusable keys that are named. The others are counted.
+/// Maximum number of unusable keys that are named. The others are only counted.
 const NAMED: usize = 5;
 
-/// One line for each problem.
+/// Returns one line for each problem.
 pub(crate) fn warnings(report: &SecretsReport) -> Vec<String> {
     let named = report.unreadable.iter().take(NAMED);
     let mut lines: Vec<String> = named.map(ToString::to_string).collect();

@@ -7,17 +7,18 @@ use zeroize::Zeroizing;
 
 const FIRST_LINES: &str = "holdfast-key-share\nversion 1\n";
 
-/// A *set*: the shares that were drawn together. Each of them has this description, and none of it is secret.
+/// The header of a *set*, which is a group of shares that were generated together. Every share
+/// includes the header, which contains no secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SetHeader {
     pub(super) cluster: ClusterId,
-    /// Higher for a later set.
+    /// A number that is higher for a later set.
     pub(super) generation: u64,
     pub(super) id: uuid::Uuid,
-    /// The number of shares that rebuild the keys.
+    /// Number of shares needed to rebuild the keys.
     pub(super) threshold: usize,
-    /// The loss of drives that the set was drawn for.
+    /// Number of drive losses that the set was generated to survive.
     pub(super) may_lose: usize,
     /// The keys' ids, newest first.
     pub(super) keys: Vec<String>,
@@ -27,18 +28,18 @@ pub(super) struct SetHeader {
 
 pub(super) struct Share {
     pub(super) set: SetHeader,
-    /// From 1.
+    /// The share's number, starting at 1.
     pub(super) number: u8,
     pub(super) bytes: Zeroizing<Vec<u8>>,
 }
 
 impl SetHeader {
-    /// The same on all drives.
+    /// Returns the name of the set's share file, which is the same on all drives.
     pub(super) fn file_name(&self) -> String {
         format!("share-{:016x}-{}", self.generation, self.id.simple())
     }
 
-    /// Draws one share of `keys` for each drive.
+    /// Splits `keys` into one share for each drive.
     pub(super) fn split(&self, keys: &[MasterKey]) -> Vec<Share> {
         let mut lines = Zeroizing::new(String::with_capacity(keys.len() * 100));
         for key in keys {
@@ -55,7 +56,8 @@ impl SetHeader {
         numbered.map(share).collect()
     }
 
-    /// `None` unless the shares give exactly this set's keys. An id is derived from its key, so that verifies them.
+    /// Rebuilds the keys. Returns `None` unless the shares give exactly this set's keys. An id is
+    /// derived from its key, so comparing ids verifies the keys.
     pub(super) fn combine(&self, shares: &[(u8, &[u8])]) -> Option<Vec<MasterKey>> {
         let bytes = shares::combine(shares.get(..self.threshold)?);
         let lines = str::from_utf8(&bytes).ok()?.lines();
@@ -72,7 +74,7 @@ impl Share {
         Zeroizing::new(format!("{}{}", *body, checksum_line(&body)))
     }
 
-    /// `None` if the file is torn, damaged or of a newer version.
+    /// Parses a share file. Returns `None` if it is torn, damaged or of a newer version.
     pub(super) fn decode(file: &[u8]) -> Option<Self> {
         let text = str::from_utf8(file).ok()?;
         let (body, checksum) = text.split_at(text.rfind("checksum ")?);
@@ -88,7 +90,7 @@ impl Share {
         })
     }
 
-    /// The drive that it was drawn for.
+    /// Returns the drive that this share was generated for.
     pub(super) fn drive(&self) -> Option<DriveId> {
         self.set.drives.get(usize::from(self.number) - 1).copied()
     }

@@ -1,4 +1,4 @@
-//! The sets of shares that the reachable drives hold, and the keys that those give.
+//! Finds the sets of shares on the reachable drives, and rebuilds their keys.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use super::share::{SetHeader, ids};
 pub(super) struct Survey {
     /// The drives that responded.
     pub(super) drives: BTreeMap<DriveId, Contents>,
-    /// Newest first.
+    /// The sets that were found, newest first.
     pub(super) sets: Vec<Set>,
 }
 
@@ -22,12 +22,12 @@ pub(super) struct Set {
     pub(super) header: SetHeader,
     /// The drives that have their own share.
     pub(super) intact: BTreeSet<DriveId>,
-    /// `None` if too few shares were found.
+    /// The rebuilt keys, or `None` if too few shares were found.
     pub(super) keys: Option<Vec<MasterKey>>,
 }
 
 impl Survey {
-    /// Blocks on the disks.
+    /// Reads the shares of all `holders`. Blocks on disk I/O.
     pub(super) fn take(cluster: ClusterId, holders: &[Holder]) -> Self {
         let read = in_parallel(holders, Holder::read).into_iter().flatten();
         let drives: BTreeMap<DriveId, Contents> = read.map(|it| (it.holder.id, it)).collect();
@@ -54,28 +54,29 @@ impl Survey {
         Self { drives, sets }
     }
 
-    /// Whether all drives of a set have responded, and too few have even a damaged share. A crash leaves such a set.
+    /// Returns whether all drives of a set have responded and too few of them have a share, even a
+    /// damaged one. A crash leaves such a set.
     pub(super) fn is_useless(&self, set: &SetHeader) -> bool {
         let name = set.file_name();
         let holding = self.drives.values().filter(|it| it.names.contains(&name));
         holding.count() < set.threshold && set.drives.iter().all(|it| self.drives.contains_key(it))
     }
 
-    /// How many of `drives` lie on `disk`.
+    /// Returns how many of `drives` are on `disk`.
     pub(super) fn count_on(&self, disk: &DiskId, drives: &BTreeSet<DriveId>) -> usize {
         let found = drives.iter().filter_map(|it| self.drives.get(it));
         let disks = found.filter_map(|it| it.disk.as_ref());
         disks.filter(|it| it.shares_disk_with(disk)).count()
     }
 
-    /// The most of `drives` that lie on one disk.
+    /// Returns the largest number of `drives` that are on one disk.
     pub(super) fn most_on_one_disk(&self, drives: &BTreeSet<DriveId>) -> usize {
         let disks = self.drives.values().filter_map(|it| it.disk.as_ref());
         let most = disks.map(|disk| self.count_on(disk, drives)).max();
         most.unwrap_or(0).max(drives.len().min(1))
     }
 
-    /// The places from which `keys` can be rebuilt.
+    /// Returns the sets and copies from which `keys` can be rebuilt.
     pub(super) fn coverage(&self, keys: &[MasterKey]) -> Coverage {
         let sets = self.sets.iter().map(|it| Source {
             keys: it.header.keys.clone(),
@@ -103,7 +104,7 @@ impl Survey {
     }
 }
 
-/// What the drives can tell of the keys, without their secrets.
+/// A summary of which drives can rebuild which keys. It contains no secret.
 #[derive(Default)]
 pub(super) struct Coverage {
     keys: Vec<String>,
@@ -119,7 +120,8 @@ struct Source {
 }
 
 impl Coverage {
-    /// The loss of `online` drives that all keys survive; negative if those drives can't rebuild one. `None` without keys.
+    /// Returns how many of the `online` drives can be lost without losing a key. The result is
+    /// negative if those drives can't rebuild some key, and `None` without keys.
     pub(super) fn spares(&self, online: &BTreeSet<DriveId>) -> Option<isize> {
         let spares = |it: &Source| {
             it.drives.intersection(online).count().cast_signed() - it.threshold.cast_signed()
@@ -132,7 +134,8 @@ impl Coverage {
     }
 }
 
-/// Adds the keys of `more` that `keys` lacks. The order of a list that has all of them is kept; otherwise their times decide.
+/// Adds the keys of `more` that `keys` lacks. If either list has all keys, its order is kept.
+/// Otherwise the keys are sorted by creation time.
 pub(super) fn merge(keys: &mut Vec<MasterKey>, mut more: Vec<MasterKey>) {
     let has = |keys: &[MasterKey], key: &MasterKey| keys.iter().any(|it| it.id() == key.id());
     if more.iter().all(|it| has(keys, it)) {

@@ -1,4 +1,4 @@
-//! What buckets hold.
+//! Metrics on the objects and bytes in each bucket.
 
 use holdfast_metadata::model::Usage;
 
@@ -19,8 +19,8 @@ const BUCKETS: [Row<Usage>; 2] = [
     ),
 ];
 
-/// Names of buckets are what users make: only the first are shown, so that no one's buckets fill the
-/// memory of whoever collects metrics. These are the rows of one query.
+/// Maximum number of buckets with metrics, which are read in one query. Users create buckets, so
+/// without a limit they could exhaust the collector's memory.
 pub(super) const MAX_BUCKETS: usize = 1000;
 
 pub(super) async fn show(admin: &Admin, page: &mut Page) {

@@ -1,4 +1,5 @@
-//! What was looked at again, and found: placements and drives compared, writes read again, parity.
+//! Metrics on background checks: the inventory of placements and drives, read-back sampling and
+//! parity checks.
 
 use holdfast_replication::{InventoryReport, ParityReport, SampleReport};
 

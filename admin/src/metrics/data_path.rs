@@ -1,4 +1,4 @@
-//! What the data path has done since the process began, and the memory that it holds.
+//! Metrics on the data path's activity since the process started, and on its memory use.
 
 use holdfast_erasure::{Blobs, Counters};
 
@@ -47,7 +47,7 @@ const DONE: [Row<Counters>; 8] = [
     ),
 ];
 
-/// Read from what requests of a kind hold, and what they may.
+/// Each row reads from the used bytes and the limit of one kind of request.
 const MEMORY: [Row<(u64, u64)>; 2] = [
     gauge(
         "holdfast_memory_used_bytes",

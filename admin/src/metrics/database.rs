@@ -1,4 +1,4 @@
-//! PostgreSQL's transaction ids, replication slots and tables.
+//! Metrics on PostgreSQL's transaction ids, replication slots and tables.
 
 use holdfast_metadata::DatabaseProbe;
 use holdfast_metadata::vitals::{ReplicationSlot, TableStatistics, Vitals};

@@ -1,4 +1,4 @@
-//! The drives: how each is, and what it has done.
+//! Metrics on the state and activity of each drive.
 
 use holdfast_storage_node::{DriveStats, ScrubProgress};
 use holdfast_types::{Drive, DriveId, DriveState};
@@ -117,7 +117,7 @@ const DONE: [Row<DriveStats>; 17] = [
     ),
 ];
 
-/// Read from a drive's progress, and the time.
+/// Each row reads from a drive's scrub progress and the current time.
 const SCRUBS: [Row<(ScrubProgress, u64)>; 2] = [
     gauge(
         "holdfast_drive_oldest_unverified_seconds",
@@ -137,7 +137,7 @@ const DRAINS: [Row<u64>; 1] = [gauge(
     |left_bytes| *left_bytes,
 )];
 
-/// How the drives are, as this process sees them.
+/// Exports the states of the drives, as this process sees them.
 pub(super) fn show_states(drives: Vec<Drive>, page: &mut Page) {
     let states = drives.iter().flat_map(|drive| {
         DriveState::ALL.into_iter().map(move |state| {
@@ -178,7 +178,7 @@ pub(super) fn show(
     );
     let now_ms = admin.clock.now_ms();
     let scrubs = stats.into_iter().map(|(drive, _, scrub)| (drive, scrub));
-    // A drive that was never there has nothing of which an age is known.
+    // Skip drives that were never online, because they have no verification time.
     let scrubs = scrubs.filter(|(_, scrub)| scrub.verified_since_ms > 0);
     page.show_each(
         &SCRUBS,

@@ -1,4 +1,5 @@
-//! The findings of `holdfast admin status`, and the parts of the cluster that they are about.
+//! Metrics on the findings of `holdfast admin status`, and on the cluster components that they
+//! concern.
 
 use std::collections::BTreeSet;
 
@@ -148,7 +149,7 @@ fn labels(finding: &Finding) -> String {
     let subject = finding.subject.clone();
     let all = [
         ("code", finding.code.to_string()),
-        // Alert rules have a label `severity` of their own.
+        // The label is `level` because alert rules have their own label `severity`.
         ("level", finding.severity.to_string()),
         ("region", subject.region.unwrap_or_default()),
         ("zone", subject.zone.unwrap_or_default()),

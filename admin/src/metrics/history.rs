@@ -1,4 +1,4 @@
-//! Snapshots, and the space that only history holds.
+//! Metrics on snapshots, and on the space that only history holds.
 
 use holdfast_metadata::snapshots::History;
 

@@ -1,4 +1,4 @@
-//! What policies and rules do with old objects: lifecycle and the re-encode.
+//! Metrics on lifecycle rules and re-encoding.
 
 use holdfast_metadata::lifecycle::LifecycleTurn;
 use holdfast_replication::{LifecycleReport, ReencodeStatus};
@@ -12,7 +12,7 @@ const DONE: [Row<u64>; 1] = [counter(
     |count| *count,
 )];
 
-/// What a look can have done, and its label.
+/// The possible results of a lifecycle check, each with its label.
 const ACTIONS: [(LifecycleTurn, &str); 8] = [
     (LifecycleTurn::Expired, "expire"),
     (LifecycleTurn::MarkerPut, "put_marker"),
@@ -24,7 +24,7 @@ const ACTIONS: [(LifecycleTurn, &str); 8] = [
     (LifecycleTurn::Nothing, "none"),
 ];
 
-/// Read from the report, and the time.
+/// Each row reads from the lifecycle report and the current time.
 const BACKLOG: [Row<(LifecycleReport, u64)>; 4] = [
     gauge(
         "holdfast_lifecycle_overdue",

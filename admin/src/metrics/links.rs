@@ -1,4 +1,4 @@
-//! Imports, and replication to other buckets.
+//! Metrics on imports, and on replication to other buckets.
 
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::RouteView;

@@ -1,4 +1,5 @@
-//! The metadata's journal on the drives, the clock, and rollbacks of the database or of drives.
+//! Metrics on the metadata journal on the drives, the clock, and rollbacks of the database or of
+//! drives.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use holdfast_metadata::journal::{JournalState, JournalStatus};
 use super::page::{Page, Row, gauge, gauge_if_known, seconds_since};
 use crate::state::Admin;
 
-/// Read from the journal's state, and the time.
+/// Each row reads from the journal's status and the current time.
 const JOURNAL: [Row<(JournalStatus, u64)>; 8] = [
     gauge(
         "holdfast_journal_holders",
@@ -76,7 +77,7 @@ const BEHIND: [Row<usize>; 1] = [gauge(
     |drives| *drives as u64,
 )];
 
-/// Without values while the database does not answer.
+/// Exports the rollback metrics. They have no values while the database does not respond.
 pub(super) async fn show_rollbacks(admin: &Admin, page: &mut Page) {
     let read = async {
         let Some(records) = admin.metadata.mark_records().await.ok()? else {
@@ -94,7 +95,7 @@ const QUERY_DEADLINE: Duration = Duration::from_secs(1);
 
 pub(super) fn show(admin: &Admin, page: &mut Page) {
     let now_ms = admin.clock.now_ms();
-    // There is none where the database keeps its own.
+    // There is no such journal with PostgreSQL.
     let journal = admin.metadata.journal_status();
     page.show_each(
         &JOURNAL,

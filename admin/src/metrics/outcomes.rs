@@ -1,4 +1,4 @@
-//! Whether the requests of this process keep failing.
+//! The metric that shows whether this process's requests keep failing.
 
 use super::page::{Page, Row, gauge, label};
 use crate::outcomes::RequestHealth;

@@ -1,4 +1,4 @@
-//! The tables of cases. They are not formatted, to keep each case on a few lines.
+//! The tables of cases. rustfmt skips them, to keep each case on a few lines.
 
 use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};

@@ -1,4 +1,5 @@
-//! The cases about groups of findings. They cover each fault of the seeded stories, as it looks once it has lasted.
+//! Tests the grouping of findings. The cases cover each fault of the seeded fault scenarios, in its
+//! steady state.
 
 use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_admin_api::probes::Readiness;
@@ -26,7 +27,7 @@ fn check(healthy: fn() -> Facts, cases: &[Case]) {
     }
 }
 
-/// Such as `a > b > c; d`.
+/// Summarizes the groups, such as `a > b > c; d`.
 fn outline(findings: &[Finding]) -> String {
     let groups = findings.chunk_by(|_, next| next.grouped_under.is_some());
     let codes = |group: &[Finding]| {

@@ -1,4 +1,5 @@
-//! The thresholds of the findings about PostgreSQL's vitals. `tests/operations/test_database_diseases.py` has real servers.
+//! Tests the thresholds of the findings about PostgreSQL's health.
+//! `tests/operations/test_database_diseases.py` uses real servers.
 
 use holdfast_metadata::ConnectFailure;
 use holdfast_metadata::vitals::{BlockingLock, Holder, ReplicationSlot, VacuumBlocker, Vitals};

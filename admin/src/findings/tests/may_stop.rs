@@ -1,10 +1,11 @@
-//! The cases about stopping a machine with a database server. m1 has the leader, and m4 has no server.
+//! Tests stopping a machine with a database server. m1 has the leader, and m4 has no server.
 
 use holdfast_metadata::ConnectFailure;
 
 use super::{Facts, machines, refused, standby};
 
-/// A name, a change of the facts, the nodes that stop, and a part of the obstacles and of the warnings. Empty means none.
+/// A name, a change of the facts, the nodes that stop, and substrings of the obstacles and of the
+/// warnings. An empty string expects none.
 type Case = (
     &'static str,
     fn(&mut Facts),

@@ -1,10 +1,10 @@
-//! The cases about failing requests, the shared address and clocks.
+//! Tests the findings about failing requests, the shared address and clocks.
 
 use holdfast_metadata::cluster::{ProcessRole, RequestFailure, ServiceReport};
 
 use super::{Facts, NOW_MS, check, cluster, refused};
 
-/// Process 0 is the gateway, and 1 and 2 are workers.
+/// Returns a process's report. Process 0 is the gateway, and 1 and 2 are workers.
 fn report(facts: &mut Facts, process: usize) -> &mut ServiceReport {
     &mut facts.rows().processes[process].process.service
 }
@@ -26,7 +26,7 @@ fn of_probes() -> RequestFailure {
     }
 }
 
-/// By how many minutes each clock is ahead of the database's.
+/// Sets each process's clock ahead of the database's by the given number of minutes.
 fn set_clocks(facts: &mut Facts, minutes: &[i64]) {
     for (process, minutes) in minutes.iter().enumerate() {
         report(facts, process).clock_ms = NOW_MS.checked_add_signed(minutes * 60_000);

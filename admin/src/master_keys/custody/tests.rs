@@ -1,4 +1,5 @@
-//! Changes of shares on simulated drives: a power cut after each operation, failing drives and returning ones.
+//! Tests changes of shares on simulated drives, with a power cut after each operation and with
+//! failing and returning drives.
 
 use std::sync::Arc;
 
@@ -9,10 +10,11 @@ use super::*;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([0xC1; 16]);
 
-/// A store of `server`, which has no key file.
+/// A simulated store of `holdfast server`, which has no key file.
 struct Lab {
     disks: Vec<SimDisk>,
-    /// The numbers of the disks that are drives of the store, and of those that are offline.
+    /// The numbers of the disks that are drives of the store. `offline` lists the disks that are
+    /// offline.
     members: Vec<usize>,
     offline: Vec<usize>,
     layout: &'static str,
@@ -25,7 +27,7 @@ const fn id(number: usize) -> DriveId {
 }
 
 impl Lab {
-    /// With one key, and three spare disks.
+    /// Creates a store with one key and three spare disks.
     fn new(layout: &'static str, drives: usize) -> (Self, MasterKey) {
         let disks = Vec::from_iter((0..drives + 3).map(|_| SimDisk::new(1 << 30)));
         for (number, disk) in disks.iter().enumerate() {
@@ -84,7 +86,8 @@ impl Lab {
         self.folder.path().join("master-keys")
     }
 
-    /// The pass of a new process, which may rotate. Returns its keys, and whether their shares meet the promise.
+    /// Runs the pass of a new process, which rotates to `new` if given. Returns its keys, and
+    /// whether their shares survive the promised loss.
     fn pass(&self, new: Option<&MasterKey>) -> (Vec<String>, bool) {
         let conditions = Conditions {
             shape: Shape {
@@ -113,7 +116,7 @@ impl Lab {
         (ids(&custody.keys), set.is_some())
     }
 
-    /// The loss of these disks that the key survives. Negative if they can't rebuild it.
+    /// Returns how many of these disks the key can lose. Negative if they can't rebuild it.
     fn spares(&self, key: &MasterKey, numbers: &[usize]) -> isize {
         let survey = Survey::take(CLUSTER, &self.holders(numbers));
         let coverage = survey.coverage(std::slice::from_ref(key));
@@ -123,7 +126,7 @@ impl Lab {
         spares.unwrap()
     }
 
-    /// The names of the share files on the online drives.
+    /// Returns the names of the share files on the online drives.
     fn sets(&self) -> BTreeSet<String> {
         let online = self.online().into_iter();
         let names = online.flat_map(|it| self.disks[it].names("keys"));
@@ -135,7 +138,8 @@ impl Lab {
     }
 }
 
-/// Cuts the pass after `change` at each operation. The old key must always survive the loss of `kept` drives.
+/// Applies `change`, then interrupts the next pass at each operation in turn. The old key must
+/// always survive the loss of `kept` drives.
 fn cut_everywhere(
     (mut lab, key): (Lab, MasterKey),
     change: fn(&mut Lab),
@@ -147,7 +151,7 @@ fn cut_everywhere(
     let before = whole.operations();
     assert!(whole.pass(new).1);
     for cut in 0..=whole.operations() - before {
-        // `None` kills only the process, so the next one reads shares that are not durable.
+        // `None` kills only the process, so the next process reads shares that are not durable.
         for survival in [Some(Survival::Nothing), Some(Survival::Random(cut)), None] {
             let lab = lab.fork();
             SimDisk::cut_all_after(&lab.disks, cut);

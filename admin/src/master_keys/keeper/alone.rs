@@ -1,4 +1,5 @@
-//! The master keys of a single server: its start, and the passes of its [`Custody`].
+//! The master keys of a single server: loading them at startup, and running the passes of its
+//! [`Custody`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,12 +19,13 @@ use crate::master_keys::holder::Holder;
 use crate::master_keys::plan::{Shape, ShapeSource, promised_layouts};
 use crate::master_keys::share::ids;
 
-/// The setting with the ids of the keys that encrypt no objects, separated by spaces.
+/// The setting that lists the ids of the keys that encrypt only secrets and no objects, separated
+/// by spaces.
 const RESERVED: &str = "master_keys_for_secrets";
 
-/// Where a single server keeps its master keys.
+/// The locations of a single server's master keys.
 pub struct KeyPlaces {
-    /// The store.
+    /// The store's id.
     pub cluster: ClusterId,
     /// The key file.
     pub file: PathBuf,
@@ -36,11 +38,12 @@ pub struct KeyPlaces {
 }
 
 impl MasterKeys {
-    /// The keys of this start: the environment's, `derived` from MinIO's, then those of the file and the drives. Creates one
-    /// if there is none, unless offline drives may complete the shares of one. None can wrap before [`MasterKeys::admit`].
+    /// Loads the keys at startup: those of the environment, the key `derived` from MinIO's, then
+    /// those of the file and the drives. Creates a key if there is none, unless offline drives may
+    /// complete the shares of a key. No key can wrap before [`MasterKeys::admit`].
     ///
     /// # Errors
-    /// Why they can't be used, for an operator.
+    /// The reason why the keys can't be used, worded for the operator.
     #[boxed]
     pub async fn open(
         places: KeyPlaces,
@@ -86,7 +89,7 @@ impl MasterKeys {
         };
         let found = this.pass(conditions.clone(), |pass| {
             if let Err(error) = settle(pass) {
-                // The start must work on a full disk.
+                // Only warn, because the server must start on a full disk.
                 tracing::warn!("{}", whole(&error));
             }
             Ok((pass.custody.keys.clone(), pass.awaits_drives(), pass.plan))
@@ -108,7 +111,8 @@ impl MasterKeys {
         Ok(this)
     }
 
-    /// Records the keys that may wrap, unless the metadata knows them. Later passes record the other kept keys.
+    /// Records the keys that may wrap, if the metadata does not know them yet. Later passes record
+    /// the other stored keys.
     ///
     /// # Errors
     /// The metadata could not be read or changed.
@@ -147,7 +151,7 @@ impl MasterKeys {
         Ok(())
     }
 
-    /// Makes a key that wraps from now on.
+    /// Creates a key that wraps all new data keys from now on.
     pub(super) async fn add_key(
         &self,
         server: &dyn ShapeSource,
@@ -186,7 +190,7 @@ impl MasterKeys {
         Ok(id)
     }
 
-    /// Forgets a key that the metadata has retired.
+    /// Deletes a key that the metadata has retired.
     pub(super) async fn remove_key(
         &self,
         server: &dyn ShapeSource,
@@ -199,7 +203,8 @@ impl MasterKeys {
         pass.await
     }
 
-    /// Brings the shares up to date, and takes up keys that returning drives have completed. Whether they meet the promise.
+    /// Updates the shares, and adopts the keys that returning drives have completed. Returns
+    /// whether the shares survive the promised loss.
     pub(crate) async fn reshare(&self, server: &dyn ShapeSource) -> Result<bool, MasterKeysError> {
         if self.is_in_cluster() {
             return Ok(true);
@@ -248,7 +253,7 @@ impl MasterKeys {
         Ok(ids.split_whitespace().map(str::to_owned).collect())
     }
 
-    /// Keeps a key that is about to be created from encrypting objects.
+    /// Reserves a key that is about to be created for secrets, so that it encrypts no objects.
     async fn reserve(&self, id: &MasterKeyId) -> Result<(), MetadataError> {
         let mut ids = self.reserved().await?;
         ids.push(id.to_string());
@@ -274,7 +279,7 @@ async fn conditions(
     })
 }
 
-/// Shares the keys as they are. Whether the shares meet the promise.
+/// Writes the shares of the current keys. Returns whether they survive the promised loss.
 fn settle(pass: &Pass<'_>) -> Result<bool, MasterKeysError> {
     let has_keys = !pass.custody.keys.is_empty();
     let set = has_keys.then(|| pass.share(true)).flatten();
@@ -290,7 +295,7 @@ pub(super) fn awaiting_drives(file: &Path) -> String {
     )
 }
 
-/// Does not go on without keys that there must be: a new one would open nothing.
+/// Fails if objects need keys that were not found, because a new key could not decrypt them.
 fn refuse_lost_keys(file: &Path, known: &[MasterKeyUse]) -> Result<(), MasterKeysError> {
     let lost: Vec<&str> = known
         .iter()
