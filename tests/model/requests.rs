@@ -25,9 +25,9 @@ use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Mode {
     Direct,
-    /// In the group with this id.
+    /// Staged in the group with this id.
     Staged(String),
-    /// After an attempt that the client gave up.
+    /// As a retry after a cancelled attempt.
     AfterCancelling,
 }
 
@@ -78,7 +78,7 @@ impl Connections {
     }
 }
 
-/// A restart closes idle connections.
+/// Returns whether an idle connection is still open. A server restart closes them.
 fn is_open(stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
     let peeked = stream.peek(&mut [0]);
@@ -87,7 +87,8 @@ fn is_open(stream: &TcpStream) -> bool {
 }
 
 impl Run {
-    /// Sends a request that no fault may disturb, as root or in a session with all rights.
+    /// Sends a request as root or in a session with all rights. Drive faults do not excuse its
+    /// failure.
     pub(crate) fn call(&mut self, call: &Call) -> Response {
         let (bucket, _) = bucket_and_key(call);
         let in_session = self.routing.percent(30) && self.buckets.contains_key(bucket);
@@ -178,13 +179,14 @@ impl Run {
         response
     }
 
-    /// Sends a write. While drives are away it may be refused with 503: then it has not happened.
+    /// Sends a write. Returns `None` if it got 503 during a drive fault, in which case it had no
+    /// effect.
     pub(crate) fn write(&mut self, call: &Call) -> Option<Response> {
         let response = self.call(call);
         self.unless_excused(response)
     }
 
-    /// The answer to a write, unless drives are away that excuse it.
+    /// Returns the response to a write, or `None` if it is a 503 that a drive fault explains.
     pub(crate) fn unless_excused(&self, response: Response) -> Option<Response> {
         (response.status != 503 || !self.has_faulty_drives()).then_some(response)
     }
@@ -193,7 +195,8 @@ impl Run {
         self.faults.as_ref().is_some_and(Faults::any)
     }
 
-    /// `path` is relative to `/admin/v1/`, and encoded. The error begins with the status.
+    /// Sends an admin request. `path` is relative to `/admin/v1/` and already encoded. An error
+    /// begins with the status.
     pub(crate) fn try_admin_at(
         &mut self,
         address: SocketAddr,
@@ -224,7 +227,8 @@ impl Run {
         self.try_admin_at(self.server.admin, method, path, body)
     }
 
-    /// After a restart, a gateway returns 503 until a worker has taken over the duty.
+    /// Sends an admin request that must succeed. Retries 503 in a cluster, which a gateway returns
+    /// after a restart until a worker has taken over.
     #[track_caller]
     pub(crate) fn admin(&mut self, method: &str, path: &str, body: Value) -> Value {
         let outcome = self.poll(|run| match run.try_admin(method, path, body.clone()) {
@@ -252,7 +256,7 @@ impl Run {
         })
     }
 
-    /// Saves the wait for a worker's next pass. A failure only costs time.
+    /// Starts a worker's next pass now. Ignores errors, because they only cost time.
     pub(crate) fn wake(&mut self, worker: &str) {
         self.try_admin("POST", &format!("workers/{worker}/run"), Value::Null)
             .ok();
@@ -283,7 +287,7 @@ pub(crate) fn admin_client(address: SocketAddr) -> Client {
     client
 }
 
-/// The key is encoded, and empty for a request to a bucket.
+/// Splits a request's path. The key is still encoded, and is empty for a bucket request.
 pub(crate) fn bucket_and_key(call: &Call) -> (&str, &str) {
     let path = &call.path[1..];
     path.split_once('/').unwrap_or((path, ""))

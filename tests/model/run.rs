@@ -1,4 +1,4 @@
-//! One run: a store, and the reference beside it.
+//! One run of the model test: a real store and its reference model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,11 +18,11 @@ use crate::support::drives;
 use crate::support::random::Random;
 use crate::support::server::Server;
 
-/// How long a lifecycle day is.
+/// The length of a lifecycle day in seconds.
 pub(crate) const DAY_S: u64 = 1;
 
-/// The wish that an object be encrypted. It comes back as it was given, like a content header; only
-/// a copy does not take it over.
+/// The header that requests encryption. Reads return it unchanged, like a content header, but a
+/// copy does not inherit it.
 pub(crate) const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
 /// A bucket whose versions can be locked, if the plan has locks.
@@ -31,7 +31,7 @@ pub(crate) const LOCKED: &str = "locked";
 /// A bucket that has a quota most of the time, if the plan has quotas.
 pub(crate) const LIMITED: &str = "limited";
 
-/// Bytes that are released by mistake are soon gone, so that reads notice it.
+/// A short grace period, so that data released by mistake is deleted soon and reads notice it.
 const CONFIG: &str = "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage_grace_seconds = 2\n";
 
 /// Also frees the fragments of interrupted writes.
@@ -40,7 +40,7 @@ const FINAL_CONFIG: &str = "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage
 
 pub(crate) struct Run {
     pub(crate) plan: Plan,
-    /// Dropped before the server, whose folder has its mounts.
+    /// Dropped before the server, whose folder contains its mounts.
     pub(crate) faults: Option<Faults>,
     pub(crate) server: Server,
     pub(crate) client: Client,
@@ -52,20 +52,20 @@ pub(crate) struct Run {
     pub(crate) buckets: BTreeMap<String, Bucket>,
     /// Buckets that no step picks: destinations of links, and those that COMPLIANCE retention keeps.
     pub(crate) other_buckets: BTreeSet<String>,
-    /// The bucket that steps pick, if not any.
+    /// If set, the only bucket that steps pick.
     pub(crate) focus: Option<String>,
     /// The states through which [`Run::traffic`] has taken a bucket, while its safe point is being checked.
     pub(crate) trail: Option<crate::operators::safe_points::Trail>,
     pub(crate) mode: Mode,
     /// The bucket and key of this step's refused writes.
     pub(crate) refused: BTreeSet<(String, String)>,
-    /// From when the last request was sent until its answer was there.
+    /// The time span of the last request.
     pub(crate) span: Span,
     /// The number of the current step.
     pub(crate) step: u64,
-    /// The bucket whose lifecycle rules are at work, if there is one.
+    /// The bucket whose lifecycle rules are running, if any.
     pub(crate) expiring: Option<Expiring>,
-    /// The shared bucket, from the first step that uses it.
+    /// The shared bucket, created by the first step that uses it.
     pub(crate) sharing: Option<Sharing>,
     pub(crate) sessions: Option<Sessions>,
     /// A second store with its own reference: the source of imports, and a destination of links.
@@ -188,14 +188,15 @@ impl Run {
         assert!(verified.clean, "{:#}", verified.report);
     }
 
-    /// No response shows a panic in a worker or in a cancelled request.
+    /// Checks the server log for panics. A panic in a worker or a cancelled request shows in no
+    /// response.
     pub(crate) fn check_log(&self) {
         for line in self.server.log().lines() {
             assert!(!line.contains("panicked"), "{line}");
         }
     }
 
-    /// Completes and checks whatever changes buckets without a client.
+    /// Completes and checks all background work that changes buckets.
     pub(crate) fn end_background_work(&mut self) {
         self.repair_drives();
         self.settle();
@@ -222,7 +223,7 @@ impl Run {
         format!("{prefix}-{}-{:x}", self.step, self.random.below(1 << 24))
     }
 
-    /// Writes down what happens, for whoever reads a failure.
+    /// Adds a line to the log that is printed on failure.
     pub(crate) fn note(&mut self, what: impl Into<String>) {
         self.log.push(what.into());
     }

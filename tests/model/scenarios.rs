@@ -103,7 +103,7 @@ fn restores_and_forks(run: &mut Run) {
     run.compare_everything();
 }
 
-/// Moves every blob to a new layout, also those that only history holds.
+/// Moves every blob to a new layout, including those that only history references.
 fn reencode_everything(run: &mut Run) {
     let buckets = run.buckets_where(Bucket::is_writable);
     buckets
@@ -111,7 +111,7 @@ fn reencode_everything(run: &mut Run) {
         .for_each(|it| run.abort_unfinished_writes(it));
     run.start_reencodes("3+2", &buckets);
     assert!(buckets.iter().map(|it| run.await_reencode(it)).sum::<u64>() > 0);
-    // Only 3+2 has five fragments, and the old placements go after the grace period.
+    // Only 3+2 has five fragments, and the old placements are deleted after the grace period.
     run.poll(|run| {
         let counts = run.verify(run.server.admin, "quick")["report"]["looked"].take();
         (counts["fragments"].as_u64().unwrap() % 5 == 0)
@@ -126,7 +126,7 @@ fn concurrent_puts_and_deletes_share_a_set() {
         run.set_versioning(VERSIONED, Versioning::Enabled);
         run.poll(|run| {
             (0..3).for_each(|_| run.write_concurrently());
-            // SQLite has no sets.
+            // On SQLite, writes do not share transactions.
             (run.plan.backend() == "sqlite" || has_mixed_set(run))
                 .then_some(())
                 .ok_or("no PUT shared a transaction with a DELETE".to_owned())
@@ -159,7 +159,7 @@ fn an_sse_c_version_expires_under_a_link_once_its_difference_is_accepted() {
         run.await_route(VERSIONED);
         run.accept_customer_key_differences(VERSIONED);
         run.await_report("link-status", |it| it["routes"][0]["pending"] == 0);
-        // The choice does not cover a later version.
+        // Accepting the difference does not cover a later version.
         put_with(run, (VERSIONED, "a"), 2, &wish);
         put(run, VERSIONED, "a", 3);
         let kept = run.all_versions(VERSIONED, "")[..2].to_vec();
@@ -192,7 +192,7 @@ fn cancellations_interrupt_writes() {
 
 #[test]
 fn the_journal_leaves_a_drained_drive_before_its_removal() {
-    // With one drive, the drained one is the journal's only holder.
+    // With one drive, the drained drive holds the only copy of the journal.
     let plan = Plan {
         features: [].into(),
         ..Plan::draw(2, 2000)

@@ -1,6 +1,7 @@
-//! Catches the failure of a run, and reduces it to the steps that it needs.
+//! Catches the failure of a run, and shrinks it to the steps that reproduce it.
 //!
-//! Each step has its own seed, and picks buckets and keys by their names. So it mostly does the same when others are left out.
+//! Each step has its own seed, and picks buckets and keys by their names. It therefore usually
+//! behaves the same when other steps are removed.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -37,7 +38,7 @@ impl fmt::Display for Failure {
         let last = &self.taken[self.taken.len().saturating_sub(12)..];
         let names: Vec<_> = last.iter().map(|it| it.name).collect();
         writeln!(f, "{}: {}\n{}", self.location, self.message, self.log)?;
-        // A scenario takes no numbered steps, so no seed repeats it.
+        // A scenario has no numbered steps, so no seed reproduces it.
         if self.taken.is_empty() {
             return Ok(());
         }
@@ -105,7 +106,8 @@ pub(crate) fn attempt(
     }
 }
 
-/// `None` if no shorter run has failed in the same way within `HOLDFAST_MODEL_SHRINK_SECONDS`.
+/// Returns a shorter run with the same failure, or `None` if none is found within
+/// `HOLDFAST_MODEL_SHRINK_SECONDS`.
 pub(crate) fn shrink(failure: &Failure) -> Option<Box<Failure>> {
     let deadline = Instant::now() + Duration::from_secs(setting("SHRINK_SECONDS").unwrap_or(120));
     let (last, earlier) = failure.taken.split_last()?;

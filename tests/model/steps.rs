@@ -15,9 +15,10 @@ use crate::support::random::Random;
 
 #[derive(Clone, Copy)]
 enum Rate {
-    /// Its share of the steps, in about a thousand.
+    /// Its relative weight, out of a total of about a thousand.
     Weight(usize),
-    /// For expensive steps: a short run surely has them, and they don't dominate a long one.
+    /// A fixed count per run, for expensive steps. A short run still has them, and they don't
+    /// dominate a long one.
     PerRun(u64),
 }
 
@@ -151,7 +152,7 @@ impl Run {
         self.coverage.steps += u64::from(self.coverage.requests > requests);
     }
 
-    /// Clients' requests within a longer step, to `bucket` or to any.
+    /// Sends `count` random client requests within a longer step, to `bucket` or to any bucket.
     pub(crate) fn traffic(&mut self, bucket: Option<&str>, count: u64) {
         let mut steps: Vec<fn(&mut Self)> = vec![
             Self::put,
@@ -179,7 +180,8 @@ impl Run {
         (self.focus, self.random) = (None, seeds);
     }
 
-    /// Random steps alone would need thousands of tries for the rarest operations.
+    /// Sends the operations that the run has missed. Random steps alone would need thousands of
+    /// tries for the rarest.
     fn send_missing_operations(&mut self) {
         self.settle();
         for _ in 0..6000 {

@@ -1,12 +1,14 @@
-//! Random fault schedules by seed, in one process: the real metadata, data path, drives' format and
-//! workers over simulated disks that lose their power, rot, fill up, fail and change places.
+//! Seeded random fault schedules in one process. The real metadata, data path, drive format and
+//! workers run on simulated disks.
 //!
-//! A schedule writes, copies, removes and reads objects while drives are pulled out, brought back
-//! stale, wiped, swapped, damaged and filled, their syncs fail, the process is killed and the power
-//! is cut, never with more than two drives' bytes in doubt at once. Then all is healed, the workers
-//! run until redundancy is full, a deep verification must find nothing, and every object must have
-//! the bytes that were last acknowledged. `HOLDFAST_FAULT_SEEDS` says how many seeds,
-//! `HOLDFAST_FAULT_FIRST_SEED` the first. A seed that fails is printed, and kept below.
+//! A schedule writes, copies, deletes and reads objects. Meanwhile drives are removed, returned
+//! stale, wiped, swapped, corrupted and filled, syncs fail, the process is killed, and the power is
+//! cut. At most two drives are affected at once. Then all faults are cleared, and the workers run
+//! until redundancy is full. A deep verification must find nothing, and every object must have its
+//! last acknowledged bytes.
+//!
+//! `HOLDFAST_FAULT_SEEDS` sets the number of seeds, and `HOLDFAST_FAULT_FIRST_SEED` the first. A
+//! failing seed is printed, and should be added to the tests below.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,4 +1,4 @@
-//! One schedule: what is done, what goes wrong meanwhile, and what must be so in the end.
+//! Runs one schedule: its operations, its faults, and the final checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -17,7 +17,7 @@ const STEPS: usize = 45;
 const KEYS: u64 = 7;
 const HOUR_MS: u64 = 3_600_000;
 
-/// SplitMix64: what a kept seed does must not change with a crate.
+/// SplitMix64, implemented here so that a dependency update cannot change what a saved seed does.
 pub(crate) struct Random(u64);
 
 impl Random {
@@ -43,14 +43,14 @@ impl Random {
     }
 }
 
-/// What a key may hold: a body by its MD5, or nothing (`None`).
+/// The value of a key: the MD5 of its body, or `None` if it is absent.
 type State = Option<String>;
 
-/// How a drive is that is not well.
+/// A drive's current fault.
 enum Trouble {
-    /// Pulled out, and its disk lies here; or wiped, and its disk is gone for good.
+    /// Removed, with its disk kept here, or wiped (`None`), with its disk lost permanently.
     Out(Option<SimDisk>),
-    /// Its disk is in the place of another's, and that one's here.
+    /// Its disk is swapped with that of this other drive.
     Swapped(usize),
     /// Bytes are damaged.
     Rotten,
@@ -61,17 +61,17 @@ enum Trouble {
 struct Schedule {
     random: Random,
     machine: Machine,
-    /// What each key may hold. More than one: an operation was cut short.
+    /// The possible values of each key. There are several after an interrupted operation.
     truth: BTreeMap<String, BTreeSet<State>>,
-    /// Drives whose bytes are in doubt: at most two at a time.
+    /// The drives with a current fault: at most two at a time.
     troubles: BTreeMap<usize, Trouble>,
-    /// Drives that had any trouble since redundancy was full: what was written meanwhile may lack
-    /// their fragments. At most two, or more is lost than the layout bears.
+    /// The drives that have had a fault since redundancy was last full, and may lack fragments of
+    /// later writes. At most two, which is all that the layout tolerates.
     weak: BTreeSet<usize>,
     log: Vec<String>,
 }
 
-/// Runs a schedule on a runtime of its own; fails with its log.
+/// Runs a schedule on its own runtime, and prints its log on failure.
 pub(crate) fn run(seed: u64) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -148,7 +148,7 @@ impl Schedule {
         self.end(process).await
     }
 
-    /// Once nothing is wrong any more and redundancy is full, other drives may get into trouble.
+    /// If no fault is active, restores full redundancy, so that other drives may fail next.
     async fn rest(&mut self, process: &Process) {
         if !self.troubles.is_empty() {
             return;
@@ -183,7 +183,7 @@ impl Schedule {
             .or_insert_with(|| BTreeSet::from([None]))
     }
 
-    /// One write, copy or delete, which may be cut short as by a client that leaves.
+    /// Runs one write, copy or delete, which may be cancelled as if the client disconnected.
     async fn operate(&mut self, process: &Process) -> Result<(), String> {
         let key = self.key();
         let kind = self.random.below(10);
@@ -240,7 +240,7 @@ impl Schedule {
         Ok(())
     }
 
-    /// Reads every key: it must hold what was acknowledged last, byte for byte.
+    /// Reads every key, and checks that it has its last acknowledged bytes.
     async fn read_all(&mut self, process: &Process) -> Result<(), String> {
         let keys: Vec<String> = self.truth.keys().cloned().collect();
         for key in keys {
@@ -249,7 +249,7 @@ impl Schedule {
                 Some(version) => {
                     let body = match process.read(&version).await {
                         Ok(body) => body,
-                        // It may have been replaced, and what it had is being removed.
+                        // The version may have been replaced, and its fragments deleted.
                         Err(why) => match current(process, &key).await? {
                             Some(now) if now.uid == version.uid => {
                                 return Err(format!("{key} can't be read: {why}"));
@@ -259,7 +259,7 @@ impl Schedule {
                     };
                     let md5 = md5_hex(&body);
                     if md5 != version.etag {
-                        // What was cut short may have landed between the two questions.
+                        // A cancelled write may have committed between the two lookups.
                         match current(process, &key).await? {
                             Some(now) if now.uid == version.uid => {}
                             _ => continue,
@@ -273,12 +273,13 @@ impl Schedule {
             if !may_hold.contains(&found) {
                 return Err(format!("{key} holds {found:?}, and may hold {may_hold:?}"));
             }
-            // What was cut short may still land as long as the process lives.
+            // Keep all possible values, because a cancelled write may still commit while the
+            // process lives.
         }
         Ok(())
     }
 
-    /// A drive that is well, if another may be troubled.
+    /// Picks a healthy drive, if another fault on it is tolerable.
     fn victim(&mut self) -> Option<usize> {
         let drive = self.random.below(DRIVES);
         let may_be = self.weak.contains(&drive) || self.weak.len() < 2;
@@ -379,7 +380,7 @@ impl Schedule {
         self.mend(drive);
     }
 
-    /// Brings back what can be; rot and wiped drives are the repair's.
+    /// Clears a drive's fault where possible. Corruption and wiped drives are left to repair.
     fn mend(&mut self, drive: usize) {
         let disk = self.machine.disks[drive].clone();
         match self.troubles.remove(&drive) {
@@ -403,7 +404,7 @@ impl Schedule {
         }
     }
 
-    /// The process dies, or all power is cut, while writes are under way.
+    /// Kills the process or cuts the power during concurrent writes.
     async fn crash(&mut self, process: Process) -> Process {
         let writes: Vec<(String, Vec<u8>)> = (0..3).map(|_| (self.key(), self.body())).collect();
         let polls = self.random.below(300);
@@ -420,7 +421,7 @@ impl Schedule {
                 futures::future::join_all(puts).await
             };
             if let Some(done) = cut_short(all, Some(polls)).await {
-                // All were answered. The one that came last of a key is not known here.
+                // All writes finished, but the order of those to the same key is unknown.
                 self.note(format!("  answered: {}", done.len()));
             }
         }
@@ -435,7 +436,8 @@ impl Schedule {
         process
     }
 
-    /// After a crash nothing is under way: what each key holds now is what it holds.
+    /// Narrows each key's possible values to its current one, because no write is in flight after a
+    /// crash.
     async fn settle(&mut self, process: &Process) {
         let keys: Vec<String> = self.truth.keys().cloned().collect();
         for key in keys {
@@ -449,7 +451,7 @@ impl Schedule {
         }
     }
 
-    /// Heals everything, waits for full redundancy, and looks at every byte.
+    /// Clears all faults, waits for full redundancy, and verifies every byte.
     async fn end(&mut self, process: Process) -> Result<(), String> {
         self.note("everything is healed");
         for drive in 0..DRIVES {
@@ -491,7 +493,7 @@ impl Schedule {
 /// Rounds of all workers after which redundancy must be full.
 const ROUNDS: usize = 12;
 
-/// Whether a disk is in its place.
+/// Returns whether a disk is in its bay.
 pub(crate) fn is_in(disk: &SimDisk) -> bool {
     disk.remove().map(|medium| disk.insert(medium)).is_some()
 }
@@ -510,8 +512,8 @@ fn md5_hex(bytes: &[u8]) -> String {
     hex::encode(Md5::digest(bytes))
 }
 
-/// Polls a future so often and then drops it, as a client that leaves does; its result if it was
-/// done by then.
+/// Polls a future `polls` times and then drops it, as a disconnecting client would. Returns its
+/// result if it finished.
 async fn cut_short<T>(future: impl Future<Output = T>, polls: Option<usize>) -> Option<T> {
     let mut future = pin!(future);
     let Some(polls) = polls else {
@@ -526,7 +528,7 @@ async fn cut_short<T>(future: impl Future<Output = T>, polls: Option<usize>) -> 
     None
 }
 
-/// Puts an object; whether the drives could take it.
+/// Puts an object. Returns whether the drives accepted it.
 async fn put(process: &Process, key: &str, body: &[u8]) -> Result<bool, MetadataError> {
     let Some(blob) = process.write(body).await else {
         return Ok(false);

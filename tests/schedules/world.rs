@@ -1,4 +1,5 @@
-//! A whole Holdfast in one process over simulated disks: started, killed, cut and started again.
+//! A complete Holdfast in one process on simulated disks. It can be started, killed, powered off
+//! and restarted.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -30,13 +31,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::run::is_in;
 
-/// Two more than a placement needs, so that what two drives held finds another place.
+/// Two more than a placement needs, so that the fragments of two lost drives can be rebuilt
+/// elsewhere.
 pub(crate) const DRIVES: usize = 8;
 pub(crate) const BUCKET: &str = "films";
 const CAPACITY: u64 = 256 << 20;
 const HOUR_MS: u64 = 3_600_000;
 
-/// What stays when the process dies.
+/// The state that survives the process: disks, clock and database folder.
 pub(crate) struct Machine {
     pub(crate) disks: Vec<SimDisk>,
     pub(crate) clock: Arc<ManualClock>,
@@ -47,7 +49,7 @@ pub(crate) struct Machine {
     packed_bytes: u64,
 }
 
-/// The process.
+/// The state of a running process.
 pub(crate) struct Process {
     pub(crate) metadata: Metadata,
     pub(crate) blobs: Blobs,
@@ -57,7 +59,7 @@ pub(crate) struct Process {
     clock: Arc<ManualClock>,
 }
 
-/// Damage that reads met.
+/// The damage that reads have reported.
 #[derive(Default)]
 struct Reports(Mutex<Vec<FragmentReport>>);
 
@@ -97,7 +99,7 @@ impl Machine {
         machine
     }
 
-    /// Starts a process on it.
+    /// Starts a process on this machine.
     pub(crate) async fn start(&self) -> Process {
         let drives = self.disks.iter().zip(&self.ids).map(|(disk, id)| {
             let config = DriveConfig {
@@ -161,7 +163,7 @@ impl Machine {
         }
     }
 
-    /// `kill -9`: what was written to the disks is in their caches.
+    /// Simulates `kill -9`, after which unsynced writes remain in the disks' caches.
     pub(crate) async fn kill(&self, process: Process) {
         for disk in self.disks.iter().filter(|disk| is_in(disk)) {
             disk.kill();
@@ -169,7 +171,7 @@ impl Machine {
         process.end().await;
     }
 
-    /// All power is cut at once: any part of what was not synced is gone.
+    /// Cuts the power of all disks at once. Any part of the unsynced data may be lost.
     pub(crate) async fn cut(&self, process: Process, seed: u64) {
         for (disk, number) in self.disks.iter().zip(0..).filter(|(disk, _)| is_in(disk)) {
             disk.power_cycle(Survival::Random(seed ^ number));
@@ -184,7 +186,7 @@ impl Machine {
     }
 }
 
-/// The database is not what is simulated here: it may lie in memory.
+/// Returns a folder for the database, in memory if possible, because its disk is not under test.
 fn memory_folder() -> TempDir {
     TempDir::new_in("/dev/shm").unwrap_or_else(|_| TempDir::new().unwrap())
 }
@@ -205,7 +207,7 @@ impl Process {
         self.store.refresh().await;
     }
 
-    /// Writes a blob; `None` if the drives could not take it.
+    /// Writes a blob. Returns `None` if the drives rejected it.
     pub(crate) async fn write(&self, body: &[u8]) -> Option<NewBlob> {
         let layout: Layout = rule().layout_for(body.len() as u64);
         let spec = PutSpec {
@@ -254,7 +256,7 @@ impl Process {
         Ok(body)
     }
 
-    /// What reads met becomes debts, as the gateway does it.
+    /// Records the damage that reads reported as debts (pending repairs), as the gateway does.
     async fn report(&self) {
         let reports = std::mem::take(&mut *self.reports.0.lock().unwrap());
         let debts = reports.into_iter().map(|report| Debt {
@@ -315,7 +317,7 @@ impl Process {
         ]
     }
 
-    /// Runs each worker for at most so many steps; whether all came to rest.
+    /// Runs each worker for at most `steps` steps. Returns whether all became idle.
     pub(crate) async fn work(&self, steps: usize) -> bool {
         self.report().await;
         let mut all_rest = true;
@@ -341,7 +343,7 @@ impl Process {
     pub(crate) async fn scrub(&self) {
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
         for mut scrub in self.store.scrubs(&clock) {
-            // The first may only end a cycle that began before the damage.
+            // Run two cycles, because the first may have begun before the damage.
             for _ in 0..2 {
                 self.clock.advance_ms(2000);
                 for _ in 0..100_000 {
@@ -371,7 +373,7 @@ impl Process {
     }
 }
 
-/// Scrub findings become debts.
+/// Records scrub findings as debts (pending repairs).
 struct Notes<'n>(&'n Metadata);
 
 #[async_trait]

@@ -20,7 +20,8 @@ pub fn run(endpoint: SocketAddr, words: &[&str]) -> Output {
 }
 
 impl Server {
-    /// Runs `holdfast admin metadata WORDS...` on its data folder while it is stopped; what it said.
+    /// Runs `holdfast admin metadata WORDS...` on the stopped server's data folder, and returns its
+    /// output.
     pub fn metadata_offline(&self, words: &[&str]) -> String {
         let output = Command::new(binary())
             .args(["admin", "metadata"])
@@ -39,7 +40,7 @@ impl Server {
         run(self.admin, words)
     }
 
-    /// The same where it must be done; what it said.
+    /// Runs an admin command that must succeed, and returns its standard output.
     pub fn admin_does(&self, words: &[&str]) -> String {
         let output = self.admin(words);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -56,7 +57,7 @@ impl Server {
         }
     }
 
-    /// The same where it must be refused; why.
+    /// Runs an admin command that must fail, and returns its standard error.
     pub fn admin_refuses(&self, words: &[&str]) -> String {
         let output = self.admin(words);
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -64,7 +65,7 @@ impl Server {
         String::from_utf8(output.stderr).expect("it says text")
     }
 
-    /// The same as JSON.
+    /// Runs an admin command with `--json`, which must succeed, and parses its output.
     pub fn admin_json(&self, words: &[&str]) -> Value {
         let mut all = words.to_vec();
         all.push("--json");

@@ -1,5 +1,5 @@
-//! A small S3 client, signed by AWS's own signer crate: what it signs, S3 accepts. Requests are
-//! built openly, so that a test can break any one thing of them.
+//! A small S3 client. It uses AWS's own signer crate, so its signatures are those that S3 accepts.
+//! All parts of a request are public, so that a test can break any one of them.
 
 use std::fmt::Write as _;
 use std::io;
@@ -18,7 +18,7 @@ use aws_sigv4::sign::v4;
 use super::digest::{hmac_chunk_signature, sha256_hex};
 use super::http::{self, Response};
 
-/// Who signs, as whom, for where and when.
+/// The credentials, scope and clock offset for signing.
 #[derive(Debug, Clone)]
 pub struct Signer {
     /// The access key.
@@ -31,27 +31,28 @@ pub struct Signer {
     pub region: String,
     /// The service of the scope.
     pub service: String,
-    /// Added to the time of day.
+    /// The offset in seconds that is added to the signing time.
     pub skew_s: i64,
 }
 
-/// Where a server is and who asks.
+/// A server's address and the credentials to use with it.
 #[derive(Debug, Clone)]
 pub struct Client {
     /// The server.
     pub address: SocketAddr,
-    /// Who signs.
+    /// The credentials.
     pub signer: Signer,
-    /// Whether writes that took too long are sent again.
+    /// Whether writes that time out are retried.
     persists: bool,
-    /// How often a request is signed by the server's clock where it was refused for its time.
+    /// How many times a request that is rejected for clock skew is signed again with the server's
+    /// time.
     corrections: u32,
-    /// Servers that take turns, as behind a load balancer, and how many turns there were.
+    /// Servers that are used round-robin, as behind a load balancer. `turns` counts the requests.
     gateways: Vec<SocketAddr>,
     turns: Arc<AtomicUsize>,
 }
 
-/// How often a write is sent at most.
+/// Maximum number of attempts for a write.
 const PERSISTENCE: u32 = 20;
 
 impl Client {
@@ -74,7 +75,7 @@ impl Client {
         }
     }
 
-    /// The same for several servers, of which each gets a request in turn.
+    /// Returns a client that sends requests to `gateways` round-robin.
     pub fn through(&self, gateways: Vec<SocketAddr>) -> Self {
         Self {
             gateways,
@@ -82,7 +83,7 @@ impl Client {
         }
     }
 
-    /// The servers in the order in which they are asked: the one whose turn it is, then the others.
+    /// Returns the servers in the order to try them, starting with the one whose turn it is.
     fn in_turn(&self) -> Vec<SocketAddr> {
         let mut all = self.gateways.clone();
         match all.len() {
@@ -92,15 +93,15 @@ impl Client {
         all
     }
 
-    /// The same with another signer.
+    /// Returns a client whose signer is modified by `change`.
     pub fn signing(&self, change: impl FnOnce(&mut Signer)) -> Self {
         let mut changed = self.clone();
         change(&mut changed.signer);
         changed
     }
 
-    /// The same for a server that takes what is left over away after a second: a write that takes longer
-    /// is given up, and this sends it again, as SDKs do.
+    /// Returns a client that retries timed-out writes, as SDKs do. A server that deletes unknown
+    /// fragments after a second aborts slower writes.
     pub fn persisting(&self) -> Self {
         Self {
             persists: true,
@@ -108,8 +109,8 @@ impl Client {
         }
     }
 
-    /// The same for servers whose clocks are wrong, and may jump at any moment: what is refused for its time
-    /// is signed again by the `Date` of the answer, as SDKs do.
+    /// Returns a client for servers whose clocks are wrong and may jump. Like SDKs, it signs a
+    /// request again with the response's `Date` after a clock skew error.
     pub fn correcting_its_clock(&self) -> Self {
         Self {
             corrections: 3,
@@ -117,7 +118,7 @@ impl Client {
         }
     }
 
-    /// The same with the clock of the server that gave this answer.
+    /// Returns a client that signs with the clock of the server that sent `answer`.
     pub fn by_the_date_of(&self, answer: &Response) -> Self {
         let date = answer.header("date").expect("each answer has a date");
         let date = httpdate::parse_http_date(date).expect("it is one");
@@ -138,7 +139,7 @@ impl Client {
             };
             answer = http::exchange(address, &call.method, &client.signed(call));
             for _ in 0..self.corrections {
-                // The answer to a HEAD does not say why.
+                // The response to a HEAD has no error code.
                 let is_late = |answer: &&Response| {
                     let codes = ["", "RequestTimeTooSkewed"];
                     answer.status == 403 && codes.contains(&answer.code())
@@ -150,7 +151,7 @@ impl Client {
                 answer = http::exchange(address, &call.method, &corrected);
             }
             super::verdict::record(address, &call.method, answer.as_ref().ok());
-            // A balancer passes over a server that takes no connections.
+            // Like a load balancer, skip a server that refuses connections.
             let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
             if !answer.as_ref().is_err_and(is_refused) {
                 break;
@@ -159,7 +160,7 @@ impl Client {
         answer
     }
 
-    /// Sends `call`, and fails the test if there is no answer.
+    /// Sends `call`, and fails the test if there is no response.
     pub fn send(&self, call: &Call) -> Response {
         for _ in 0..PERSISTENCE {
             let answer = self
@@ -173,7 +174,7 @@ impl Client {
         panic!("{} took too long {PERSISTENCE} times", call.shown());
     }
 
-    /// Sends `call` and fails the test unless it is answered with `status`.
+    /// Sends `call`, and fails the test unless it returns `status`.
     pub fn expect(&self, status: u16, call: &Call) -> Response {
         let response = self.send(call);
         assert_eq!(
@@ -186,7 +187,7 @@ impl Client {
         response
     }
 
-    /// Makes a bucket.
+    /// Creates a bucket.
     pub fn create_bucket(&self, bucket: &str) {
         self.expect(200, &Call::new("PUT", &format!("/{bucket}")));
     }
@@ -218,13 +219,13 @@ impl Client {
         call.wire(self.address, &target, &headers, &body)
     }
 
-    /// The bytes of `call` on the wire, signed in its query and good for `expires`.
+    /// The bytes of `call` on the wire, presigned in its query and valid for `expires`.
     pub fn presigned(&self, call: &Call, expires: Duration) -> Vec<u8> {
         let target = self.presigned_target(call, expires);
         call.wire(self.address, &target, &call.headers, &call.body)
     }
 
-    /// Path and query of `call`, signed and good for `expires`.
+    /// The path and query of `call`, presigned and valid for `expires`.
     pub fn presigned_target(&self, call: &Call, expires: Duration) -> String {
         let settings = settings(SignatureLocation::QueryParams, Some(expires));
         let target = call.target();
@@ -327,9 +328,9 @@ pub enum Payload {
         /// The trailing header.
         trailer: (String, String),
     },
-    /// Announced as unsigned chunks with a trailing CRC32, and then these very bytes.
+    /// Declared as unsigned chunks with a trailing CRC32, but sent as exactly these bytes.
     Forged {
-        /// What `x-amz-decoded-content-length` says.
+        /// The value of `x-amz-decoded-content-length`.
         decoded_len: String,
         /// The framed body.
         framed: Vec<u8>,
@@ -431,13 +432,13 @@ pub struct Call {
     pub method: String,
     /// The path, encoded.
     pub path: String,
-    /// The query: names and values as they are meant, not yet encoded.
+    /// The query's names and values, not yet encoded.
     pub query: Vec<(String, Option<String>)>,
     /// Headers that are signed.
     pub headers: Vec<(String, String)>,
     /// Headers that are added after signing.
     pub unsigned_headers: Vec<(String, String)>,
-    /// The body, as it is meant.
+    /// The body, before any chunk framing.
     pub body: Vec<u8>,
     /// How the body is signed.
     pub payload: Payload,
@@ -457,49 +458,49 @@ impl Call {
         }
     }
 
-    /// A request about an object.
+    /// A request for an object.
     pub fn object(method: &str, bucket: &str, key: &str) -> Self {
         Self::new(method, &format!("/{bucket}/{}", encode(key, true)))
     }
 
-    /// With `?name=value`.
+    /// Adds `?name=value`.
     pub fn query(mut self, name: &str, value: &str) -> Self {
         self.query.push((name.to_owned(), Some(value.to_owned())));
         self
     }
 
-    /// With `?name`.
+    /// Adds `?name`.
     pub fn flag(mut self, name: &str) -> Self {
         self.query.push((name.to_owned(), None));
         self
     }
 
-    /// With a signed header.
+    /// Adds a signed header.
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// With a header that is added after signing.
+    /// Adds a header that the signature does not cover.
     pub fn unsigned_header(mut self, name: &str, value: &str) -> Self {
         self.unsigned_headers
             .push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// With a body.
+    /// Sets the body.
     pub fn body(mut self, body: &[u8]) -> Self {
         self.body = body.to_vec();
         self
     }
 
-    /// With a body signed so.
+    /// Sets how the body is signed and framed.
     pub fn payload(mut self, payload: Payload) -> Self {
         self.payload = payload;
         self
     }
 
-    /// For people.
+    /// Describes the request for failure messages.
     pub fn shown(&self) -> String {
         format!(
             "{} {} {:?} ({} bytes, {:?})",

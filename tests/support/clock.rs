@@ -1,4 +1,4 @@
-//! A time of day of its own for a process, which the preloaded library of `clock.c` shows it.
+//! Gives a process its own adjustable clock, by preloading the library built from `clock.c`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 const SOURCE: &str = "tests/support/clock.c";
 
-/// The compiled library. It must outlive the processes that have it.
+/// The compiled library. It must outlive the processes that load it.
 #[derive(Debug)]
 pub struct ClockLibrary(TempDir);
 
@@ -34,16 +34,17 @@ impl ClockLibrary {
     }
 }
 
-/// See the module. What is started with its [`environment`](Self::environment) has it.
+/// An adjustable clock for the processes that are started with its
+/// [`environment`](Self::environment).
 #[derive(Debug, Clone)]
 pub struct FakeClock {
     library: PathBuf,
-    /// Its target says by how many seconds the clock is off.
+    /// A symbolic link whose target is the clock's offset in seconds.
     link: PathBuf,
 }
 
 impl FakeClock {
-    /// A clock that is right until it is shifted. It keeps its shift at the new path `link`.
+    /// Creates a clock without an offset. The offset is stored at the new path `link`.
     pub fn new(library: &ClockLibrary, link: PathBuf) -> Self {
         let library = library.path();
         let clock = Self { library, link };
@@ -51,7 +52,7 @@ impl FakeClock {
         clock
     }
 
-    /// Sets it to the right time plus `minutes`.
+    /// Sets the clock to the true time plus `minutes`.
     pub fn shift_minutes(&self, minutes: i64) {
         let new = self.link.with_extension("new");
         symlink((60 * minutes).to_string(), &new).expect("a link can be made");

@@ -1,7 +1,7 @@
-//! The processes of a cluster: six storage nodes in three zones, two workers and two gateways.
+//! The processes of a test cluster: six storage nodes in three zones, two workers and two gateways.
 //!
-//! They are one process group, led by a shell that waits for its standard input to end, which happens
-//! when the test process ends in whatever way: then it kills the group.
+//! They form one process group. Its leader is a shell that kills the group when its standard input
+//! closes, which happens however the test process exits.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -25,28 +25,28 @@ const DRIVES: usize = 2;
 /// The region that every second process is in, if there are two.
 pub const WEST: &str = "west";
 
-/// A process that is not up by now is broken.
+/// The timeout for a process to start.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// What a process of the cluster does.
+/// The role of a process in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Has drives.
+    /// A storage node, which serves drives.
     Node,
-    /// Works in the background and has the admin API.
+    /// Runs background tasks and serves the admin API.
     Worker,
-    /// Answers S3.
+    /// Serves S3.
     Gateway,
 }
 
-/// One of them.
+/// One process of the cluster.
 #[derive(Debug)]
 pub struct Process {
     pub role: Role,
     pub name: String,
-    /// Where a gateway serves S3, and a node its drives.
+    /// The S3 address of a gateway, or the storage address of a node.
     pub listen: SocketAddr,
-    /// Where it says how it is: a node on its only listener.
+    /// The address for health checks and metrics. A node uses its only listener.
     pub admin: SocketAddr,
     /// The zone of a node.
     zone: &'static str,
@@ -54,25 +54,25 @@ pub struct Process {
     is_west: bool,
     /// The folders of its drives.
     pub(super) drives: Vec<PathBuf>,
-    /// Whether a node is one of the cluster's by now, or will be after the first start.
+    /// Whether a node has joined the cluster, or will join at the first start.
     is_member: bool,
-    /// All that it writes.
+    /// The folder of all its files.
     folder: PathBuf,
     environment: Vec<(String, String)>,
     /// The process group that it is in.
     group: i32,
     child: Option<Child>,
-    /// The earlier release, if it runs that one.
+    /// The binary of an earlier release, if the process runs one.
     other_binary: Option<PathBuf>,
-    /// What leads others to a node, if its links can be cut.
+    /// The proxy through which others reach a node, if connections can be cut.
     link: Option<Link>,
-    /// The file with its secret, if it proves itself with one.
+    /// The file with its peer secret, if it authenticates with one.
     secret: Option<PathBuf>,
-    /// Its own time of day, if it has one.
+    /// Its own clock, if it has one.
     clock: Option<FakeClock>,
 }
 
-/// All of them.
+/// All processes of a test cluster.
 #[derive(Debug)]
 pub struct Cluster {
     /// The nodes first, then the workers, then the gateways: the order in which they start.
@@ -81,9 +81,9 @@ pub struct Cluster {
     is_whole: bool,
     /// Whether the second region was added.
     has_west: bool,
-    /// The zone that is gone for good.
+    /// The zone that is permanently lost.
     lost: Option<&'static str>,
-    /// What leads all to the database, if that can be cut.
+    /// The proxy through which all processes reach the database, if connections can be cut.
     database: Option<Link>,
     leader: Child,
 }
@@ -108,7 +108,7 @@ impl Cluster {
         Self::of(folder, nodes.chain(others))
     }
 
-    /// The same for any processes, each given by role, name and zone.
+    /// Like `prepare`, for any processes, each given by role, name and zone.
     pub(super) fn of(
         folder: &Path,
         members: impl Iterator<Item = (Role, String, &'static str)>,
@@ -160,8 +160,9 @@ impl Cluster {
         }
     }
 
-    /// Two nodes, a worker and a gateway. The first node has drives that a store has had alone, whose metadata
-    /// says so when they are started; `keys` are its master keys. The second can join later.
+    /// Prepares two nodes, a worker and a gateway around an existing single-machine store. The
+    /// first node gets that store's `drives`, and `keys` are its master keys. The second node can
+    /// join later.
     pub fn around(folder: &Path, drives: Vec<PathBuf>, keys: &Path) -> Self {
         let mut cluster = Self::prepare(folder);
         let is_kept = |it: &Process| ["n1", "n3", "w1", "g1"].contains(&&*it.name);
@@ -173,8 +174,8 @@ impl Cluster {
         cluster
     }
 
-    /// Puts every second node, worker and gateway into a region of its own. To be said of a cluster that was
-    /// never started; [`Cluster::add_region`] starts them.
+    /// Puts every second node, worker and gateway into a second region, whose processes
+    /// [`Cluster::add_region`] starts. Call it before the first start.
     pub fn in_two_regions(&mut self) {
         for process in &mut self.processes {
             process.is_west = ["n2", "n4", "n6", "w2", "g2"].contains(&&*process.name);
@@ -209,7 +210,7 @@ impl Cluster {
         }
     }
 
-    /// For a cluster of two regions whose database and drives come from a fixture: nothing has to join.
+    /// Marks a two-region cluster as joined, because its database and drives come from a fixture.
     pub fn assume_joined(&mut self) {
         (self.is_whole, self.has_west) = (true, true);
         self.west().for_each(|process| process.is_member = true);
@@ -225,7 +226,7 @@ impl Cluster {
         self.processes.iter_mut().filter(|it| it.is_west)
     }
 
-    /// Lets a node join that runs.
+    /// Adds a running node to the cluster.
     pub fn add_node(&mut self, name: &str) {
         let front = self.process("g1").admin;
         let node = self.process(name);
@@ -235,8 +236,8 @@ impl Cluster {
         assert!(said.status.success(), "{name}: {said:?}");
     }
 
-    /// Lets the nodes and the database be reached through links alone, the database at `socket`. Where it
-    /// is then.
+    /// Routes all connections to the nodes and to the database at `socket` through proxies that can
+    /// be cut. Returns the database proxy's address.
     pub fn link(&mut self, socket: PathBuf) -> SocketAddr {
         for node in &mut self.processes {
             if node.role == Role::Node {
@@ -246,7 +247,7 @@ impl Cluster {
         self.database.insert(Link::to(End::Unix(socket))).listen
     }
 
-    /// Gives each process a clock of its own. To be said of a cluster that was never started.
+    /// Gives each process its own clock. Call it before the first start.
     pub fn give_clocks(&mut self, library: &ClockLibrary) {
         for process in &mut self.processes {
             fs::create_dir_all(&process.folder).expect("a folder can be made");
@@ -255,7 +256,7 @@ impl Cluster {
         }
     }
 
-    /// Has the processes prove themselves with a secret. To be said of a cluster that was never started.
+    /// Makes the processes authenticate with a shared secret. Call it before the first start.
     pub fn share_a_secret(&mut self) {
         let folder = self.processes[0].folder.with_file_name("certs");
         let make = |words: &[&str]| {
@@ -297,20 +298,20 @@ impl Cluster {
         self.database_link().cut(self.pid(name), cut);
     }
 
-    /// Makes all links whole.
+    /// Restores all links.
     pub fn heal(&self) {
         let links = self.processes.iter().filter_map(|it| it.link.as_ref());
         links.chain(&self.database).for_each(Link::heal);
     }
 
-    /// The id of the process called so, which runs.
+    /// Returns the process id of the running process `name`.
     pub fn pid(&self, name: &str) -> u32 {
         let process = self.processes.iter().find(|it| it.name == name);
         let child = process.and_then(|it| it.child.as_ref());
         child.expect("it runs").id()
     }
 
-    /// Those that have a role.
+    /// Returns the processes with this role.
     pub fn all(&self, role: Role) -> impl Iterator<Item = &Process> {
         self.processes.iter().filter(move |it| it.role == role)
     }
@@ -320,17 +321,17 @@ impl Cluster {
         self.processes.iter_mut().filter(move |it| it.zone == zone)
     }
 
-    /// The process called so.
+    /// Returns the process `name`.
     pub fn process(&mut self, name: &str) -> &mut Process {
         let mut all = self.processes.iter_mut();
         all.find(|it| it.name == name).expect("there is one")
     }
 
-    /// Starts all that do not run, with this configuration and environment, and waits until each is up.
-    /// The first time the nodes join.
+    /// Starts all stopped processes with this configuration and environment, and waits until each
+    /// is up. At the first start, the nodes join the cluster.
     ///
-    /// With `HOLDFAST_OTHER_BINARY`, that release forms the cluster, and then every second process is upgraded. The others
-    /// are upgraded whenever a story restarts them.
+    /// With `HOLDFAST_OTHER_BINARY`, that release forms the cluster, and then every second process
+    /// is upgraded. The others are upgraded whenever a story restarts them.
     pub fn start(&mut self, config: &str, environment: &[(String, String)]) {
         let keys = self.process("w1").folder.join("data/master-keys");
         let lost = self.lost;
@@ -341,7 +342,7 @@ impl Cluster {
             if process.is_west && !has_west {
                 continue;
             }
-            // The first worker makes the master keys, which the others need.
+            // The first worker creates the master keys, which the others need.
             if process.role != Role::Node && process.name != "w1" {
                 process.take_keys(&keys);
             }
@@ -357,7 +358,7 @@ impl Cluster {
         }
     }
 
-    /// One node is added by hand, the others as a file says.
+    /// Adds one node with `node add`, and the others from a cluster file.
     fn join(&mut self) {
         self.add_node("n1");
         let front = self.process("g1").admin;
@@ -379,14 +380,14 @@ impl Cluster {
         file
     }
 
-    /// Kills the nodes of a zone, which stay dead whatever is started later.
+    /// Kills the nodes of a zone, and excludes them from later starts.
     pub fn lose(&mut self, zone: &'static str) {
         self.lost = Some(zone);
         self.zone(zone).for_each(Process::kill);
     }
 
-    /// Whether each gateway serves reads and writes, and sees all drives: what is written before that lies
-    /// on those of fewer zones.
+    /// Returns whether each gateway serves reads and writes, and sees all drives. Earlier writes
+    /// could be placed in too few zones.
     pub fn is_ready(&self) -> bool {
         let members = self.all(Role::Node).filter(|node| node.is_member);
         let there = members.filter(|node| self.lost != Some(node.zone));
@@ -408,7 +409,7 @@ impl Cluster {
         })
     }
 
-    /// What the workers and the gateways count.
+    /// Returns the concatenated metrics of the workers and gateways.
     pub fn metrics(&self) -> io::Result<Response> {
         let mut all = Response::default();
         for process in self.processes.iter().filter(|it| it.role != Role::Node) {
@@ -433,9 +434,9 @@ impl Cluster {
         }
     }
 
-    /// `kill -9` of all that run.
+    /// Kills all running processes with `kill -9`.
     pub fn kill(&mut self) {
-        // First all, then the waiting: no gateway shall see a node die.
+        // Signal all processes before waiting for any, so that no gateway sees a node die.
         for process in &mut self.processes {
             if let Some(child) = &mut process.child {
                 child.kill().expect("a child can be killed");
@@ -446,26 +447,27 @@ impl Cluster {
         }
     }
 
-    /// Asks all to stop, those first that need the others; whether all of them say that it went well.
+    /// Stops all processes gracefully, in reverse start order. Returns whether all exited
+    /// successfully.
     pub fn stop(&mut self) -> bool {
         let stopped = self.processes.iter_mut().rev().map(Process::stop);
         stopped.filter(|went_well| !went_well).count() == 0
     }
 
-    /// The first that ended by itself, and how.
+    /// Returns the name and exit status of the first process that exited on its own.
     pub fn ended(&mut self) -> Option<(String, ExitStatus)> {
         let mut all = self.processes.iter_mut();
         all.find_map(|it| Some((it.name.clone(), it.ended()?)))
     }
 
-    /// What all of them said, one after the other.
+    /// Returns the concatenated logs of all processes.
     pub fn log(&self) -> String {
         let logs = self.processes.iter().map(|it| (&it.name, it.log()));
         logs.map(|(name, log)| format!("--- {name}\n{log}"))
             .collect()
     }
 
-    /// The last lines of each, without the requests that it answered.
+    /// Returns the last lines of each log, without the request log lines.
     pub fn log_ends(&self) -> String {
         let ends = self.processes.iter().map(|it| (&it.name, it.log()));
         ends.map(|(name, log)| {
@@ -501,7 +503,7 @@ impl Process {
         self.link.as_ref().map_or(self.listen, |link| link.listen)
     }
 
-    /// Its own time of day.
+    /// Returns the process's own clock.
     pub fn clock(&self) -> &FakeClock {
         self.clock.as_ref().expect("it was given one")
     }
@@ -521,7 +523,7 @@ impl Process {
         let mut folders = self.drives.clone();
         folders.push(self.folder.clone());
         while let Some(folder) = folders.pop() {
-            // It may be gone by now.
+            // The folder may have been removed meanwhile.
             for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
                 let path = entry.path();
                 if path.is_dir() {
@@ -536,7 +538,7 @@ impl Process {
         false
     }
 
-    /// The zone that a gateway is told to be in; the worker reads anywhere.
+    /// Returns the zone that a gateway is configured to be in. Workers have none.
     fn reads_first(&self) -> Option<&'static str> {
         match &*self.name {
             "g1" => Some(ZONES[0]),
@@ -545,12 +547,12 @@ impl Process {
         }
     }
 
-    /// Its configuration.
+    /// Returns the path of its configuration file.
     pub fn config(&self) -> PathBuf {
         self.folder.join("holdfast.toml")
     }
 
-    /// Writes its configuration: what all have, and what a node is.
+    /// Writes its configuration file: the common `config`, plus a node's own settings.
     pub(super) fn configure(&mut self, config: &str, environment: &[(String, String)]) {
         fs::create_dir_all(&self.folder).expect("a folder can be made");
         self.environment = environment.to_vec();
@@ -604,7 +606,8 @@ impl Process {
         fs::write(self.config(), text).expect("a configuration can be written");
     }
 
-    /// All processes have the same master keys, which an operator brings there.
+    /// Copies the master keys to this process, as an operator would. All processes need the same
+    /// keys.
     pub(super) fn take_keys(&self, keys: &Path) {
         let own = self.folder.join("data");
         if own.join("master-keys").exists() {
@@ -615,7 +618,7 @@ impl Process {
         assert!(copied.is_ok_and(|status| status.success()), "cp works");
     }
 
-    /// Starts it, unless it runs.
+    /// Starts the process, unless it is running.
     pub fn start(&mut self) {
         self.start_release(None);
     }
@@ -652,13 +655,13 @@ impl Process {
         self.child = Some(child);
     }
 
-    /// Gives it a variable of its own from its next start on.
+    /// Sets an environment variable for this process, from its next start on.
     pub fn set_variable(&mut self, name: &str, value: &str) {
         self.environment.retain(|(known, _)| known != name);
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Starts it again and waits until it answers.
+    /// Starts the process and waits until it responds.
     pub fn restart(&mut self) {
         self.start();
         self.wait_until_up();
@@ -700,7 +703,7 @@ impl Process {
         }
     }
 
-    /// Asks it to stop, and waits for it to do so; whether it says that all went well.
+    /// Stops the process gracefully and waits for it. Returns whether it exited successfully.
     pub fn stop(&mut self) -> bool {
         if self.child.is_some() {
             self.signal("TERM");
@@ -709,7 +712,7 @@ impl Process {
         child.is_none_or(|mut child| child.wait().expect("it ends").success())
     }
 
-    /// Sends it a signal: `STOP` freezes it, `CONT` lets it go on.
+    /// Sends a signal to the process. `STOP` freezes it, and `CONT` resumes it.
     pub fn signal(&self, signal: &str) {
         let pid = self.child.as_ref().expect("it runs").id().to_string();
         let told = Command::new("kill")
@@ -722,7 +725,7 @@ impl Process {
         self.folder.join("log")
     }
 
-    /// All that it ever said.
+    /// Returns its log across all restarts.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }

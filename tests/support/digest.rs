@@ -96,7 +96,7 @@ pub fn hmac_chunk_signature(
     calculate_signature(key, text.as_bytes())
 }
 
-/// `20261120T070809Z`.
+/// Formats a time like `20261120T070809Z`.
 pub fn aws_time(time: SystemTime) -> String {
     let since = time
         .duration_since(SystemTime::UNIX_EPOCH)
@@ -112,7 +112,7 @@ pub fn aws_time(time: SystemTime) -> String {
     )
 }
 
-/// `2026-11-20T07:08:09.123Z`, of milliseconds since 1970.
+/// Formats milliseconds since 1970 like `2026-11-20T07:08:09.123Z`.
 pub fn iso8601(ms: u64) -> String {
     let stamp = aws_time(SystemTime::UNIX_EPOCH + Duration::from_millis(ms));
     let (date, time) = (&stamp[..8], &stamp[9..]);

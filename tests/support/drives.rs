@@ -1,4 +1,4 @@
-//! Faults of drives: damaged files, and wiped, full or read-only folders.
+//! Injects drive faults: damaged files, and wiped, full or read-only folders.
 
 use std::fs;
 use std::io::Read as _;
@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 use super::random::Random;
 use super::server::Server;
 
-/// What is wrong is found and made good soon.
+/// Settings under which damage is detected and repaired quickly.
 pub const CONFIG: &str = "[storage_node]\nscrub_period_seconds = 5\n\
     [worker]\ndrive_gone_seconds = 1\ngarbage_grace_seconds = 2\ninventory_period_seconds = 2\n\
     unknown_age_seconds = 5\nquarantine_seconds = 2\n";
 
 const DEADLINE: Duration = Duration::from_secs(120);
-/// Room for a run and for what a drive keeps in reserve; only what is used takes memory.
+/// A tmpfs size that fits a run plus a drive's reserve. Only used space takes memory.
 pub const ROOMY: &str = "size=4g";
 
-/// Gives a drive a file system of its own, where this machine allows it.
+/// Mounts a separate file system for a drive. Returns whether this machine allows it.
 pub fn mount(folder: &Path) -> bool {
     fs::create_dir_all(folder).expect("a folder can be made");
     let what = ["-t", "tmpfs", "-o", ROOMY, "tmpfs"];
@@ -44,9 +44,9 @@ pub fn remount(folder: &Path, option: &str) {
     );
 }
 
-/// Leaves a file system no room beside what is on it.
+/// Shrinks a file system to its current usage, so that it is full.
 pub fn fill(folder: &Path) {
-    // What is written between the two makes the second fail.
+    // Retry, because a write between measuring and remounting makes the remount fail.
     let full = || {
         let said = Command::new("stat")
             .args(["--file-system", "--format", "%b %f %S"])
@@ -64,8 +64,7 @@ pub fn fill(folder: &Path) {
     assert!((0..100).any(|_| full()), "{} is filled", folder.display());
 }
 
-/// Removes a folder with all that is in it. The server may still be writing there: that is tried as often
-/// as it takes.
+/// Removes a folder recursively. Retries, because the server may still be writing to it.
 pub fn destroy(folder: &Path) {
     let began = Instant::now();
     while let Err(error) = fs::remove_dir_all(folder) {
@@ -73,8 +72,7 @@ pub fn destroy(folder: &Path) {
     }
 }
 
-/// Empties a folder, which stays. The server may still be writing into what is in it: that is tried
-/// as often as it takes.
+/// Empties a folder but keeps it. Retries, because the server may still be writing to it.
 pub fn empty(folder: &Path) {
     let began = Instant::now();
     let entries = || fs::read_dir(folder).expect("a folder can be listed");
@@ -92,7 +90,7 @@ pub fn empty(folder: &Path) {
     }
 }
 
-/// Makes a new drive of an emptied folder, in the place of the one that was there.
+/// Replaces the drive that was in an emptied folder with a new drive in the same folder.
 pub fn replace(server: &mut Server, folder: &Path) {
     let path = fs::canonicalize(folder).expect("the folder is there");
     let path = path.to_str().expect("a path is text").to_owned();
@@ -111,13 +109,14 @@ pub fn replace(server: &mut Server, folder: &Path) {
     });
 }
 
-/// Flips a bit in up to eight of the drive's files, never in its identity.
+/// Flips a bit in up to eight of the drive's files, never in its identity file. Returns how many it
+/// damaged.
 pub fn damage(folder: &Path, random: &mut Random) -> usize {
     let files = data_files(folder);
     let mut damaged = 0;
     for _ in 0..8.min(files.len()) {
         let path = random.pick(&files);
-        // Opened once: the server may delete it at any moment.
+        // Open the file only once, because the server may delete it at any moment.
         let Ok(mut file) = fs::OpenOptions::new().read(true).write(true).open(path) else {
             continue;
         };
@@ -134,7 +133,7 @@ pub fn damage(folder: &Path, random: &mut Random) -> usize {
     damaged
 }
 
-/// Overwrites bytes of a file without replacing it: who has it open sees them.
+/// Overwrites bytes of a file in place, so that processes that have it open see the change.
 pub fn write_in_place(path: &Path, bytes: &[u8], offset: u64) {
     let file = fs::OpenOptions::new().write(true).open(path);
     file.and_then(|file| file.write_all_at(bytes, offset))
@@ -149,7 +148,8 @@ pub fn data_files(folder: &Path) -> Vec<PathBuf> {
         for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
             let path = entry.path();
             if path.is_dir() {
-                // The scrub's position and the shares of the master keys come and go.
+                // Skip the scrub's position and the master key shares, which are replaced
+                // frequently.
                 if !path.ends_with("scrub") && !path.ends_with("keys") {
                     folders.push(path);
                 }
@@ -162,7 +162,8 @@ pub fn data_files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// A drive without its identity is no drive: that is another fault.
+/// Returns whether `path` is the identity file. Damaging it would be a different fault: a missing
+/// drive.
 fn is_identity(path: &Path) -> bool {
     path.file_name()
         .is_some_and(|name| name == "holdfast-drive")

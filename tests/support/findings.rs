@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::admin;
 use super::lab::eventually;
 
-/// Waits until the status begins with a finding that has this code, and `part` in its cause. It passes over the findings
-/// that follow from the test's machine or setup.
+/// Waits until the first finding of the status has this code, and `part` in its cause. Ignores the
+/// findings that the test's machine or setup causes.
 pub fn await_first_finding(endpoint: SocketAddr, code: &str, part: &str) {
     let setup = [
         "space-low",

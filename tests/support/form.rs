@@ -10,10 +10,10 @@ use super::client::{Call, Client, Payload};
 use super::digest::{aws_time, iso8601, policy_signature};
 use super::http::{self, Response};
 
-/// For how long a policy is good.
+/// How long a policy is valid.
 const GOOD: Duration = Duration::from_secs(600);
 
-/// What separates the fields; no file that a test sends has it.
+/// The multipart boundary. No file that a test sends contains it.
 const BOUNDARY: &str = "holdfast-form-boundary-5f1c7d3a";
 
 impl Client {

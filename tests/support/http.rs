@@ -1,14 +1,14 @@
-//! HTTP/1.1 over a plain socket: one connection a request, so that a test controls every byte it
-//! sends and sees every byte that comes back, also from a server that closes early.
+//! HTTP/1.1 over a plain socket, with one connection per request. A test controls every byte that
+//! it sends and sees every byte of the response, even if the server closes early.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// No answer of the server may take longer.
+/// The timeout for a response.
 pub const ANSWER_DEADLINE: Duration = Duration::from_secs(90);
 
-/// What came back.
+/// An HTTP response.
 #[derive(Debug, Clone, Default)]
 pub struct Response {
     /// The status code.
@@ -34,21 +34,21 @@ impl Response {
         etag.trim_matches('"').to_owned()
     }
 
-    /// S3's error code, or nothing if the body is none.
+    /// S3's error code, or an empty string if the body is not an error.
     pub fn code(&self) -> &str {
         let text = std::str::from_utf8(&self.body).unwrap_or_default();
         let after = text.split_once("<Code>").map_or("", |(_, after)| after);
         after.split_once("</Code>").map_or("", |(code, _)| code)
     }
 
-    /// The body as far as it can be shown.
+    /// Describes the response for failure messages, with a truncated body.
     pub fn shown(&self) -> String {
         let text = String::from_utf8_lossy(&self.body[..self.body.len().min(600)]);
         format!("{} {text} {:?}", self.status, self.headers)
     }
 }
 
-/// Connects.
+/// Connects with the tests' timeouts.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&address, Duration::from_secs(10))?;
     stream.set_nodelay(true)?;
@@ -57,8 +57,8 @@ pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Sends `request`, head and body, and reads the answer. A server may answer and close before it
-/// has taken the whole body: then its answer counts.
+/// Sends a raw request and reads the response. If the server responds and closes before it has read
+/// the whole body, returns that response instead of the write error.
 pub fn exchange(address: SocketAddr, method: &str, request: &[u8]) -> io::Result<Response> {
     let mut stream = connect(address)?;
     let sent = stream.write_all(request);
@@ -74,7 +74,7 @@ pub fn get(address: SocketAddr, path: &str) -> io::Result<Response> {
     exchange(address, "GET", request.as_bytes())
 }
 
-/// The same of a server that may stand still.
+/// Like `get`, with a timeout, for a server that may be frozen.
 pub fn get_within(deadline: Duration, address: SocketAddr, path: &str) -> io::Result<Response> {
     let mut stream = connect(address)?;
     stream.set_read_timeout(Some(deadline))?;
@@ -85,7 +85,7 @@ pub fn get_within(deadline: Duration, address: SocketAddr, path: &str) -> io::Re
     read_response(&mut BufReader::new(&stream), "GET")
 }
 
-/// Reads one answer to a request with `method`.
+/// Reads one response to a request with `method`.
 pub fn read_response(reader: &mut impl BufRead, method: &str) -> io::Result<Response> {
     loop {
         let response = read_head(reader)?;

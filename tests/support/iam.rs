@@ -61,7 +61,7 @@ impl Client {
         client.signing(|signer| signer.token = Some(key.text_of("SessionToken").to_owned()))
     }
 
-    /// Creates a role that trusts its account, the first one, and returns its ARN.
+    /// Creates a role in the first account that trusts this account, and returns its ARN.
     pub fn create_role(&self, name: &str, statements: &[Value]) -> String {
         let trust = json!({"Effect": "Allow", "Principal": {"AWS": "100000000001"}, "Action": "sts:AssumeRole"});
         self.iam(
@@ -140,7 +140,7 @@ impl Client {
         self.iam("PutUserPolicy", &parameters);
     }
 
-    /// Deletes that policy, which must exist.
+    /// Deletes the user's inline policy, which must exist.
     pub fn delete_user_policy(&self, user: &str) {
         let parameters = [("UserName", user), ("PolicyName", "test")];
         self.iam("DeleteUserPolicy", &parameters);

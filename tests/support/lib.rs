@@ -37,7 +37,8 @@ pub fn root() -> &'static Path {
     &ROOT
 }
 
-/// Reports that this test is left out. Unlike `eprintln!`, this is not captured, so `cargo test` shows it for a test that passes.
+/// Reports that this test is skipped. Unlike `eprintln!`, this is not captured, so `cargo test`
+/// shows it for a test that passes.
 pub fn report_skip(reason: &str) {
     let thread = std::thread::current();
     let line = format!("\nskipped: {reason} ({})\n", thread.name().unwrap_or("?"));

@@ -1,6 +1,6 @@
-//! Links that can be cut: connections between processes pass through here, and each is known by the
-//! process that opened it. What is cut is held back, as a network does that loses packets for a while:
-//! nobody is told, and once it is whole again what was sent arrives.
+//! Proxies (links) between processes that can simulate a partition. Each connection is attributed
+//! to the process that opened it. A cut link holds data back without notifying either end, like a
+//! network that drops packets, and delivers it once the link is healed.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -14,30 +14,30 @@ use std::time::{Duration, Instant};
 
 use super::server::binary;
 
-/// Where a link leads.
+/// The destination of a link.
 #[derive(Debug, Clone)]
 pub enum End {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
 
-/// What does not pass.
+/// The traffic that a cut blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cut {
-    /// Nothing does.
+    /// All traffic.
     Everything,
-    /// Requests arrive, and their answers do not.
+    /// Only responses. Requests still arrive.
     Answers,
-    /// Nothing passes on connections that were opened before this moment. Later ones work.
+    /// All traffic on connections that were opened before this time. Later connections work.
     OpenedBefore(Instant),
 }
 
-/// One that listens for as long as the test process runs.
+/// A proxy that listens until the test process exits.
 #[derive(Debug)]
 pub struct Link {
-    /// Where it is to be reached.
+    /// The address that it listens on.
     pub listen: SocketAddr,
-    /// For whom it is cut.
+    /// The active cuts, by process id.
     cuts: Arc<Mutex<Vec<(u32, Cut)>>>,
     round_trips: Arc<AtomicU64>,
     answer_delay: Arc<Mutex<Duration>>,
@@ -47,7 +47,7 @@ pub struct Link {
 const PING: &[u8] = b"S\0\0\0\x04";
 
 impl Link {
-    /// Begins to pass on to `end` what arrives.
+    /// Starts a proxy that forwards to `end`.
     pub fn to(end: End) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port is free");
         let link = Self {
@@ -68,13 +68,13 @@ impl Link {
         link
     }
 
-    /// How often a client of PostgreSQL has sent something. That leaves out the ping that a pool sends on a returned
-    /// connection, for which no request waits.
+    /// Returns how many times PostgreSQL clients have sent data. Excludes the ping that a pool
+    /// sends on a returned connection, for which no request waits.
     pub fn round_trips(&self) -> u64 {
         self.round_trips.load(Ordering::SeqCst)
     }
 
-    /// Cuts it for the process `pid`, until it is healed.
+    /// Cuts the link for the process `pid` until it is healed.
     pub fn cut(&self, pid: u32, cut: Cut) {
         self.cuts.lock().unwrap().push((pid, cut));
     }
@@ -84,14 +84,14 @@ impl Link {
         *self.answer_delay.lock().unwrap() = delay;
     }
 
-    /// Makes it whole for everybody.
+    /// Removes all cuts and delays.
     pub fn heal(&self) {
         self.delay_answers(Duration::ZERO);
         self.cuts.lock().unwrap().clear();
     }
 }
 
-/// Two sides of a connection that can each be read and written by a thread of its own.
+/// A socket that can be cloned, so that separate threads can read and write it.
 trait Stream: Read + Write + Send + Sized + 'static {
     fn again(&self) -> io::Result<Self>;
     fn end(&self, how: Shutdown) -> io::Result<()>;
@@ -184,7 +184,8 @@ fn join(
     Ok(())
 }
 
-/// Copies until either side ends; nothing passes, not even the end, while `is_held`.
+/// Forwards data until either side closes. While `is_held` is true, forwards nothing, not even the
+/// close.
 fn copy(
     mut from: impl Stream,
     mut to: impl Stream,

@@ -55,8 +55,8 @@ impl Page {
         self.blocks.remove(at).commands()
     }
 
-    /// Takes the next block of commands under `heading` without running it. Its commands must start with
-    /// `starts`, one for one. Say in a comment which other test runs them.
+    /// Takes the next block of commands under `heading` without running it. Each command must begin
+    /// with the matching entry of `starts`. Say in a comment which other test runs them.
     pub fn skip(&mut self, heading: &str, starts: &[&str]) {
         let commands = self.commands(heading).replace("\\\n", "");
         let is_command = |line: &&str| !line.is_empty() && !line.starts_with('#');
@@ -103,8 +103,8 @@ impl Block {
     }
 }
 
-/// Runs commands in a folder of its own, with the binary under test as `holdfast`. Each run is a new bash that
-/// stops at the first failure: files carry over to the next run, variables do not.
+/// Runs commands in its own folder, with the binary under test as `holdfast`. Each run is a new
+/// bash that stops at the first failure. Files carry over to the next run, but variables do not.
 pub struct Shell {
     root: PathBuf,
     variables: Vec<(String, String)>,

@@ -1,8 +1,8 @@
-//! PostgreSQL as `docker/cluster` has it: three servers under Patroni, and three etcd that decide which one
-//! leads, on loopback. `tests/run full cluster` installs both programs.
+//! PostgreSQL as `docker/cluster` sets it up, on loopback: three servers under Patroni, and three
+//! etcd members for leader election. `tests/run full cluster` installs both programs.
 //!
-//! A shell waits for its standard input to end, which happens when the test process ends in whatever way:
-//! then it kills all of them and removes their folder.
+//! A shell kills them all and removes their folder when its standard input closes, which happens
+//! however the test process exits.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,7 +21,7 @@ use super::server::free_address;
 const PASSWORD: &str = "of-a-test";
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// See the module.
+/// A Patroni cluster with its etcd members.
 #[derive(Debug)]
 pub struct Patroni {
     folder: PathBuf,
@@ -30,7 +30,7 @@ pub struct Patroni {
     _shell: Child,
 }
 
-/// A PostgreSQL server, and the Patroni that looks after it.
+/// A PostgreSQL server and the Patroni that manages it.
 #[derive(Debug)]
 struct Server {
     patroni: Program,
@@ -45,14 +45,14 @@ struct Server {
 struct Program {
     words: Vec<String>,
     environment: Vec<(String, String)>,
-    /// Its name with an extension: what it says, and its process id while it runs.
+    /// The base path of its log and pid files, which differ in their extension.
     file: PathBuf,
     child: Option<Child>,
 }
 
 impl Patroni {
-    /// Starts all of them and waits until two standbys follow a leader; `None`, and a word about it, where
-    /// the programs are not installed.
+    /// Starts the cluster and waits until two standbys follow a leader. Prints a message and
+    /// returns `None` if the programs are not installed.
     pub fn start() -> Option<Self> {
         let (Some(etcd), Some(packages), Some(programs)) = (etcd(), packages(), programs()) else {
             println!(
@@ -63,7 +63,7 @@ impl Patroni {
         let folder = new_folder("patroni");
         let as_user = as_user(&folder);
         let shown = folder.display().to_string();
-        // The servers' user may not see this folder.
+        // Copy the packages, because the servers' user may be unable to read their folder.
         let mut copy = Command::new("cp");
         let copied = copy
             .arg("-r")
@@ -139,7 +139,7 @@ impl Patroni {
         Some(all)
     }
 
-    /// Starts whatever does not run.
+    /// Starts every stopped etcd and Patroni.
     pub fn start_again(&mut self) {
         self.etcds.iter_mut().for_each(Program::start);
         self.servers.iter_mut().for_each(|it| it.patroni.start());
@@ -158,7 +158,7 @@ impl Patroni {
         self.folder.join(format!("db{}/data", server + 1))
     }
 
-    /// The leader sends this standby no more log, but still counts it as connected.
+    /// Freezes the leader's WAL sender for this standby, which still counts as connected.
     pub fn hold_back(&self, leader: usize, standby: usize) {
         let name = format!("db{}", standby + 1);
         let query =
@@ -168,7 +168,7 @@ impl Patroni {
         assert!(frozen.is_ok_and(|it| it.success()), "{pid}");
     }
 
-    /// Stops a standby in order, and waits until Patroni has dropped it from the voters.
+    /// Stops a standby gracefully, and waits until Patroni has dropped it from the voters.
     pub fn stop_standby(&mut self, leader: usize, standby: usize) {
         self.signal(standby, "TERM");
         self.servers[standby].patroni.wait();
@@ -211,7 +211,7 @@ impl Patroni {
         });
     }
 
-    /// Kills so many etcd.
+    /// Kills `count` etcd members.
     pub fn kill_etcds(&mut self, count: usize) {
         self.etcds.iter_mut().take(count).for_each(Program::kill);
     }
@@ -229,7 +229,7 @@ impl Patroni {
         )
     }
 
-    /// The members as the Patronis see them that answer.
+    /// Returns the cluster members according to the Patronis that respond.
     fn members(&self) -> Vec<Value> {
         let views = self.servers.iter().filter_map(|it| {
             let answer = http::get_within(Duration::from_secs(2), it.api, "/cluster").ok()?;
@@ -239,7 +239,7 @@ impl Patroni {
         views.max_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// The number of the server that leads, as far as Patroni knows.
+    /// Returns the index of the leader according to Patroni.
     pub fn leader(&self) -> Option<usize> {
         let members = self.members();
         let leads = members.iter().find(|it| it["role"] == "leader")?;
@@ -269,14 +269,14 @@ impl Patroni {
         });
     }
 
-    /// Waits until another server leads; its number.
+    /// Waits until a server other than `former` is the leader, and returns its index.
     pub fn await_leader_after(&self, former: usize) -> usize {
         let leads = || self.leader().filter(|&it| it != former);
         self.wait_until("another server leads", || leads().is_some());
         leads().expect("it was there just now")
     }
 
-    /// Has the leader hand over to another server, as before maintenance.
+    /// Performs a planned switchover to another server.
     pub fn switch_over(&self) {
         let leader = self.leader().expect("there is a leader");
         let answer = self.request_switchover(leader);
@@ -288,7 +288,7 @@ impl Patroni {
         self.await_leader_after(leader);
     }
 
-    /// The same, but the leader's shutdown waits for a frozen process.
+    /// Like `switch_over`, but the leader's shutdown hangs on a frozen process.
     pub fn switch_over_with_hanging_shutdown(&self) {
         let leader = self.leader().expect("there is a leader");
         let query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'";
@@ -308,12 +308,12 @@ impl Patroni {
         http::exchange(self.servers[leader].api, "POST", request.as_bytes())
     }
 
-    /// Sends the Patroni of a server a signal; the server itself goes on.
+    /// Sends a signal to a server's Patroni, but not to PostgreSQL itself.
     pub fn signal(&self, server: usize, signal: &str) {
         self.servers[server].patroni.signal(signal);
     }
 
-    /// Stops the standbys, and waits until the leader's commits wait for whoever comes.
+    /// Stops the standbys, and waits until the leader accepts any standby as synchronous.
     pub fn stop_standbys(&mut self) {
         let leader = self.leader().expect("there is a leader");
         let standbys = (0..self.servers.len()).filter(|&it| it != leader);
@@ -327,7 +327,8 @@ impl Patroni {
         });
     }
 
-    /// Takes a copy of the leader's log, as a backup does, until it is dropped. It counts as a standby.
+    /// Streams the leader's WAL, as a backup tool does, until the result is dropped. The stream
+    /// counts as a standby.
     pub fn copy_log(&self) -> LogCopy {
         let leader = self.leader().expect("there is a leader");
         let folder = self.folder.join("log-copy");
@@ -356,7 +357,7 @@ impl Patroni {
         copy
     }
 
-    /// What a server answers to its superuser.
+    /// Runs a statement on a server as the superuser, and returns its output.
     fn sql(&self, server: usize, statement: &str) -> String {
         let port = self.servers[server].listen.port().to_string();
         let programs = programs().expect("PostgreSQL is installed");
@@ -383,7 +384,7 @@ impl Patroni {
     }
 }
 
-/// A copy of the log that is being taken.
+/// A running `pg_receivewal`.
 #[derive(Debug)]
 pub struct LogCopy(Child);
 
@@ -451,7 +452,7 @@ impl Program {
     }
 }
 
-/// Three etcd, and where each serves its clients.
+/// Returns three etcd members with their client addresses.
 fn etcds(program: &Path, folder: &Path) -> Vec<(Program, SocketAddr)> {
     let places: Vec<(String, SocketAddr)> = (1..=3)
         .map(|number| (format!("etcd{number}"), free_address()))
@@ -476,7 +477,7 @@ fn etcds(program: &Path, folder: &Path) -> Vec<(Program, SocketAddr)> {
     places.iter().map(etcd).collect()
 }
 
-/// Writes the configuration of `docker/cluster` with the places of a test.
+/// Writes the configuration of `docker/cluster` with the test's paths.
 fn write_config(folder: &Path) {
     let given = crate::root().join("docker/cluster");
     let script = folder.join("make-database.sh");
@@ -505,7 +506,7 @@ fn write_config(folder: &Path) {
     fs::write(folder.join("patroni.yaml"), text).expect("a file can be written");
 }
 
-/// Starts the shell that ends everything.
+/// Starts the shell that cleans up when the test exits.
 fn ending(as_user: &[String], programs: &Path, folder: &Path) -> Child {
     let stop = command(as_user, &programs.join("pg_ctl"));
     let words = std::iter::once(stop.get_program()).chain(stop.get_args());
@@ -525,7 +526,7 @@ fn ending(as_user: &[String], programs: &Path, folder: &Path) -> Child {
         .expect("a shell starts")
 }
 
-/// Where `tests/run` has put Patroni's interpreter.
+/// The Python interpreter that `tests/run` installed for Patroni.
 fn python() -> PathBuf {
     let python = crate::root().join("target/venv-patroni/bin/python");
     fs::canonicalize(&python).unwrap_or(python)

@@ -1,9 +1,8 @@
-//! A private PostgreSQL server for one test run: a plain server on a Unix socket, in a folder of
-//! its own, as a user that is not root.
+//! A private PostgreSQL server for one test run. It listens on a Unix socket, has its own folder,
+//! and runs as a non-root user.
 //!
-//! A shell holds the server and waits for its standard input to end, which happens when the test
-//! process ends in whatever way: then it stops the server and removes the folder. A [`Pair`] is the same
-//! with a synchronous standby that can take the server's place.
+//! A shell stops the server and removes the folder when its standard input closes, which happens
+//! however the test process exits. A [`Pair`] adds a synchronous standby that can be promoted.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -20,17 +19,17 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts one; `None` where PostgreSQL is not installed.
+    /// Starts a server. Returns `None` if PostgreSQL is not installed.
     pub fn start() -> Option<Self> {
         Self::start_in(new_folder("pg"), &[])
     }
 
-    /// The same in this new folder, with variables in its environment.
+    /// Like `start`, in this new folder and with these environment variables.
     pub fn start_in(folder: PathBuf, environment: &[(&str, String)]) -> Option<Self> {
         Self::start_with(folder, environment, 5432, "")
     }
 
-    /// The same on this port, with further arguments for `postgres`.
+    /// Like `start_in`, on this port and with further arguments for `postgres`.
     pub fn start_with(
         folder: PathBuf,
         environment: &[(&str, String)],
@@ -41,7 +40,8 @@ impl Server {
         let as_user = as_user(&folder);
         let made = command(&as_user, &programs.join("initdb"))
             .args(["-U", "holdfast", "-A", "trust", "-E", "UTF8", "-N"])
-            // A locale that does not sort by bytes: what must be in the order of bytes has to say so.
+            // Use a locale that does not sort by bytes, so that queries that need byte order must
+            // request it.
             .args(["--locale-provider=icu", "--icu-locale=en-US", "--locale=C"])
             .arg("-D")
             .arg(folder.join("data"))
@@ -54,7 +54,7 @@ impl Server {
         );
         let variables = environment.iter();
         let variables = variables.map(|(name, value)| format!("{name}='{value}'"));
-        // Without autovacuum what the planner knows does not depend on when it came by.
+        // Autovacuum is off, so that the planner's statistics do not depend on timing.
         let start = format!(
             "{} env {} {}/postgres -D {dir}/data -k {dir} -c listen_addresses= -c max_connections=300 \
              -c autovacuum=off -c shared_buffers=64MB -c deadlock_timeout=100ms -c log_min_messages=fatal \
@@ -92,14 +92,14 @@ impl Server {
         }
     }
 
-    /// Runs one of PostgreSQL's programs against it; whether it succeeded.
+    /// Runs a PostgreSQL client program against the server. Returns whether it succeeded.
     pub fn run(&self, program: &str, arguments: &[&str]) -> bool {
         let mut command = self.client(program);
         let status = command.args(arguments).stdout(Stdio::null()).status();
         status.unwrap().success()
     }
 
-    /// One of PostgreSQL's programs, set to connect to it.
+    /// Returns a command for a PostgreSQL client program that connects to the server.
     pub fn client(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
         command
@@ -115,7 +115,7 @@ impl Server {
         self.folder.join(".s.PGSQL.5432")
     }
 
-    /// The address of a database, for a client that calls itself `application`.
+    /// Returns the URL of a database, with `application` as the application name.
     pub fn url(&self, database: &str, application: &str) -> String {
         format!(
             "postgres://holdfast@localhost/{database}?host={}&application_name={application}",
@@ -124,7 +124,7 @@ impl Server {
     }
 }
 
-/// An empty folder of this process, in memory where there is such a place.
+/// Creates an empty folder for this process, in `/dev/shm` if it exists.
 pub fn new_folder(what: &str) -> PathBuf {
     static MADE: AtomicUsize = AtomicUsize::new(0);
     let number = MADE.fetch_add(1, Ordering::SeqCst);
@@ -153,8 +153,8 @@ pub fn programs() -> Option<PathBuf> {
     found.into_iter().find(|bin| bin.join("initdb").exists())
 }
 
-/// The words that make a program run as `postgres` where we are root, which the server refuses to
-/// be; the folder is given to that user.
+/// Returns the command prefix that runs a program as `postgres` if the test runs as root, which
+/// PostgreSQL refuses. Also gives `folder` to that user.
 pub fn as_user(folder: &Path) -> Vec<String> {
     let uid = Command::new("id").arg("-u").output().unwrap();
     if String::from_utf8_lossy(&uid.stdout).trim() != "0" {
@@ -188,27 +188,27 @@ pub fn command(as_user: &[String], program: &Path) -> Command {
     }
 }
 
-/// Two servers, of which one leads and the other is its synchronous standby. Each is in a folder of its
-/// own, `0` or `1`, with its socket beside its data. A third one is there only after [`Pair::usurp`].
+/// A leader and its synchronous standby. Each has its own folder, `0` or `1`, with its socket next
+/// to its data. A third server exists only after [`Pair::usurp`].
 #[derive(Debug)]
 pub struct Pair {
     folder: PathBuf,
     programs: PathBuf,
     as_user: Vec<String>,
-    /// Which of the two leads.
+    /// The index of the leader.
     leader: AtomicUsize,
     _shell: Child,
 }
 
 const THIRD: usize = 2;
 
-/// What both are started with. Commits wait for any one standby.
+/// The settings of both servers. Commits wait for any one standby.
 const PAIR: &str = "listen_addresses = ''\nmax_connections = 200\nautovacuum = off\nshared_buffers = 32MB\n\
      deadlock_timeout = 100ms\nsynchronous_standby_names = '*'\nwal_retrieve_retry_interval = 100ms\n\
      dynamic_shared_memory_type = mmap\n";
 
 impl Pair {
-    /// Starts them; `None` where PostgreSQL is not installed.
+    /// Starts both servers. Returns `None` if PostgreSQL is not installed.
     pub fn start() -> Option<Self> {
         let programs = programs()?;
         let folder = new_folder("pair");
@@ -316,15 +316,15 @@ impl Pair {
         assert!(killed.unwrap().success());
     }
 
-    /// Makes the standby the leader, which has none itself then. The former leader must be dead.
+    /// Promotes the standby, which then has no standby of its own. The former leader must be dead.
     pub fn promote(&self) {
         let standby = self.standby();
         self.does("pg_ctl", &["-D", &self.data(standby), "-w", "promote"]);
         self.leader.store(standby, Ordering::SeqCst);
     }
 
-    /// Makes the standby the leader while the former one lives and does not know it. The new one has a
-    /// standby that no address names.
+    /// Promotes the standby while the former leader keeps running, which causes a split brain. The
+    /// new leader gets a standby that is in no URL.
     pub fn usurp(&self) {
         self.promote();
         self.copy_leader_to(THIRD);
@@ -345,7 +345,7 @@ impl Pair {
         self.begin(server);
     }
 
-    /// Has the standby confirm what the leader commits, and not show it.
+    /// Pauses replay on the standby. It still confirms commits, but they are not visible there.
     pub fn pause_standby(&self) {
         self.ask_standby("SELECT pg_wal_replay_pause()").unwrap();
         // Before PostgreSQL 14 there is no such state to wait for.
@@ -382,7 +382,7 @@ impl Pair {
         self.start_standby();
     }
 
-    /// Brings both back to what they were at the start, whatever was done to them.
+    /// Restores a running leader and standby, whatever was done to them.
     pub fn heal(&self) {
         let _ = self.end(THIRD);
         let were_three = std::fs::remove_dir_all(self.data(THIRD)).is_ok();
@@ -402,17 +402,17 @@ impl Pair {
         }
     }
 
-    /// What the leader answers to a statement, without any help of the product.
+    /// Runs a statement on the leader with psql, and returns its output.
     pub fn sql(&self, database: &str, statement: &str) -> String {
         self.ask(database, statement).unwrap()
     }
 
-    /// The same, of a leader that may be away.
+    /// Like `sql`, but returns an error if the statement fails or the leader is down.
     pub fn ask(&self, database: &str, statement: &str) -> Result<String, String> {
         self.ask_server(self.leader(), database, statement)
     }
 
-    /// What the standby answers.
+    /// Runs a statement on the standby, and returns its output.
     pub fn ask_standby(&self, statement: &str) -> Result<String, String> {
         self.ask_server(self.standby(), "postgres", statement)
     }
@@ -437,15 +437,15 @@ impl Pair {
         format!("postgres://holdfast@localhost/{database}?host={one},{other}")
     }
 
-    /// The address of a database that names the leader alone. Commits then wait for the standby to flush
-    /// them, not to replay them, so it can lag.
+    /// Returns a database URL that names only the leader. Commits then wait for the standby to
+    /// flush them but not to replay them, so it can lag.
     pub fn leader_url(&self, database: &str) -> String {
         let leader = self.socket(self.leader());
         format!("postgres://holdfast@localhost/{database}?host={leader}")
     }
 
-    /// The address of a database that names one place, as behind a load balancer. [`Pair::lead_to_leader`]
-    /// and [`Pair::lead_to_standby`] say where it leads.
+    /// Returns a database URL with a single host, as behind a load balancer.
+    /// [`Pair::lead_to_leader`] and [`Pair::lead_to_standby`] select the server behind it.
     pub fn balanced_url(&self, database: &str, application: &str) -> String {
         let place = self.folder.join("balanced").display().to_string();
         format!(

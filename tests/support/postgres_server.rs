@@ -1,6 +1,6 @@
 //! The PostgreSQL server of this test process, and a database for each test.
 //!
-//! Where PostgreSQL is not installed the tests say so loudly, or fail if
+//! If PostgreSQL is not installed, the tests report that they were skipped, or fail if
 //! `HOLDFAST_TEST_POSTGRES=require`.
 
 use std::sync::OnceLock;
@@ -22,13 +22,13 @@ pub struct Server {
 /// in all others read the index entries of deleted rows again.
 pub const ALONE: &str = "alone";
 
-/// The server, started by the first test that asks; `None` where there is no PostgreSQL.
+/// Returns the server, starting it on first use, or `None` if PostgreSQL is not installed.
 pub fn server() -> Option<&'static Server> {
     static SERVER: OnceLock<Option<Server>> = OnceLock::new();
     SERVER.get_or_init(Server::start).as_ref()
 }
 
-/// Says that there is no PostgreSQL, which is a failure where it is required.
+/// Reports a test as skipped for lack of PostgreSQL, or fails it if PostgreSQL is required.
 pub fn skipped() {
     let required = std::env::var("HOLDFAST_TEST_POSTGRES").is_ok_and(|v| v == "require");
     assert!(
@@ -51,7 +51,7 @@ impl Server {
         })
     }
 
-    /// The address of a database, for a client that calls itself `application`.
+    /// Returns the URL of a database, with `application` as the application name.
     pub fn url(&self, database: &str, application: &str) -> String {
         if database == ALONE {
             let server = self
@@ -62,7 +62,7 @@ impl Server {
         self.server.url(database, application)
     }
 
-    /// Makes an empty database and gives its name.
+    /// Creates an empty database and returns its name.
     pub async fn database(&self) -> String {
         self.copy_database("template1").await
     }

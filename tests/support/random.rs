@@ -1,5 +1,5 @@
-//! Random choices that a seed fixes for ever: SplitMix64, so that no update of a crate changes
-//! what a kept seed does.
+//! Seeded random numbers. SplitMix64 is implemented here, so that a dependency update cannot change
+//! what a saved seed does.
 
 /// A generator of random numbers.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ impl Random {
         self.next() % end
     }
 
-    /// A number from `low` to `high`, both possible.
+    /// A number from `low` to `high`, inclusive.
     pub const fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }

@@ -1,5 +1,4 @@
-//! The real binary on free ports over a folder of its own: started, waited for, killed, started
-//! again.
+//! Starts, waits for, kills and restarts the real binary, on free ports and in its own folder.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -17,28 +16,29 @@ use super::postgres::{self, Pair};
 
 /// The root key that test servers are given.
 pub const ACCESS_KEY: &str = "HOLDFASTTESTKEY";
-/// Its secret half.
+/// The root key's secret.
 pub const SECRET_KEY: &str = "a-secret-that-only-the-tests-know";
 
-/// A server that did not come up by now is broken.
+/// The timeout for a server to start.
 const START_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Test ports lie below the range from which the kernel gives out ports by itself.
+/// Test ports are below the kernel's ephemeral port range.
 const FIRST_PORT: u16 = 21_000;
 const PORTS: u16 = 11_000;
-/// How many of its latest ports a test process keeps for itself. Each costs a file descriptor.
+/// Number of its most recent ports that a test process keeps reserved. Each costs a file
+/// descriptor.
 const RESERVED_PORTS: usize = 200;
 
-/// A server and its folder. Dropped, it is killed, and its folder removed unless the test failed. It may
-/// be a whole cluster: then what is asked of it goes to the gateways, and what is done to it is done to
-/// all processes.
+/// A test server and its folder. On drop it is killed, and its folder is removed unless the test
+/// failed. It may be a whole cluster, in which case requests go to the gateways and actions apply
+/// to all processes.
 #[derive(Debug)]
 pub struct Server {
-    /// Everything of this test: data, log.
+    /// The test's folder, with the data folder and the log.
     folder: PathBuf,
-    /// Where S3 is served.
+    /// The S3 address.
     pub s3: SocketAddr,
-    /// Where the admin API is.
+    /// The admin API's address.
     pub admin: SocketAddr,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
@@ -54,7 +54,7 @@ impl Server {
         server
     }
 
-    /// As `start`, but does not start it yet.
+    /// Prepares the same server as `start` without starting it.
     pub fn prepare(name: &str) -> Self {
         let s3 = free_address();
         let folder = root_folder().join(format!("{name}-{}", s3.port()));
@@ -80,7 +80,7 @@ impl Server {
         }
     }
 
-    /// With its metadata in a PostgreSQL database of its own, from the next start on.
+    /// Stores the metadata in a new PostgreSQL database, from the next start on.
     pub fn on_postgres(self) -> Self {
         let database = self.database();
         postgres().run("dropdb", &["--force", "--if-exists", &database]);
@@ -92,14 +92,14 @@ impl Server {
         self.on_database(&url)
     }
 
-    /// With its metadata in its data folder, whatever the other test servers have.
+    /// Stores the metadata in SQLite in the data folder, regardless of the test run's default.
     pub fn on_sqlite(mut self) -> Self {
         self.environment.retain(|(name, _)| name != METADATA_URL);
         self.cluster = None;
         self
     }
 
-    /// As a cluster of several processes, from the first start on.
+    /// Makes the server a cluster of several processes. Call it before the first start.
     pub fn in_cluster(self) -> Self {
         let mut server = self.on_postgres();
         let cluster = Cluster::prepare(&server.folder);
@@ -109,8 +109,8 @@ impl Server {
         server
     }
 
-    /// As a cluster around drives that this store has had alone: its metadata is to be moved there before the
-    /// first start.
+    /// Makes the server a cluster that reuses this single-machine store's drives. Its metadata must
+    /// be moved to the cluster's database before the first start.
     pub fn around_its_drives(mut self, count: usize) -> Self {
         let drives = (1..=count).map(|number| self.drive(number)).collect();
         let keys = self.data().join("master-keys");
@@ -121,8 +121,8 @@ impl Server {
         self
     }
 
-    /// Lets what its processes send to nodes and to the database be cut off. To be said of a cluster that
-    /// was never started.
+    /// Routes connections to the nodes and the database through links that can be cut. Call it
+    /// before the cluster's first start.
     pub fn with_links(mut self) -> Self {
         let listen = self.cluster().link(postgres().socket());
         let url = self.variable(METADATA_URL);
@@ -131,14 +131,14 @@ impl Server {
         self.on_database(&url)
     }
 
-    /// With its metadata in a database of these two servers, which names it.
+    /// Stores the metadata in a new database on `pair`, with a URL that names both servers.
     pub fn on_pair(self, pair: &Pair) -> Self {
         let database = self.database();
         pair.sql("postgres", &format!("CREATE DATABASE {database}"));
         self.on_database(&pair.url(&database))
     }
 
-    /// With its metadata in the database of this address, from the next start on.
+    /// Stores the metadata in the database at `url`, from the next start on.
     pub fn on_database(mut self, url: &str) -> Self {
         self.environment.retain(|(name, _)| name != METADATA_URL);
         self.with_environment(METADATA_URL, url)
@@ -149,8 +149,9 @@ impl Server {
         self.cluster.is_some()
     }
 
-    /// By how much its time may differ from this machine's: over PostgreSQL it is the database's, which is
-    /// known to half of a round trip (`metadata/src/engine/database_clock.rs`).
+    /// Returns how far the server's time may differ from this machine's. With PostgreSQL it uses
+    /// the database's clock, which is known only to half a round trip
+    /// (`metadata/src/engine/database_clock.rs`).
     pub fn clock_off_ms(&self) -> u64 {
         let is_on_postgres = self
             .environment
@@ -164,7 +165,7 @@ impl Server {
         self.cluster.as_mut().expect("it is a cluster")
     }
 
-    /// The same processes, for reading.
+    /// The processes of a cluster, read-only.
     pub fn processes(&self) -> impl Iterator<Item = &crate::cluster::Process> {
         self.cluster.iter().flat_map(|it| &it.processes)
     }
@@ -174,26 +175,26 @@ impl Server {
         format!("test_{}", self.s3.port())
     }
 
-    /// A variable that it is started with.
+    /// Returns the value of one of its environment variables.
     pub fn variable(&self, name: &str) -> String {
         let found = self.environment.iter().find(|(set, _)| set == name);
         found.expect("it is set").1.clone()
     }
 
-    /// The variables that it is started with, beside its root key.
+    /// Returns its environment variables, except for the root key.
     pub fn environment(&self) -> impl Iterator<Item = (String, String)> {
         self.environment.clone().into_iter()
     }
 
-    /// With further command line arguments, from the next start on.
+    /// Adds command line arguments, from the next start on.
     pub fn with_arguments(mut self, arguments: &[&str]) -> Self {
         self.arguments
             .extend(arguments.iter().map(|&argument| argument.to_owned()));
         self
     }
 
-    /// With this layout from its first start on, and with so many drives unless it is a cluster, which has
-    /// those of its nodes.
+    /// Sets the layout for the first start, and the number of drives unless the server is a
+    /// cluster.
     pub fn with_layout(self, drives: &str, layout: &str) -> Self {
         if self.is_cluster() {
             return self.with_config(&format!("[cluster]\nlayout = \"{layout}\"\n"));
@@ -201,7 +202,7 @@ impl Server {
         self.with_arguments(&["--drives", drives, "--layout", layout])
     }
 
-    /// With a variable in its environment, from the next start on.
+    /// Adds an environment variable, from the next start on.
     pub fn with_environment(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
@@ -218,7 +219,7 @@ impl Server {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
-    /// With a configuration file of this text, from the next start on.
+    /// Uses a configuration file with this text, from the next start on.
     pub fn with_config(self, text: &str) -> Self {
         let file = self.folder.join("holdfast.toml");
         fs::write(&file, text).expect("a configuration can be written");
@@ -252,7 +253,7 @@ impl Server {
         client.through(gateways.collect())
     }
 
-    /// A client that asks one gateway of a cluster alone.
+    /// Returns a client for one gateway of a cluster.
     pub fn client_of(&self, gateway: &str) -> Client {
         let cluster = self.cluster.as_ref().expect("it is a cluster");
         let mut gateways = cluster.all(Role::Gateway);
@@ -271,7 +272,7 @@ impl Server {
         self.restart_until(Self::is_ready);
     }
 
-    /// Whether it serves, with all drives that it should have.
+    /// Returns whether the server is ready and has all its expected drives.
     pub fn is_ready(&self) -> bool {
         match &self.cluster {
             Some(cluster) => cluster.is_ready(),
@@ -279,13 +280,14 @@ impl Server {
         }
     }
 
-    /// Starts it (again) and waits until `is_ready` says so.
+    /// Starts the server and waits until `is_ready` returns true.
     pub fn restart_until(&mut self, is_ready: impl FnMut(&Self) -> bool) {
         self.spawn();
         self.wait_until("it is ready", START_DEADLINE, is_ready);
     }
 
-    /// Starts it and waits until it answers at all: with drives away it may not be ready.
+    /// Starts the server and waits until it responds. With drives missing it may never become
+    /// ready.
     pub fn restart_degraded(&mut self) {
         self.spawn();
         self.wait_until("it is alive", START_DEADLINE, |server| {
@@ -294,7 +296,7 @@ impl Server {
         });
     }
 
-    /// Starts it where it must refuse to; what it said.
+    /// Starts a server that must refuse to start, and returns its output.
     pub fn start_refused(&mut self) -> String {
         let said_before = self.log().len();
         self.spawn();
@@ -342,8 +344,8 @@ impl Server {
         self.child = Some(child);
     }
 
-    /// Waits until `holds`, or fails with the end of the log. The deadline is for a machine with
-    /// nothing else to do; a slow one that runs other tests beside this may take thrice as long.
+    /// Waits until `holds` returns true, or fails with the end of the log. `deadline` is for an
+    /// idle machine, and is tripled to allow for slow machines and parallel tests.
     pub fn wait_until(
         &mut self,
         what: &str,
@@ -354,7 +356,8 @@ impl Server {
         let deadline = deadline * 3;
         let mut check_began = started;
         while !holds(self) {
-            // Its last line comes first: the summary of a run shows two lines of a failure.
+            // Put its last log line first, because the run's summary shows only two lines of a
+            // failure.
             if let Some((name, status, log)) = self.ended() {
                 let last = log.lines().next_back().unwrap_or_default();
                 let end = self.log_end();
@@ -365,14 +368,15 @@ impl Server {
                 "not after {deadline:?}: {what}\n{}",
                 self.log_end()
             );
-            // Many checks start a process. In a long wait they must leave the cores to the other tests.
+            // Back off during a long wait, because many checks start a process and would starve
+            // other tests.
             let rest = (check_began.elapsed() * 4).min(started.elapsed() / 10);
             std::thread::sleep(rest.clamp(Duration::from_millis(20), Duration::from_secs(1)));
             check_began = Instant::now();
         }
     }
 
-    /// A process that has ended by itself: its name, its status and its log.
+    /// Returns the name, exit status and log of a process that exited on its own.
     fn ended(&mut self) -> Option<(String, ExitStatus, String)> {
         if let Some(cluster) = &mut self.cluster {
             let (name, status) = cluster.ended()?;
@@ -395,7 +399,7 @@ impl Server {
         }
     }
 
-    /// Asks it to stop, and waits for it to do so; true if it says that all went well.
+    /// Stops the server gracefully and waits for it. Returns whether it exited successfully.
     pub fn stop(&mut self) -> bool {
         if let Some(cluster) = &mut self.cluster {
             return cluster.stop();
@@ -410,8 +414,8 @@ impl Server {
         child.wait().expect("it ends").success()
     }
 
-    /// A GET of the admin listener, without credentials. The metrics of a cluster are those of its workers
-    /// and gateways, one page after the other.
+    /// Sends an unauthenticated GET to the admin listener. For a cluster, `/metrics` returns the
+    /// concatenated metrics of its workers and gateways.
     pub fn admin_get(&self, path: &str) -> std::io::Result<Response> {
         if let Some(cluster) = self.cluster.as_ref().filter(|_| path == "/metrics") {
             return cluster.metrics();
@@ -419,7 +423,7 @@ impl Server {
         http::get(self.admin, path)
     }
 
-    /// The most memory that the process ever held, in KiB.
+    /// Returns the process's peak resident memory in KiB.
     pub fn peak_memory_kib(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid()))
             .expect("the process can be looked at");
@@ -430,7 +434,7 @@ impl Server {
             .expect("the kernel states VmHWM")
     }
 
-    /// All that it ever said.
+    /// Returns the log across all restarts.
     pub fn log(&self) -> String {
         match &self.cluster {
             Some(cluster) => cluster.log(),
@@ -469,18 +473,18 @@ impl Drop for Server {
     }
 }
 
-/// Says to `serve` where its metadata is.
+/// The environment variable with the metadata database's URL.
 pub(super) const METADATA_URL: &str = "HOLDFAST_METADATA_URL";
 
-/// The PostgreSQL server of this test process. With `HOLDFAST_TEST_METADATA=postgres` every test server
-/// has its metadata there; with `cluster` each is a cluster besides.
+/// Returns the PostgreSQL server of this test process. With `HOLDFAST_TEST_METADATA=postgres`,
+/// every test server keeps its metadata there. With `cluster`, each is also a cluster.
 pub fn postgres() -> &'static postgres::Server {
     static POSTGRES: OnceLock<postgres::Server> = OnceLock::new();
     let start = || postgres::Server::start().expect("PostgreSQL is installed");
     POSTGRES.get_or_init(start)
 }
 
-/// The binary that was built with the tests, or another one that is to be put to the same test.
+/// Returns the binary under test: `HOLDFAST_BINARY`, or else the one built with the tests.
 pub fn binary() -> PathBuf {
     match std::env::var_os("HOLDFAST_BINARY") {
         Some(path) => path.into(),
@@ -488,21 +492,24 @@ pub fn binary() -> PathBuf {
     }
 }
 
-/// `target/debug` or its like. Test programs are in `build/PACKAGE/HASH/out` below it.
+/// Returns the profile's target folder, such as `target/debug`. Test programs are in
+/// `build/PACKAGE/HASH/out` below it.
 fn profile_folder() -> PathBuf {
     let program = std::env::current_exe().expect("a test program has a path");
     let folder = program.ancestors().nth(5);
     folder.expect("it is below Cargo's target folder").into()
 }
 
-/// Where test folders are. `tests/run` names a RAM disk for the parts that don't test durability.
+/// Returns the parent of all test folders. `tests/run` sets a RAM disk for the parts that don't
+/// test durability.
 pub(super) fn root_folder() -> PathBuf {
     let on_disk = || profile_folder().with_file_name("tmp").join("e2e");
     std::env::var_os("HOLDFAST_TEST_FOLDER").map_or_else(on_disk, PathBuf::from)
 }
 
-/// An address that nobody listens on. While it is among this process's latest [`RESERVED_PORTS`], the UDP port
-/// of the same number is held, so that no other test process hands it out when its server is down.
+/// Returns an unused address. While it is among this process's latest [`RESERVED_PORTS`], the UDP
+/// port of the same number is held, so that no other test process takes it while its server is
+/// down.
 pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());

@@ -1,7 +1,9 @@
-//! The invariant of the seeded stories: the verdict agrees with what their own clients saw, and returns to healthy.
+//! An invariant of the seeded stories: the status verdict agrees with what their clients saw, and
+//! returns to healthy.
 //!
-//! [`Client`](super::client::Client) records each result at a watched gateway. A thread reads the gateways' findings
-//! meanwhile. They must be critical while requests keep failing, and must not report failures while all are served.
+//! [`Client`](super::client::Client) records each result at a watched gateway, while a thread polls
+//! the gateways' findings. The findings must be critical while requests keep failing, and must not
+//! report failures while all requests succeed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,11 +20,11 @@ use super::lab::{Lab, eventually, try_admin};
 use super::server::Server;
 
 const POLL: Duration = Duration::from_secs(3);
-/// The store's minute, and as much again for a busy machine.
+/// The minute that the store needs to report a change, plus another for a busy machine.
 const PERIOD: Duration = Duration::from_secs(120);
 /// Clients that had no result for this long were idle or waiting, and prove nothing.
 const GAP: Duration = Duration::from_secs(30);
-/// These follow from the test's machine or setup, or outlast its kills by ten minutes.
+/// Findings that the test's machine or setup causes, or that outlast its kills by ten minutes.
 const UNRELATED: [&str; 5] = [
     "process-restarting",
     "space-low",
@@ -31,7 +33,7 @@ const UNRELATED: [&str; 5] = [
     "database-in-one-region",
 ];
 
-/// By S3 address, and whether the requests were reads.
+/// The current run of results, by S3 address and by whether the requests are reads.
 static RUNS: Mutex<BTreeMap<(SocketAddr, bool), Run>> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,11 +44,11 @@ enum Seen {
     Other,
 }
 
-/// Equal results without a gap.
+/// A sequence of equal results without a gap.
 #[derive(Debug, Clone, Copy)]
 struct Run {
     seen: Seen,
-    /// `None`: since the watch began.
+    /// The start of the run, or `None` if it has lasted since the watch began.
     since: Option<Instant>,
     last: Instant,
 }
@@ -85,7 +87,7 @@ pub struct VerdictWatch {
 }
 
 impl VerdictWatch {
-    /// For a cluster that serves.
+    /// Starts watching a running cluster.
     pub fn of(server: &mut Server) -> Self {
         Self::start(
             server
@@ -96,7 +98,7 @@ impl VerdictWatch {
         )
     }
 
-    /// For regions that serve.
+    /// Starts watching the regions of a running lab.
     pub fn of_lab(lab: &Lab) -> Self {
         Self::start(
             lab.regions
@@ -131,7 +133,8 @@ impl VerdictWatch {
         }
     }
 
-    /// To be called when all faults are healed. Fails the test if a verdict was wrong, or does not become healthy.
+    /// Stops watching. Call it once all faults are cleared. Fails the test if a verdict was wrong
+    /// or does not become healthy.
     pub fn end(self) {
         drop(self.stop);
         assert_eq!(self.thread.join().expect("it does not panic"), Ok(()));

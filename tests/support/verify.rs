@@ -1,4 +1,4 @@
-//! `holdfast verify` over a test's store: how every test of a fault ends.
+//! Runs `holdfast verify` on a test's store. Every fault test ends with it.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -7,17 +7,17 @@ use serde_json::Value;
 
 use super::server::{ACCESS_KEY, SECRET_KEY, Server, binary};
 
-/// What a verification said.
+/// The result of a verification.
 #[derive(Debug)]
 pub struct Verified {
-    /// Whether it ended well: nothing is broken.
+    /// Whether it exited successfully, meaning that nothing is broken.
     pub clean: bool,
     /// Its report.
     pub report: Value,
 }
 
 impl Verified {
-    /// How many findings of an invariant there are among those that are broken.
+    /// Returns the number of violations of `invariant`.
     pub fn broken(&self, invariant: &str) -> u64 {
         self.report["broken"]["count"][invariant]
             .as_u64()
@@ -64,7 +64,8 @@ impl Server {
         read(command.arg("--json").args(flags))
     }
 
-    /// `kill -9`, and what a verification says; of a cluster, which is verified while it is served, before.
+    /// Kills the server with `kill -9` and verifies its store. A cluster is verified live before
+    /// the kill.
     pub fn kill_and_verify(&mut self, flags: &[&str]) -> Verified {
         if self.is_cluster() {
             let verified = self.verify_live(flags);
@@ -96,8 +97,8 @@ impl Server {
         });
     }
 
-    /// The same, with a look at every byte: rot that neither a reader nor a scrub has met is not
-    /// known to be owed.
+    /// Like `wait_until_whole`, with a deep verification. It also finds corruption that no read or
+    /// scrub has queued for repair yet.
     pub fn wait_until_every_byte_is_whole(&mut self, deadline: Duration) {
         self.wait_until("every byte is whole", deadline, |server| {
             let verified = server.verify_live(&["--deep"]);
@@ -105,8 +106,8 @@ impl Server {
         });
     }
 
-    /// How every test of a fault ends: redundancy becomes full, the process stops well, and a look
-    /// at every byte finds nothing.
+    /// Ends a fault test: waits for full redundancy, stops the server cleanly, and requires a clean
+    /// deep verification.
     pub fn end_whole(&mut self, deadline: Duration) {
         self.wait_until_whole(deadline);
         if self.is_cluster() {

@@ -1,5 +1,5 @@
-//! Just enough XML to read S3's answers, written apart from the server's own: a tree of elements
-//! without attributes. Anything that is not well formed panics, which fails the test.
+//! A minimal XML parser for S3 responses, independent of the server's own. It builds a tree of
+//! elements without attributes, and panics on malformed input.
 
 /// One element.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,7 +16,8 @@ impl Element {
     /// Reads a document.
     pub fn parse(bytes: &[u8]) -> Self {
         let text = std::str::from_utf8(bytes).expect("XML is UTF-8");
-        // A raw carriage return would be read as a line feed, the others are not XML at all.
+        // A raw carriage return would be read as a line feed, and other control characters are
+        // illegal in XML.
         let legal =
             |c: char| (c >= ' ' || c == '\n' || c == '\t') && c < '\u{FFFE}' || c > '\u{FFFF}';
         assert!(
@@ -60,7 +61,7 @@ impl Element {
         root.children.remove(0)
     }
 
-    /// The text of the child `name`, or nothing if there is none.
+    /// The text of the child `name`, if it exists.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.child(name).map(|child| child.text.as_str())
     }
@@ -82,7 +83,7 @@ impl Element {
     }
 }
 
-/// `text` as it is written inside an element.
+/// Escapes `text` for use as element content.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

@@ -1,4 +1,4 @@
-//! Steps on buckets: versioning switched, buckets made, asked for and removed.
+//! Steps that create, query and delete buckets, and change their versioning.
 
 use crate::plan::Feature;
 
@@ -9,7 +9,7 @@ use crate::support::client::Call;
 use crate::support::xml::Element;
 
 impl Run {
-    /// Switches versioning of a bucket that is not to stay plain, and reads back what holds.
+    /// Changes the versioning of a bucket other than `plain`, and reads the state back.
     pub(crate) fn versioning(&mut self) {
         let any = self.some_bucket();
         let bucket = match self.random.below(20) {

@@ -1,5 +1,5 @@
-//! Steps on what a bucket can be configured with: put, read back, deleted; and on what it can't be,
-//! which is told the same way each time.
+//! Steps that put, read and delete bucket configurations, and that query the configurations with a
+//! constant response.
 
 use crate::plan::Feature;
 
@@ -8,16 +8,16 @@ use crate::run::Run;
 use crate::support::client::Call;
 use crate::support::xml::Element;
 
-/// A configuration that is kept.
+/// A kind of bucket configuration that the store saves.
 struct Kind {
-    /// What its requests are told by.
+    /// The sub-resource that selects it.
     word: &'static str,
-    /// What may be put, as it is read back.
+    /// Valid documents, in the form in which they are read back.
     documents: &'static [&'static str],
     put_status: u16,
-    /// What a bucket says that was never told anything.
+    /// The document of a new bucket, if any.
     at_first: Option<&'static str>,
-    /// What is answered where there is none, if it can be deleted.
+    /// The error when the configuration is absent, if it can be deleted.
     absent: Option<Refusal>,
 }
 
@@ -113,7 +113,7 @@ const KINDS: [Kind; 7] = [
     },
 ];
 
-/// Questions about a bucket whose answer is always the same: status, and the code or the root.
+/// Bucket sub-resources with a constant response: the status, and the error code or root element.
 const FIXED: [(&str, u16, &str); 7] = [
     ("acl", 200, "AccessControlPolicy"),
     ("policy", 404, "NoSuchBucketPolicy"),
@@ -125,7 +125,7 @@ const FIXED: [(&str, u16, &str); 7] = [
 ];
 
 impl Run {
-    /// A target for notifications that refuses them all.
+    /// Creates a webhook whose target rejects all notifications.
     pub(crate) fn create_webhook(&mut self) {
         let url = format!("http://{}/no-such-bucket", self.server.s3);
         self.admin(
@@ -214,8 +214,8 @@ impl Run {
         }
     }
 
-    /// An ACL can be set only while the bucket has no ownership controls. It stays private here;
-    /// `shared_objects` has the grants.
+    /// An ACL can be set only while the bucket has no ownership controls. It stays private here,
+    /// and `shared_objects` tests the grants.
     fn ask_for_access_lists(&mut self) {
         let Some((bucket, key, id, _)) = self.some_object() else {
             return;

@@ -1,5 +1,5 @@
-//! CopyObject: what is kept of the source, what is asked for anew, and when its bytes are written
-//! again.
+//! CopyObject: which attributes come from the source, which come from the request, and when the
+//! bytes are rewritten.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::support::digest::checksum;
 use crate::support::http::Response;
 use crate::support::xml::Element;
 
-/// What a copy takes over, and what it is given.
+/// The attributes that a copy requests, and whether they replace the source's metadata.
 struct Copy {
     wish: Wish,
     replaces: bool,
@@ -111,7 +111,7 @@ impl Run {
         }
     }
 
-    /// A copy keeps the headers of its source, but for the wish to be encrypted, or is given others.
+    /// Draws a copy that either keeps its source's headers, except encryption, or replaces them.
     fn some_copy(&mut self, to: &str) -> Copy {
         let replaces = self.random.percent(40);
         let mut wish = self.some_wish(to);
@@ -149,10 +149,11 @@ impl Run {
             && !headers.contains_key(KMS_KEY)
             && !source.headers.contains_key(KMS_KEY);
         let etag = result.text_of("ETag").trim_matches('"').to_owned();
-        // An object that is still at the source of an import is written again.
+        // An object that is still at the source of an import is rewritten.
         let was_fetched =
             source.is_imported && self.buckets[from].is_importing() && etag != source.etag;
-        // So is one that is weaker than its policy. Only from this layout do the operators raise the parity.
+        // So is an object with less redundancy than its policy. Operator steps raise the parity
+        // only from this layout.
         let was_weak = self.plan.layout().1 == "2+1" && etag != source.etag;
         let written = if is_shared && !was_fetched && !was_weak {
             assert_eq!(etag, source.etag);
@@ -166,7 +167,7 @@ impl Run {
                 ..source.clone()
             }
         } else {
-            // Its bytes are written anew, as by a PUT.
+            // The bytes are rewritten, as by a PUT.
             let algorithm = source.checksum.map(|checksum| checksum.algorithm);
             written_version(source.body, customer_key, algorithm.as_ref(), &etag)
         };
@@ -203,7 +204,7 @@ impl Run {
     }
 }
 
-/// What a copy has where its source has a checksum over those of its parts.
+/// Returns the checksum of a copy. A composite CRC of the source becomes a full-object checksum.
 fn joined(found: Checksum, body: &[u8]) -> Checksum {
     if found.kind != "COMPOSITE" || !found.algorithm.starts_with("CRC") {
         return found;

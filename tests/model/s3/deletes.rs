@@ -82,7 +82,7 @@ impl Run {
         })
     }
 
-    /// Whether a version may not go, as of the last request.
+    /// Returns whether a version's lock forbade its deletion at the time of the last request.
     fn is_locked(&self, bucket: &str, key: &str, id: &str, bypass: bool) -> Is {
         let version = self.buckets[bucket].version(key, id);
         version.map_or(Is::No, |version| version.lock.holds(bypass, self.span))
@@ -157,7 +157,8 @@ impl Run {
         }
     }
 
-    /// What a batch says that it left, which must be locked.
+    /// Returns the versions that a batch delete reports as not deleted, and checks that they are
+    /// locked.
     fn kept_of_batch(
         &self,
         bucket: &str,
@@ -175,7 +176,8 @@ impl Run {
         kept
     }
 
-    /// A quiet batch does not say which marker it made: it is looked up.
+    /// Applies a quiet batch delete to the reference. Its response omits the new delete marker's
+    /// id, so that is looked up.
     fn delete_quietly(&mut self, bucket: &str, key: &str) {
         let answer = self.call(&Call::object("HEAD", bucket, key));
         assert_eq!(answer.status, 404, "{}", answer.shown());
@@ -184,7 +186,7 @@ impl Run {
     }
 }
 
-/// `call` with the wish to go past governance.
+/// Adds the header that bypasses GOVERNANCE retention, if `bypass` is set.
 pub(crate) fn with_bypass(call: Call, bypass: bool) -> Call {
     match bypass {
         true => call.header("x-amz-bypass-governance-retention", "true"),

@@ -1,4 +1,4 @@
-//! Steps on what was added around objects: their tags, parts that are copies, their attributes.
+//! Steps for object tagging, UploadPartCopy, GetObjects and GetObjectAttributes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ impl Run {
         }
     }
 
-    /// Some object that is there: bucket, key, and the call's version where it names one.
+    /// Picks an existing object. Returns its bucket, its key, the version id to send if any, and
+    /// the version.
     pub(crate) fn some_object(&mut self) -> Option<(String, String, Option<String>, Version)> {
         let bucket = self.some_bucket();
         self.some_object_in(bucket)
@@ -87,7 +88,7 @@ impl Run {
         version.expect("the version is there").tags = tags;
     }
 
-    /// Fewer than `end` tags; eleven are one too many.
+    /// Returns fewer than `end` random tags. S3 allows at most ten.
     pub(crate) fn some_tags(&mut self, end: u64) -> BTreeMap<String, String> {
         let values = ["", "blue", "ünï cödé", "a+b=c:d/e@f", "1"];
         (0..self.random.below(end))
@@ -98,7 +99,7 @@ impl Run {
             .collect()
     }
 
-    /// Makes a part of an upload of an object, or of a range of it.
+    /// Copies an object, or a range of it, to a part of an open upload.
     fn copy_part(&mut self) {
         let to = self.some_bucket();
         let uploads = &self.buckets[&to].uploads;
@@ -163,7 +164,7 @@ impl Run {
         self.upload_mut(&to, &upload_id).parts.insert(number, part);
     }
 
-    /// What an object is, without its bytes.
+    /// Checks GetObjectAttributes of a random object.
     fn attributes(&mut self) {
         let view = self.some_view();
         let Some((bucket, key, id, version)) = self.some_object_in(view) else {
@@ -194,7 +195,7 @@ impl Run {
         if let Some(checksum) = &version.checksum {
             let shown = told.child("Checksum").expect("it has a checksum");
             let name = format!("Checksum{}", checksum.algorithm);
-            // Here alone AWS says it without the number of parts.
+            // Only in this operation does AWS omit the part count suffix.
             let value = checksum.value.split('-').next();
             assert_eq!(Some(shown.text_of(&name)), value);
             assert_eq!(shown.text_of("ChecksumType"), checksum.kind);

@@ -1,7 +1,7 @@
-//! Lifecycle in the reference: what rules leave of a bucket in the end, when all days have passed.
+//! The reference model of lifecycle rules: the final state of a bucket once all actions are due.
 //!
-//! The end does not depend on the order in which the server looks at versions: there is at most one
-//! rule of each kind, and what one takes never gives back what another took.
+//! The final state does not depend on the order in which the server processes versions. There is at
+//! most one rule of each kind, and no action undoes another.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::reference::{Bucket, UploadState, Version, Versioning};
 use crate::support::random::Random;
 use crate::support::xml::escape;
 
-/// Which keys and versions a rule is about.
+/// The keys and versions to which a rule applies.
 #[derive(Debug, Clone)]
 enum Filter {
     Prefix(&'static str),
@@ -46,13 +46,13 @@ impl Filter {
 /// When current versions expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum When {
-    /// At a midnight that was long ago.
+    /// At a date in the past.
     Now,
     /// A day after they were written.
     InADay,
-    /// Not while a test runs.
+    /// Long after the test has ended.
     InYears,
-    /// Only delete markers do that are alone.
+    /// Only delete markers without other versions expire.
     LoneMarkers,
 }
 
@@ -71,16 +71,16 @@ impl When {
 #[derive(Debug, Clone)]
 pub(crate) struct Rules {
     expiration: Option<(Filter, When)>,
-    /// After a day, while so many noncurrent versions are newer.
+    /// Noncurrent versions expire after a day, except for this many newest ones.
     noncurrent: Option<(Filter, usize)>,
-    /// Open uploads of keys that begin so are aborted after a day.
+    /// Open uploads with this key prefix are aborted after a day.
     uploads: Option<&'static str>,
 }
 
 const PREFIXES: [&str; 5] = ["", "a", "b", "photos/", "emoji/"];
 
 impl Rules {
-    /// Some rules, one at least.
+    /// Draws at least one random rule.
     pub(crate) fn some(random: &mut Random) -> Self {
         loop {
             let rules = Self {
@@ -105,7 +105,7 @@ impl Rules {
         }
     }
 
-    /// As a client puts them.
+    /// Returns the rules as a lifecycle configuration document.
     pub(crate) fn document(&self) -> String {
         let rule = |id: &str, filter: &str, action: &str| {
             format!(
@@ -137,7 +137,8 @@ impl Rules {
         format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>")
     }
 
-    /// How long after its PUT was sent the current version of `key` stays at least, in days.
+    /// Returns the minimum number of days from its PUT until the current version of `key` expires,
+    /// or `None` if it does not.
     pub(crate) fn least_days(&self, key: &str, version: &Version) -> Option<u64> {
         match &self.expiration {
             Some((filter, when)) if filter.fits(key, version) => match when {
@@ -149,8 +150,8 @@ impl Rules {
         }
     }
 
-    /// What is left of `bucket` in the end. Delete markers that the rules put there get ids that
-    /// begin with [`UNKNOWN`].
+    /// Returns the final state of `bucket`. Delete markers that the rules add get ids that begin
+    /// with [`UNKNOWN`].
     pub(crate) fn end_of(&self, bucket: &Bucket) -> Bucket {
         let mut end = bucket.clone();
         let mut keys = BTreeMap::new();
@@ -174,7 +175,7 @@ impl Rules {
         end
     }
 
-    /// Does one thing that is to be done with a key, if there is one.
+    /// Applies one pending action to a key. Returns whether there was one.
     fn act(&self, key: &str, bucket: &Bucket, versions: &mut Vec<Version>) -> bool {
         let Some(current) = versions.last() else {
             return false;
@@ -224,10 +225,10 @@ impl Rules {
     }
 }
 
-/// What begins the id of a marker that only the server knows.
+/// The prefix of a placeholder id for a delete marker that the server creates.
 pub(crate) const UNKNOWN: &str = "?";
 
-/// Whether a lock outlasts the run. One that ends during it only puts off the end.
+/// Returns whether a lock outlasts the run. A lock that ends earlier only delays the final state.
 fn is_kept(lock: &Lock) -> bool {
     lock.hold == Some(true) || lock.outlasts_a_run()
 }

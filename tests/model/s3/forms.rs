@@ -1,4 +1,4 @@
-//! Steps on browser uploads: a form puts what a PUT would put.
+//! Steps for browser uploads. A POST form must store the same object as a PUT.
 
 use crate::run::Run;
 
@@ -7,7 +7,7 @@ impl Run {
         let bucket = self.some_bucket();
         let key = self.some_key(&bucket);
         let (body, mut wish) = (self.some_body(), self.some_wish(&bucket));
-        // Tags are an XML document in a form, which is told elsewhere.
+        // A form carries tags as an XML document, which is tested elsewhere.
         wish.tags.clear();
         let mut fields = vec![("key".to_owned(), key.clone())];
         fields.extend(wish.headers());

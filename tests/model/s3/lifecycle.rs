@@ -1,7 +1,7 @@
-//! Steps on lifecycle. A bucket is given rules, and while they are at work it is only read: nothing
-//! goes early, what the rules leave is always there, and the rest may be seen or not. Other steps and
-//! restarts go on meanwhile. Then the run waits until the bucket is what the rules leave of it, and
-//! takes the rules away.
+//! Lifecycle steps. A bucket gets rules and is only read while they run. Nothing may expire early,
+//! versions that the rules keep must always exist, and the others may or may not. Other steps and
+//! restarts continue meanwhile. The run then waits until the bucket reaches its final state, and
+//! deletes the rules.
 
 use super::expiry::{Rules, UNKNOWN};
 use super::lists::version_entries;
@@ -13,16 +13,16 @@ use crate::run::{DAY_S, Run};
 use crate::support::client::Call;
 use crate::support::xml::Element;
 
-/// Steps during which rules are at work at least.
+/// The minimum number of steps for which the rules run.
 const STEPS_AT_WORK: u64 = 150;
 
-/// A bucket whose rules are at work.
+/// A bucket whose lifecycle rules are running.
 pub(crate) struct Expiring {
     bucket: String,
     rules: Rules,
-    /// What the rules leave.
+    /// The bucket's expected final state.
     end: Bucket,
-    /// When they were put.
+    /// The step at which the rules were put.
     since_step: u64,
 }
 
@@ -65,7 +65,7 @@ impl Run {
         self.read_expiring();
     }
 
-    /// Reads some object of the bucket whose rules are at work.
+    /// Reads a random object of the bucket whose rules are running.
     pub(crate) fn read_expiring(&mut self) {
         let Some(expiring) = self.expiring.take() else {
             return;
@@ -91,7 +91,7 @@ impl Run {
         self.expiring = Some(expiring);
     }
 
-    /// Ends what has been at work for long enough.
+    /// Finishes the running rules once they have run for enough steps.
     pub(crate) fn settle_in_time(&mut self) {
         let since = self.expiring.as_ref().map(|expiring| expiring.since_step);
         if since.is_some_and(|since| self.step >= since + STEPS_AT_WORK) {
@@ -99,14 +99,14 @@ impl Run {
         }
     }
 
-    /// Waits until the rules at work, if any, have done all that they are to do, and takes them away.
+    /// Waits until the running rules, if any, have reached the final state, and deletes them.
     pub(crate) fn settle(&mut self) {
         let Some(Expiring { bucket, end, .. }) = self.expiring.take() else {
             return;
         };
         self.note(format!("{bucket} is to become what its rules leave"));
         if end.link.is_some() {
-            // Rules wait until a version is sent.
+            // Lifecycle waits until a version is replicated, which needs healthy drives.
             self.repair_drives();
         }
         let listed = self.poll(|run| {
@@ -159,13 +159,13 @@ impl Run {
     }
 }
 
-/// What the rules leave is there at any time.
+/// Checks that the versions of the final state are listed, as they must be at all times.
 fn assert_nothing_is_lost(end: &Bucket, listed: &[VersionEntry]) {
     for stays in end.version_listing("", "") {
         let is_there = |found: &VersionEntry| {
             (&found.key, &found.id, &found.etag) == (&stays.key, &stays.id, &stays.etag)
         };
-        // A marker may still have to come.
+        // A delete marker may not have been created yet.
         let may_come = stays.is_marker;
         assert!(
             may_come || listed.iter().any(is_there),
@@ -174,7 +174,7 @@ fn assert_nothing_is_lost(end: &Bucket, listed: &[VersionEntry]) {
     }
 }
 
-/// Whether a listing shows the end, whatever the ids of new markers are.
+/// Returns whether a listing shows the final state, ignoring the ids of new delete markers.
 fn is_end(end: &Bucket, listed: &[VersionEntry]) -> bool {
     let expected = end.version_listing("", "");
     expected.len() == listed.len()

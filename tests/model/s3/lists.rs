@@ -1,4 +1,5 @@
-//! Steps on listings: every page of a random listing against the reference, in all three forms.
+//! Steps that compare every page of a random listing with the reference, for all three listing
+//! operations.
 
 use super::wishes::with_key;
 use crate::draws::KEYS;
@@ -21,7 +22,7 @@ const PREFIXES: [&str; 10] = [
 ];
 const DELIMITERS: [&str; 5] = ["", "", "/", "/", "26/"];
 
-/// What is asked for.
+/// The parameters of a listing.
 #[derive(Debug, Clone)]
 struct Asked {
     bucket: String,
@@ -157,7 +158,7 @@ impl Run {
         }
     }
 
-    /// `max-keys=0` asks for nothing and gets it.
+    /// Checks that `max-keys=0` returns an empty page.
     fn list_nothing(&mut self, asked: &Asked) {
         let asked = Asked {
             page_len: 0,
@@ -174,7 +175,7 @@ impl Run {
         Element::parse(&answer.body)
     }
 
-    /// Compares all buckets, whole: every version of every key and every listing.
+    /// Compares all buckets in full: every version of every key, and every listing.
     pub(crate) fn compare_everything(&mut self) {
         self.compare_all_totals();
         for bucket in self.buckets_where(|it| !it.is_snapshot()) {
@@ -246,7 +247,8 @@ impl Run {
         }
     }
 
-    /// A refused write has changed neither the versions of its key nor the current object.
+    /// Checks that refused writes changed neither the versions of their keys nor the current
+    /// objects.
     pub(crate) fn compare_refused(&mut self) {
         for (bucket, key) in std::mem::take(&mut self.refused) {
             if self.buckets.get(&bucket).is_none_or(|it| it.is_busy) {
@@ -258,7 +260,7 @@ impl Run {
     }
 }
 
-/// Takes from `rest` what a page of `page_len` holds, and says whether the page said so rightly.
+/// Removes and returns the next `page_len` entries of `rest`, and checks the page's `IsTruncated`.
 fn cut_page<T>(rest: &mut Vec<T>, page_len: u64, page: &Element) -> Vec<T> {
     let count = rest.len().min(page_len as usize);
     let expected: Vec<T> = rest.drain(..count).collect();
@@ -267,7 +269,7 @@ fn cut_page<T>(rest: &mut Vec<T>, page_len: u64, page: &Element) -> Vec<T> {
     expected
 }
 
-/// Compares a page and gives its last entry's name.
+/// Compares a page and returns its last entry's name.
 fn take_page(rest: &mut Vec<Entry>, page: &Element, page_len: u64) -> String {
     let encoded = page.get("EncodingType") == Some("url");
     let expected = cut_page(rest, page_len, page);
@@ -295,7 +297,7 @@ fn take_page(rest: &mut Vec<Entry>, page: &Element, page_len: u64) -> String {
     }
 }
 
-/// What a page of a listing of versions shows.
+/// Parses the entries of a page of a version listing.
 pub(crate) fn version_entries(page: &Element, encoded: bool) -> Vec<VersionEntry> {
     page.children
         .iter()
@@ -317,7 +319,7 @@ pub(crate) fn version_entries(page: &Element, encoded: bool) -> Vec<VersionEntry
         .collect()
 }
 
-/// A name out of a listing.
+/// Returns a name from a listing, URL-decoded if `encoded` is set.
 pub(crate) fn decoded(text: &str, encoded: bool) -> String {
     if !encoded {
         return text.to_owned();

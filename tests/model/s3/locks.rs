@@ -1,5 +1,5 @@
-//! Steps on object lock: retention and legal hold of versions, a bucket's default. What is locked is
-//! deleted, overwritten and left to lifecycle by the other steps.
+//! Object lock steps: the retention and legal hold of versions, and a bucket's default retention.
+//! Other steps delete, overwrite and expire the locked versions.
 
 use super::deletes::with_bypass;
 use super::retention::{DefaultRetention, Mode, Retention, status};
@@ -10,7 +10,7 @@ use crate::support::client::Call;
 use crate::support::digest::md5_base64;
 use crate::support::xml::Element;
 
-/// A version that a request means: which one, and what of it the reference has.
+/// The version that a request addresses, and its state in the reference.
 struct Meant {
     bucket: String,
     key: String,
@@ -44,7 +44,8 @@ impl Run {
         }
     }
 
-    /// Some version, mostly in a bucket where it can be locked, and what is wrong with it there.
+    /// Picks a version, usually in a bucket with object lock, and returns the errors that a lock
+    /// request for it must get.
     fn some_lockable(&mut self) -> (Meant, Refusals) {
         let bucket = match self.random.percent(80) && !self.is_busy(LOCKED) {
             true => LOCKED.to_owned(),
@@ -81,7 +82,7 @@ impl Run {
         (meant, refusals)
     }
 
-    /// `call` with a document, mostly with the digest that it needs.
+    /// Adds a document to `call`, usually with its required digest.
     fn with_document(&mut self, call: Call, document: &str, refusals: &mut Refusals) -> Call {
         let call = call.body(document.as_bytes());
         if self.random.percent(5) {
@@ -169,14 +170,14 @@ impl Run {
         }
     }
 
-    /// Gives a bucket another default, or switches its object lock on, for ever.
+    /// Changes a bucket's default retention, or enables object lock, which is irreversible.
     fn put_lock_configuration(&mut self) {
         let bucket = match self.random.below(20) {
             0 => self.some_bucket(),
             1 => "plain".to_owned(),
             _ => LOCKED.to_owned(),
         };
-        // One bucket is to be suspended again and again.
+        // Skip the bucket `versioned`, whose versioning must remain suspendable.
         if bucket == "versioned" || self.is_busy(&bucket) || self.buckets[&bucket].import.is_some()
         {
             return;

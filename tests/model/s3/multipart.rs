@@ -1,4 +1,5 @@
-//! Steps on multipart uploads: begun, fed, listed, completed (also twice), aborted, and used wrongly.
+//! Multipart upload steps: create, upload parts, list, complete (also twice), abort, and invalid
+//! requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,7 +95,7 @@ impl Run {
         };
         let call =
             part_call("PUT", bucket, &upload.key, id).query("partNumber", &number.to_string());
-        // An upload that was begun with no checksum takes parts with any.
+        // An upload created without a checksum algorithm accepts parts with any algorithm.
         let algorithm = upload.algorithm.clone().or_else(|| self.some_algorithm());
         let call = self.with_body(call, &body, algorithm.as_ref());
         let mut refusals = Refusals::default();
@@ -132,7 +133,7 @@ impl Run {
         self.upload_mut(bucket, id).parts.insert(number, part);
     }
 
-    /// Whether a part of so many bytes is too much for its bucket.
+    /// Returns whether a part of `len` bytes would exceed the bucket's quota.
     pub(crate) fn is_full_for_part(
         &self,
         bucket: &str,
@@ -150,7 +151,7 @@ impl Run {
         uploads.get_mut(id).expect("the upload is there")
     }
 
-    /// Picks parts that may be completed: big ones, and any one last.
+    /// Picks a valid list of parts to complete: large parts, and a last part of any size.
     fn some_parts(&mut self, upload: &Upload) -> Vec<(u32, Part)> {
         let mut chosen: Vec<(u32, Part)> = Vec::new();
         let last = upload.parts.keys().last().copied();
@@ -172,7 +173,7 @@ impl Run {
         let condition = self.some_condition(bucket, &upload.key);
         let listed = listed(&parts);
         let call = condition.on(complete_call(bucket, &upload, id, &listed));
-        // The key may be left out here.
+        // The customer key is optional for a completion.
         let given = upload.customer_key.filter(|_| self.random.percent(50));
         let answer = self.call(&with_key(call, given));
         let mut refusals = Refusals::default();
@@ -181,7 +182,7 @@ impl Run {
             let changed = self.buckets[bucket].changed_since(&upload);
             refusals.add_as(changed, (409, "ConditionalRequestConflict"));
         }
-        // Its bytes are counted already.
+        // The parts already count against the quota.
         let is_full = !self.is_staging() && self.buckets[bucket].is_full_for(&upload.key, 0);
         refusals.add_if(is_full, (403, "QuotaExceeded"));
         if !refusals.done(&answer) {
@@ -357,7 +358,7 @@ fn complete_call(bucket: &str, upload: &Upload, id: &str, parts: &[(u32, String)
     part_call("POST", bucket, &upload.key, id).body(xml.as_bytes())
 }
 
-/// What an upload becomes: its parts one after the other.
+/// Returns the version that completing `upload` with `parts` creates.
 fn completed_version(upload: &Upload, parts: &[(u32, Part)]) -> Version {
     let mut body = Vec::new();
     for (_, part) in parts {
@@ -369,7 +370,8 @@ fn completed_version(upload: &Upload, parts: &[(u32, Part)]) -> Version {
         .filter_map(|(_, part)| part.checksum.clone())
         .collect();
     let checksum = upload.algorithm.as_ref().map(|algorithm| {
-        // AWS's defaults: CRC64NVME is always over the whole object, the others over the parts'.
+        // By AWS's defaults, CRC64NVME covers the whole object, and the other algorithms are
+        // composites of the parts' checksums.
         let full = algorithm == "CRC64NVME";
         Checksum {
             algorithm: algorithm.clone(),

@@ -1,4 +1,4 @@
-//! The step that puts an object, and what other writes share with it.
+//! The PutObject step, and helpers that other writes share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,27 +14,27 @@ use crate::support::client::Call;
 use crate::support::digest::{checksum, checksum_header, md5_base64, md5_hex};
 use crate::support::http::Response;
 
-/// A condition on a write, with what it must lead to.
+/// A precondition of a write, and its expected outcome.
 pub(crate) struct Condition {
     header: Option<(&'static str, String)>,
-    /// What the condition alone answers, if it does not hold.
+    /// The error that the condition causes if it fails.
     pub(super) refusal: Option<(u16, &'static str)>,
 }
 
 impl Condition {
-    /// Adds what it refuses.
+    /// Adds the condition's error, if any, to `refusals`.
     pub(crate) fn add_to(&self, refusals: &mut Refusals) {
         if let Some(refusal) = self.refusal {
             refusals.add(refusal);
         }
     }
 
-    /// Whether there is one, and it holds.
+    /// Returns whether the write has a condition that holds.
     pub(crate) const fn holds(&self) -> bool {
         self.header.is_some() && self.refusal.is_none()
     }
 
-    /// `call` with the condition on it.
+    /// Adds the condition's header to `call`.
     pub(crate) fn on(&self, call: Call) -> Call {
         match &self.header {
             Some((name, value)) => call.header(name, value),
@@ -91,7 +91,7 @@ impl Run {
             _ => (None, None),
         };
         if self.is_staging() {
-            // The commit decides a staged condition, which may have stopped holding by then.
+            // A staged condition is evaluated at the commit, and may no longer hold by then.
             let header = header.filter(|_| refusal.is_none());
             self.bucket_mut(bucket)
                 .group
@@ -107,7 +107,7 @@ impl Run {
         Condition { header, refusal }
     }
 
-    /// Checks an error answer.
+    /// Checks the status and code of an error response.
     #[track_caller]
     pub(crate) fn refused(&self, response: &Response, (status, code): (u16, &str)) {
         let found = (response.status, response.code());
@@ -125,7 +125,8 @@ impl Run {
         let algorithm = self.some_algorithm();
         let condition = self.some_condition(&bucket, &key);
         let call = wish.on(condition.on(Call::object("PUT", &bucket, &key)));
-        // aws-chunked bodies carry a Content-Encoding of their own; the two are told apart elsewhere.
+        // aws-chunked bodies have their own Content-Encoding. Combining the two is tested
+        // elsewhere.
         let is_encoded = wish.headers.contains_key("content-encoding");
         let call = match is_encoded {
             true if self.random.percent(50) => {
@@ -150,7 +151,7 @@ impl Run {
         })
     }
 
-    /// What is wrong with an object of this wish and so many new bytes.
+    /// Returns the errors that apply to writing `len` bytes with the attributes in `wish`.
     pub(crate) fn refusals_of_object(
         &self,
         bucket: &str,
@@ -172,7 +173,7 @@ impl Run {
         refusals
     }
 
-    /// Compares the answer of a PUT or a form, and publishes what it put.
+    /// Checks the response to a successful PUT or form, and adds the object to the reference.
     pub(crate) fn put_was_done(
         &mut self,
         (bucket, key): (&str, &str),
@@ -195,8 +196,8 @@ impl Run {
         self.publish(bucket, key, version, answer.header("x-amz-version-id"));
     }
 
-    /// Puts a version, which the last request wrote, into the reference, locked as it asks itself or
-    /// else as its bucket says.
+    /// Adds the version that the last request wrote to the reference, with its own lock or else the
+    /// bucket's default retention.
     pub(crate) fn publish(
         &mut self,
         bucket: &str,
@@ -244,7 +245,7 @@ impl Run {
         self.buckets.get_mut(bucket).expect("the bucket is there")
     }
 
-    /// The id of some version of `key`, or one that does not exist, or none.
+    /// Picks the id of a version of `key`, a nonexistent id, or none.
     pub(crate) fn some_version(&mut self, bucket: &str, key: &str) -> Option<String> {
         if self.buckets[bucket].versioning == Versioning::Unversioned || self.random.percent(50) {
             return None;
@@ -262,7 +263,7 @@ impl Run {
     }
 }
 
-/// Compares what an answer says of a customer's key.
+/// Checks a response's SSE-C headers.
 pub(crate) fn compare_encryption(version: &Version, answer: &Response) {
     let found: BTreeMap<String, String> = answer
         .headers
@@ -274,8 +275,8 @@ pub(crate) fn compare_encryption(version: &Version, answer: &Response) {
     assert_eq!(found, expected, "{}", answer.shown());
 }
 
-/// A version whose bytes were written in one piece, and are `etag`: their MD5, unless only a
-/// customer may know that.
+/// Returns a version that was written in one piece. Checks that `etag` is the MD5 of its bytes,
+/// except with SSE-C, where it must not be.
 pub(crate) fn written_version(
     body: Arc<Vec<u8>>,
     customer_key: Option<usize>,

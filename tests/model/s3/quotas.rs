@@ -1,5 +1,5 @@
-//! Steps on quotas: set close to what is stored, taken away, and the totals compared with a recount.
-//! That no write exceeds one is compared at each write.
+//! Steps that set a quota close to a bucket's usage, remove it, and compare the totals with a
+//! recount. Each write step checks that the quota is enforced.
 
 use serde_json::{Value, json};
 
@@ -32,8 +32,8 @@ impl Run {
         self.compare_totals(&view);
     }
 
-    /// A fork or an import counts only the objects that it has copied in, so its limit is out of reach. The count is
-    /// compared once it has them all.
+    /// Sometimes sets an unreachably high quota, because a fork or an import counts only the
+    /// objects that it has copied in. The count is compared once it has them all.
     pub(crate) fn maybe_set_high_quota(&mut self, bucket: &str) {
         const OBJECTS: u64 = 1_000_000;
         if self.random.percent(50) && self.plan.has(Feature::Quotas) {
@@ -46,7 +46,8 @@ impl Run {
         }
     }
 
-    /// Mostly a little more than is stored, now and then less, so that it is met soon.
+    /// Draws a quota slightly above the current usage, or sometimes below it, so that it is reached
+    /// soon.
     fn some_quota(&mut self, bucket: &str) -> Quota {
         let Amount { objects, bytes } = self.buckets[bucket].stored();
         let mut near = |stored: u64, room: u64| {
@@ -59,7 +60,7 @@ impl Run {
         }
     }
 
-    /// Compares what the server counts in a bucket with what is there.
+    /// Compares the server's totals for a bucket with the reference.
     fn compare_totals(&mut self, view: &Value) {
         let name = view["name"].as_str().expect("a bucket has a name");
         let held = &self.buckets[name];

@@ -27,7 +27,8 @@ impl Run {
         }
         self.as_host(on_bucket("POST").query("x-holdfast-snapshot", "open"));
 
-        // The keys become private: by an ACL, by a PUT, by a copy of a public object, and before a delete.
+        // Make the keys private: by an ACL, by a PUT, by a copy of a public object, and before a
+        // delete.
         let [by_acl, by_put, by_copy, deleted] = KEYS;
         self.as_host(Call::object("PUT", SHARED, by_copy));
         let before = self.readers();
@@ -61,7 +62,7 @@ impl Run {
         }
     }
 
-    /// Leaves it to the ACLs who can read.
+    /// Removes the bucket's other access settings, so that only ACLs decide who can read.
     fn clear_shared_settings(&mut self) {
         for word in ["policy", "ownershipControls", "publicAccessBlock"] {
             self.as_host(on_bucket("DELETE").flag(word));

@@ -56,7 +56,7 @@ impl Run {
         }
     }
 
-    /// Without the key that it needs, or with one that it does not, a version is not shown.
+    /// Checks that a read fails with a missing, wrong or unneeded customer key.
     fn read_with_wrong_key(&mut self, version: &Version, call: Call) {
         let (key, refusal) = self.wrong_key(version.customer_key);
         let call = with_key(call, key);
@@ -67,7 +67,7 @@ impl Run {
         }
     }
 
-    /// Reads an object that is there in one of many ways.
+    /// Reads an existing object in a randomly chosen way.
     fn read(&mut self, bucket: &str, key: &str, version: &Version, call: Call) {
         match self.random.below(10) {
             0..3 => self.read_range(bucket, key, version, call),
@@ -104,7 +104,7 @@ impl Run {
         }
         let answer = self.call(&call);
         if size == 0 && range.starts_with("bytes=-") && range != "bytes=-0" {
-            // The end of nothing is all of it.
+            // A suffix range of an empty object returns the whole object.
             assert_eq!(answer.status, 200, "{range} of {size}: {}", answer.shown());
             return self.compare_body(&call.method, &answer, &[]);
         }
@@ -123,7 +123,8 @@ impl Run {
         self.compare_headers(bucket, key, version, &answer);
     }
 
-    /// A Range header and the first and last byte it must give, or nothing.
+    /// Returns a random Range header with its expected first and last byte, or `None` if it is
+    /// unsatisfiable.
     fn some_range(&mut self, size: u64) -> (String, Option<(u64, u64)>) {
         let first = self.random.below(size + 1);
         let last = self.random.between(first, size + 3);
@@ -154,7 +155,7 @@ impl Run {
             "Thu, 01 Jan 2004 00:00:00 GMT",
             "Fri, 01 Jan 2100 00:00:00 GMT",
         );
-        // What AWS documents: If-Match beats If-Unmodified-Since, If-None-Match beats
+        // As AWS documents, If-Match overrides If-Unmodified-Since, and If-None-Match overrides
         // If-Modified-Since.
         let (conditions, status): (&[(&str, &str)], u16) = match self.random.below(9) {
             0 => (&[("if-match", &quoted)], 200),
@@ -222,7 +223,7 @@ impl Run {
         }
     }
 
-    /// Compares the bytes of an answer.
+    /// Compares a response's body.
     pub(crate) fn compare_body(&self, method: &str, answer: &Response, expected: &[u8]) {
         let length = expected.len().to_string();
         assert_eq!(answer.header("content-length"), Some(length.as_str()));
@@ -235,7 +236,7 @@ impl Run {
         }
     }
 
-    /// Compares all headers that say what the object is.
+    /// Compares all headers that describe the object.
     pub(crate) fn compare_headers(
         &mut self,
         bucket: &str,
@@ -275,14 +276,14 @@ impl Run {
         seen.last_modified = modified;
     }
 
-    /// Compares every version of one key, whole.
+    /// Reads and compares every version of a random key.
     pub(crate) fn compare_key(&mut self) {
         let bucket = self.some_view();
         let key = self.some_key(&bucket);
         self.compare_versions(&bucket, &key);
     }
 
-    /// Compares every version of `key`, whole.
+    /// Reads and compares every version of `key`.
     pub(crate) fn compare_versions(&mut self, bucket: &str, key: &str) {
         let versions = self.buckets[bucket].keys.get(key).cloned();
         let versioned = self.buckets[bucket].versioning != Versioning::Unversioned;
@@ -305,7 +306,7 @@ impl Run {
     }
 }
 
-/// Headers besides user metadata that come back as they were given.
+/// Headers other than user metadata that reads return unchanged.
 const ECHOED: [&str; 8] = [
     KMS_KEY,
     ENCRYPTION,

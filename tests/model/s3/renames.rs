@@ -1,4 +1,5 @@
-//! RenameObject: a copy and a delete in one step, which keeps all of the object but its dates and locks.
+//! RenameObject: an atomic copy and delete that keeps everything about the object except its dates
+//! and locks.
 
 use super::retention::Lock;
 use crate::outcome::Refusals;
@@ -14,7 +15,7 @@ impl Run {
         let held = &self.buckets[&bucket];
         let (versioning, source) = (held.versioning, held.current(&from).cloned());
         let has_quota = held.quota.bytes.or(held.quota.objects).is_some();
-        // The reference does not add up two replaced null versions.
+        // The reference can't compute the quota when two null versions are replaced at once.
         if has_quota && versioning == Versioning::Suspended {
             return;
         }
@@ -58,7 +59,8 @@ impl Run {
         self.publish(&bucket, &to, renamed, id.as_deref());
     }
 
-    /// The answer of a rename has no version ids. Unlike a HEAD, this request needs no customer's key.
+    /// Looks up the newest version id of `key`, which a rename's response omits. Unlike a HEAD,
+    /// this request needs no customer key.
     fn newest_id(&mut self, bucket: &str, key: &str) -> Option<String> {
         let answer = self.call(&Call::object("GET", bucket, key).flag("tagging"));
         answer.header("x-amz-version-id").map(str::to_owned)

@@ -1,4 +1,5 @@
-//! Object lock in the reference: what keeps a version, and what may be said of it next.
+//! The reference model of object lock: when a version is protected, and which changes to its lock
+//! are allowed.
 
 use crate::outcome::{Is, Span, now_ms};
 use crate::support::digest::iso8601;
@@ -21,16 +22,16 @@ impl Mode {
     }
 }
 
-/// Keeps a version until a time.
+/// A retention that protects a version until a date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Retention {
     pub(crate) mode: Mode,
-    /// As it is written: `2026-11-20T07:08:09.123Z`. Such texts are ordered as their times are.
+    /// The date as in `2026-11-20T07:08:09.123Z`. Such strings sort chronologically.
     pub(crate) until: String,
 }
 
 impl Retention {
-    /// Whether its time has not come.
+    /// Returns whether the retention was still in effect during `span`.
     pub(crate) fn holds(&self, span: Span) -> Is {
         if self.until > iso8601(span.answered_ms) {
             Is::Yes
@@ -46,21 +47,21 @@ impl Retention {
     }
 }
 
-/// What keeps a version.
+/// A version's retention and legal hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Lock {
     pub(crate) retention: Option<Retention>,
-    /// The legal hold, if one was ever spoken of.
+    /// The legal hold, if it was ever set.
     pub(crate) hold: Option<bool>,
 }
 
 impl Lock {
-    /// Whether nothing was said.
+    /// Returns whether neither a retention nor a legal hold was set.
     pub(crate) const fn is_empty(&self) -> bool {
         self.retention.is_none() && self.hold.is_none()
     }
 
-    /// Whether the version may not go.
+    /// Returns whether the lock forbids deleting the version.
     pub(crate) fn holds(&self, bypass: bool, span: Span) -> Is {
         match &self.retention {
             _ if self.hold == Some(true) => Is::Yes,
@@ -69,15 +70,15 @@ impl Lock {
         }
     }
 
-    /// Whether a retention is for so long that no test sees its end.
+    /// Returns whether the retention lasts longer than any test.
     pub(crate) fn outlasts_a_run(&self) -> bool {
         let long = iso8601(now_ms() + 12 * 3_600_000);
         let retention = self.retention.as_ref();
         retention.is_some_and(|retention| retention.until > long)
     }
 
-    /// Whether `new` may take the place of the retention: it may be longer of the same kind, or
-    /// there is none to respect any more.
+    /// Returns whether `new` may replace the retention. It must extend it in the same mode, unless
+    /// the old retention is absent, expired or bypassed.
     pub(crate) fn may_become(&self, new: Option<&Retention>, bypass: bool, span: Span) -> Is {
         match (&self.retention, new) {
             (None, _) => Is::Yes,
@@ -87,7 +88,7 @@ impl Lock {
         }
     }
 
-    /// The headers that say it.
+    /// Returns the lock as headers.
     pub(crate) fn headers(&self) -> Vec<(&'static str, String)> {
         let mut headers = Vec::new();
         if let Some(Retention { mode, until }) = &self.retention {
@@ -100,7 +101,7 @@ impl Lock {
         headers
     }
 
-    /// Compares it with what an answer shows.
+    /// Compares the lock with a response's headers.
     pub(crate) fn compare(&self, answer: &Response) {
         let found: Vec<(&str, String)> = [MODE, UNTIL, HOLD]
             .into_iter()
@@ -110,7 +111,7 @@ impl Lock {
     }
 }
 
-/// A legal hold's state in AWS's words.
+/// Returns AWS's name for a legal hold's state.
 pub(crate) const fn status(on: bool) -> &'static str {
     match on {
         true => "ON",
@@ -118,7 +119,7 @@ pub(crate) const fn status(on: bool) -> &'static str {
     }
 }
 
-/// What a bucket with object lock gives to new versions that ask for no retention.
+/// The retention that a bucket applies to new versions that request none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DefaultRetention {
     pub(crate) mode: Mode,
@@ -126,7 +127,8 @@ pub(crate) struct DefaultRetention {
 }
 
 impl DefaultRetention {
-    /// Takes a retention out of an answer about a version that was written during `span`.
+    /// Returns the default retention from a response, and checks its date for a version written
+    /// during `span`.
     pub(crate) fn given(&self, span: Span, answer: &Response) -> Retention {
         let until = answer.header(UNTIL).expect("a default is given");
         let after = |ms| iso8601(ms + self.days * 24 * 3_600_000);

@@ -33,7 +33,7 @@ impl Caller {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Party {
     Everyone,
-    /// In ACLs only.
+    /// Any authenticated caller. In ACLs only.
     Signed,
     Account(Account),
     /// In policies only.
@@ -122,7 +122,7 @@ pub(crate) const SWITCHES: [&str; 4] = [
 pub(crate) struct Rights {
     /// `None` if the ownership controls were deleted, which acts as `ObjectWriter`.
     pub(crate) ownership: Option<&'static str>,
-    /// The switches of the public access block that are on.
+    /// The enabled settings of the public access block.
     pub(crate) block: BTreeSet<&'static str>,
     pub(crate) bucket_policy: Vec<Statement>,
     pub(crate) user_policies: BTreeMap<Caller, Vec<Statement>>,
@@ -147,7 +147,7 @@ impl Rights {
         self.ownership != Some(ENFORCED)
     }
 
-    /// The owner and the grants that have an effect, of an object or else of the bucket.
+    /// Returns the effective owner and grants of an object, or of the bucket if `key` is `None`.
     pub(crate) fn in_force(&self, key: Option<&str>) -> (Account, Acl) {
         let (owner, mut acl) = match key.map(|key| self.objects.get(key)) {
             None if self.has_acls() => (Account::Host, self.bucket_acl.clone()),

@@ -12,7 +12,7 @@ pub(super) const KEYS: [&str; 4] = ["a/1", "a/2", "b/1", "c"];
 const OWNER_CONTROLS: &str = "bucket-owner-full-control";
 const ACLS_DISABLED: (u16, &str) = (400, "AccessControlListNotSupported");
 
-/// An ACL as a header asks for it.
+/// An ACL that a request header specifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Requested {
     Canned(&'static str),
@@ -92,7 +92,7 @@ impl Run {
             DENIED
         });
         if !rights.allows(&read) {
-            // AWS does not document which it is for a caller who may list but not read.
+            // AWS does not document which error a caller gets who may list but not read.
             refusals.or(DENIED);
         }
         if let Some(response) = self.send_as(&read, call) {

@@ -42,7 +42,7 @@ const ACTIONS: [&str; 10] = [
     "ListBucket",
 ];
 
-/// The reference for the bucket, and the keys and names that the server made up.
+/// The reference for the bucket, and the keys and names that the server generated.
 pub(crate) struct Sharing {
     pub(crate) rights: Rights,
     pub(crate) canonical_ids: BTreeMap<Account, String>,
@@ -140,7 +140,8 @@ impl Run {
         }
     }
 
-    /// Sends a request as the caller of `access`. `None` if drives are offline and it was refused for that.
+    /// Sends a request as the caller of `access`. Returns `None` if it failed because of a drive
+    /// fault.
     pub(crate) fn send_as(&mut self, access: &Access, call: Call) -> Option<Response> {
         let call = match access.has_referer {
             true => call.header("referer", REFERER),

@@ -1,4 +1,5 @@
-//! What a write asks for beside its bytes: headers and tags to keep, a customer's key, a lock.
+//! The attributes that a write requests in addition to its bytes: headers, tags, a customer key and
+//! a lock.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +15,28 @@ use crate::run::{ENCRYPTION, Run};
 use crate::support::client::{Call, Payload, encode};
 use crate::support::digest::{iso8601, md5_base64};
 
-/// How many customers' keys there are.
+/// Number of SSE-C keys.
 const CUSTOMER_KEYS: usize = 3;
 
-/// What begins the names of the three headers of a customer's key.
+/// The name prefix of the three SSE-C headers.
 const CUSTOMER: &str = "x-amz-server-side-encryption-customer-";
 const SOURCE_CUSTOMER: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
-/// See the module.
+/// The attributes that a write requests.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Wish {
-    /// Headers that come back as they were given.
+    /// Headers that reads return unchanged.
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) tags: BTreeMap<String, String>,
-    /// A customer's key, by its number.
+    /// The index of the SSE-C key.
     pub(crate) customer_key: Option<usize>,
     pub(crate) lock: Lock,
-    /// A mode is said and no time, which is wrong.
+    /// Whether the request has a lock mode without a date, which is invalid.
     pub(crate) is_halved: bool,
 }
 
 impl Wish {
-    /// All headers that say it, but those of tags.
+    /// Returns the request headers for all attributes except tags.
     pub(crate) fn headers(&self) -> Vec<(String, String)> {
         let mut headers: Vec<(String, String)> = self.headers.clone().into_iter().collect();
         headers.extend(self.customer_key.into_iter().flat_map(key_headers));
@@ -47,7 +48,7 @@ impl Wish {
         headers
     }
 
-    /// `call` with all that is wished for.
+    /// Adds all attributes to `call`.
     pub(crate) fn on(&self, mut call: Call) -> Call {
         for (name, value) in self.headers() {
             call = call.header(&name, &value);
@@ -64,7 +65,7 @@ impl Wish {
     }
 }
 
-/// The headers of a customer's key.
+/// Returns the SSE-C headers for key `number`.
 pub(crate) fn key_headers(number: usize) -> Vec<(String, String)> {
     named_key_headers(CUSTOMER, number)
 }
@@ -81,7 +82,7 @@ fn named_key_headers(names: &str, number: usize) -> Vec<(String, String)> {
     .collect()
 }
 
-/// `call` with the key that is needed.
+/// Adds the SSE-C headers for `key`, if any.
 pub(crate) fn with_key(mut call: Call, key: Option<usize>) -> Call {
     for (name, value) in key.into_iter().flat_map(key_headers) {
         call = call.header(&name, &value);
@@ -89,7 +90,7 @@ pub(crate) fn with_key(mut call: Call, key: Option<usize>) -> Call {
     call
 }
 
-/// `call` with the key of what is copied.
+/// Adds the SSE-C headers for a copy's source, if any.
 pub(crate) fn with_source_key(mut call: Call, key: Option<usize>) -> Call {
     let headers = key.map(|number| named_key_headers(SOURCE_CUSTOMER, number));
     for (name, value) in headers.into_iter().flatten() {
@@ -98,7 +99,7 @@ pub(crate) fn with_source_key(mut call: Call, key: Option<usize>) -> Call {
     call
 }
 
-/// What must be shown of how a version is encrypted, beside what comes back as it was given.
+/// Returns the SSE-C headers that a response must have: all except the key itself.
 pub(crate) fn shown_key(key: Option<usize>) -> Vec<(String, String)> {
     let headers = key.into_iter().flat_map(key_headers);
     headers
@@ -106,7 +107,7 @@ pub(crate) fn shown_key(key: Option<usize>) -> Vec<(String, String)> {
         .collect()
 }
 
-/// The names of those headers.
+/// Returns whether `name` is an SSE-C header.
 pub(crate) fn is_key_header(name: &str) -> bool {
     name.starts_with(CUSTOMER)
 }
@@ -126,7 +127,7 @@ pub(crate) fn has_digest(call: &Call) -> bool {
 }
 
 impl Run {
-    /// What a write to `bucket` asks for.
+    /// Draws random attributes for a write to `bucket`.
     pub(crate) fn some_wish(&mut self, bucket: &str) -> Wish {
         let mut wish = Wish {
             headers: self.some_headers(),
@@ -134,7 +135,7 @@ impl Run {
         };
         let encrypts = self.plan.has(Feature::Encryption);
         match self.random.below(100) {
-            // A mirror can't send these, and the import could not be reverted.
+            // A mirror can't send SSE-C objects, so the import could not be reverted.
             0..12 if encrypts && !self.buckets[bucket].has_mirror() => {
                 wish.headers.remove(ENCRYPTION);
                 wish.customer_key = Some(self.some_customer_key());
@@ -167,7 +168,7 @@ impl Run {
         self.random.below(CUSTOMER_KEYS as u64) as usize
     }
 
-    /// Mostly for long, now and then for so short that it ends during the run, or in the past.
+    /// Draws a retention. It is usually long, but sometimes ends during the run or is in the past.
     pub(crate) fn some_retention(&mut self) -> Retention {
         let mode = match self.random.percent(75) {
             true => Mode::Governance,
@@ -185,7 +186,7 @@ impl Run {
         }
     }
 
-    /// What is wrong with a wish in this bucket, as of the last request.
+    /// Returns the errors that `wish` causes in this bucket at the time of the last request.
     pub(crate) fn refusals_of(&self, bucket: &str, wish: &Wish) -> Refusals {
         let held = &self.buckets[bucket];
         let mut refusals = Refusals::default();
@@ -201,13 +202,14 @@ impl Run {
         refusals
     }
 
-    /// Whether bytes of an object that is to be locked so need a digest.
+    /// Returns whether a write with this lock must carry a digest of its body.
     pub(crate) fn needs_digest(&self, bucket: &str, lock: &Lock) -> bool {
         let default = self.buckets[bucket].object_lock.and_then(|it| it.default);
         !lock.is_empty() || default.is_some()
     }
 
-    /// The headers that an object keeps that is written so.
+    /// Returns the headers stored for an object written with `wish`, including the bucket's default
+    /// encryption.
     pub(crate) fn kept_headers(&self, bucket: &str, wish: &Wish) -> BTreeMap<String, String> {
         let mut headers = wish.headers.clone();
         if wish.customer_key.is_none() && !headers.contains_key(ENCRYPTION) {
@@ -221,7 +223,8 @@ impl Run {
         headers
     }
 
-    /// The key with which `version` is copied, now and then a wrong one, and what is wrong then.
+    /// Returns the SSE-C key for copying `version`. Sometimes returns a wrong one, and adds its
+    /// error to `refusals`.
     pub(crate) fn some_source_key(
         &mut self,
         version: Option<&Version>,
@@ -237,7 +240,7 @@ impl Run {
         given
     }
 
-    /// A key that is not the right one, or none, and what it leads to.
+    /// Returns a wrong or missing SSE-C key, and the error that it causes.
     pub(crate) fn wrong_key(
         &mut self,
         right: Option<usize>,

@@ -14,7 +14,7 @@ use super::network::Network;
 use super::{Site, wait_until};
 use crate::postgres::{as_user, command, new_folder, programs};
 
-/// See the module.
+/// The three PostgreSQL servers of a lab.
 pub struct Database {
     folder: PathBuf,
     programs: PathBuf,
@@ -50,7 +50,7 @@ impl Database {
             .arg(&folder)
             .args(&as_user)
             .arg(programs.join("pg_ctl"))
-            // Out of reach of a Ctrl-C that ends the test.
+            // Use a separate process group, so that a Ctrl-C that ends the test does not kill it.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -109,7 +109,7 @@ impl Database {
         self.control(site, &["-m", "immediate", "stop"]);
     }
 
-    /// Starts a server in the role that it had: a former leader believes that it still leads.
+    /// Starts a server in its previous role, so a former leader starts as a leader.
     pub fn restart(&self, site: Site) {
         let home = self.home(site);
         self.control(
@@ -124,7 +124,8 @@ impl Database {
         );
     }
 
-    /// Promotes the standby that has received most, and has the other follow it. The leader must be out of reach.
+    /// Promotes the standby that has received the most WAL, and makes the other follow it. The
+    /// leader must be unreachable.
     pub fn fail_over(&mut self) {
         let standbys: Vec<Site> = self.leader.others().collect();
         for &site in &standbys {
@@ -134,7 +135,7 @@ impl Database {
                 self.number(site, RECEIVERS) == 0
             });
         }
-        // Of equals the first, so that a witness leads only if it must.
+        // On a tie choose the first, so that a witness leads only if it must.
         let ahead = standbys
             .iter()
             .rev()

@@ -50,7 +50,8 @@ impl Site {
     }
 }
 
-/// See the module. Dropping it kills all processes, and removes their folder unless the test failed.
+/// A multi-region test cluster. Dropping it kills all processes, and removes their folder unless
+/// the test failed.
 pub struct Lab {
     pub regions: &'static [Site],
     pub database: Database,
@@ -85,7 +86,7 @@ impl Lab {
             process.listen.set_ip(own_loopback());
             process.admin.set_ip(own_loopback());
         }
-        // The network tells callers apart by their signatures.
+        // The simulated network identifies callers by their request signatures.
         lab.cluster.share_a_secret();
         regions.iter().for_each(|&site| lab.add_region(site));
         lab.await_ready();
@@ -98,7 +99,7 @@ impl Lab {
         let environment = [("HOLDFAST_METADATA_URL".to_owned(), self.database.url(site))];
         self.each(site, ALL_ROLES, |it| it.configure(&config, &environment));
         match site {
-            // The first worker makes the master keys.
+            // The first worker creates the master keys.
             Site::East => self.restart(site, &[Role::Worker]),
             _ => drop(self.admin(Site::East, &["region", "add", site.name()])),
         }
@@ -126,7 +127,7 @@ impl Lab {
             .expect("the site is a region")
     }
 
-    /// Does something to each process of a region that has one of the roles.
+    /// Calls `act` on each process of a region that has one of `roles`.
     pub fn each(&mut self, site: Site, roles: &[Role], act: impl FnMut(&mut Process)) {
         let all = self.cluster.processes.iter_mut();
         all.filter(|it| it.name.starts_with(site.name()) && roles.contains(&it.role))
@@ -143,7 +144,7 @@ impl Lab {
         self.each(site, roles, Process::kill);
     }
 
-    /// Starts those that don't run, and waits until they answer.
+    /// Starts a region's stopped processes with these roles, and waits until they respond.
     pub fn restart(&mut self, site: Site, roles: &[Role]) {
         self.each(site, roles, Process::start);
         for &role in roles.iter().filter(|&&role| role != Role::Node) {
@@ -153,7 +154,7 @@ impl Lab {
         self.each(site, roles, Process::wait_until_up);
     }
 
-    /// Waits until each gateway takes writes and sees all drives of its region.
+    /// Waits until each gateway accepts writes and sees all drives of its region.
     pub fn await_ready(&self) {
         for &site in self.regions {
             let get =
@@ -185,7 +186,7 @@ impl Lab {
             .collect()
     }
 
-    /// All that a region has on disk: drives, logs and its database server.
+    /// Returns all of a region's folders: drives, logs and its database server.
     pub fn folders(&self, site: Site) -> Vec<PathBuf> {
         let processes = ALL_ROLES.iter().flat_map(|&it| self.processes(site, it));
         let own = processes.map(|it| self.folder.join(&it.name));
@@ -203,7 +204,7 @@ impl Lab {
             .unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
-    /// The same, repeated until it succeeds: for the time after a fault.
+    /// Like `admin`, but retries until it succeeds. For use after a fault.
     pub fn admin_eventually(&self, site: Site, words: &[&str]) -> Value {
         eventually(&words.join(" "), || {
             try_admin(self.admin_address(site), words)
@@ -251,12 +252,13 @@ pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>)
     }
 }
 
-/// The same for a condition.
+/// Waits until `holds` returns true, like `eventually`.
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     eventually(what, || holds().then_some(()).ok_or_else(String::new));
 }
 
-/// A loopback address of this test process alone, so that no other test takes the ports of a region while it is dead.
+/// Returns a loopback address unique to this test process, so that no other test takes the ports of
+/// a region while it is down.
 fn own_loopback() -> IpAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     IpAddr::from([127, high + 1, middle, low])

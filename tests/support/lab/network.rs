@@ -1,9 +1,10 @@
-//! A wide-area network between three sites, as TCP proxies on loopback: delay, packet loss, a bandwidth cap,
-//! partitions, and byte counters. Traffic within a site passes unchanged.
+//! A simulated wide-area network between three sites, built from TCP proxies on loopback. It
+//! provides delay, packet loss, a bandwidth cap, partitions, and byte counters. Traffic within a
+//! site passes unchanged.
 //!
-//! The proxies carry streams, so faults look as they do above TCP. A lost packet delays its stream by a
-//! retransmission timeout. A partition holds data back without telling either end, and delivers it when it heals.
-//! Congestion control is not modelled.
+//! The proxies carry streams, so faults appear as they do above TCP. A lost packet delays its
+//! stream by a retransmission timeout. A partition holds data back without notifying either end,
+//! and delivers it when it heals. Congestion control is not modelled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,9 +26,9 @@ use crate::random::Random;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Quality {
     pub round_trip: Duration,
-    /// Packets lost, of 1,000.
+    /// Packets lost per 1,000.
     pub loss_per_mille: u64,
-    /// Shared by all connections.
+    /// The bandwidth cap, shared by all connections.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -41,18 +42,19 @@ impl Quality {
     }
 }
 
-/// What bytes are counted as.
+/// The categories in which bytes are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Traffic {
-    /// Requests to storage nodes and their answers, with headers, except for `Polls`.
+    /// Requests to storage nodes and their responses, including headers, except for `Polls`.
     Storage,
-    /// What gateways and workers ask storage nodes every second, whatever the load.
+    /// The status requests that gateways and workers send to storage nodes every second, regardless
+    /// of load.
     Polls,
     /// Queries and the replication of PostgreSQL.
     Database,
 }
 
-/// See the module. Dropping it closes all listeners and connections.
+/// The simulated network. Dropping it closes all listeners and connections.
 pub struct Network {
     shared: Arc<Shared>,
     runtime: Runtime,
@@ -66,7 +68,7 @@ struct Shared {
 struct State {
     directions: BTreeMap<(Site, Site), Direction>,
     cut: BTreeSet<(Site, Site)>,
-    /// A site whose connections from before that moment carry nothing.
+    /// A site whose connections opened before this time silently drop all traffic.
     silent: Option<(Site, Instant)>,
     sites_by_pid: BTreeMap<u32, Site>,
     random: Random,
@@ -77,7 +79,7 @@ struct State {
 #[derive(Default)]
 struct Direction {
     quality: Quality,
-    /// When all that is queued under the bandwidth cap has been sent.
+    /// The time at which all data queued under the bandwidth cap will have been sent.
     busy_until: Option<Instant>,
     bytes: BTreeMap<Traffic, u64>,
 }
@@ -153,7 +155,7 @@ impl Network {
         address
     }
 
-    /// Says in which site a process runs.
+    /// Records the site in which a process runs.
     pub(super) fn register(&self, pid: u32, site: Site) {
         self.shared.state().sites_by_pid.insert(pid, site);
     }
@@ -177,12 +179,12 @@ impl Network {
         }
     }
 
-    /// Lets nothing pass in one direction.
+    /// Blocks all traffic in one direction.
     pub fn cut(&self, from: Site, to: Site) {
         self.shared.state().cut.insert((from, to));
     }
 
-    /// Lets nothing pass between a site and the others.
+    /// Blocks all traffic between a site and the others.
     pub fn isolate(&self, site: Site) {
         for other in site.others() {
             self.cut(site, other);
@@ -190,7 +192,7 @@ impl Network {
         }
     }
 
-    /// Lets nothing pass on the open connections between a site and the others, as a firewall does that has lost its
+    /// Blocks the open connections between a site and the others, like a firewall that has lost its
     /// state. New connections work.
     pub fn silence(&self, site: Site) {
         self.shared.state().silent = Some((site, Instant::now()));
@@ -227,8 +229,9 @@ impl Shared {
         self.state.lock().unwrap()
     }
 
-    /// Waits for the first request, whose signature names its sender as `ROLE/HOST-PID`. Asking the kernel who owns
-    /// the socket instead takes 10 ms of CPU time for each connection.
+    /// Returns the caller's site from its first request, whose signature names the sender as
+    /// `ROLE/HOST-PID`. Looking up the socket's owner in the kernel instead would take 10 ms of CPU
+    /// time per connection.
     async fn site_of(&self, caller: &TcpStream) -> io::Result<Site> {
         let mut head = [0; 1024];
         let len = caller.peek(&mut head).await?;
@@ -352,7 +355,8 @@ impl State {
     }
 }
 
-/// What a connection carries now: each request to a storage node decides it for itself and its answer.
+/// Classifies a chunk. Each request to a storage node sets the category for itself and its
+/// response.
 fn classify(current: &Mutex<Traffic>, chunk: &[u8]) -> Traffic {
     let begins = |starts: &[&str]| starts.iter().any(|it| chunk.starts_with(it.as_bytes()));
     let mut current = current.lock().unwrap();
