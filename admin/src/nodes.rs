@@ -1,4 +1,5 @@
-//! Storage nodes: machines with drives, which join and leave while clients read and write.
+//! Handlers for storage nodes: machines with drives, which join and leave while the store serves
+//! clients.
 
 pub(crate) mod ownership;
 mod readiness;
@@ -99,7 +100,7 @@ fn nodes(admin: &Admin) -> Result<&NodeSet, NotDone> {
     })
 }
 
-/// The one node that `serve` is.
+/// Returns the view of the single node of `holdfast serve`.
 fn of_one_process(admin: &Admin) -> Vec<NodeView> {
     let mut nodes: BTreeMap<String, Vec<Drive>> = BTreeMap::new();
     for drive in admin.drives.drives() {

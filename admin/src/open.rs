@@ -1,10 +1,12 @@
-//! What is answered without a signature, and to whom.
+//! Decides which requests need no signature, and how much of the response they get.
 //!
-//! Load balancers and orchestrators have no key, and ask from other machines: they are told whether
-//! this process is healthy and ready, and not why. The reasons and the metrics name drives and
-//! folders: they are for the same machine and for signed requests, and the metrics also for whoever
-//! has the token or asks from a network that the operator named. Such a network also gets the findings,
-//! which the metrics carry too.
+//! Load balancers and orchestrators have no key and connect from other machines. They learn whether
+//! this process is healthy and ready, but not why.
+//!
+//! The reasons and the metrics name drives and folders, so they are limited to the same machine and
+//! to signed requests. The metrics are also open to clients that have the token or connect from a
+//! network that the operator named. Such a network also gets the findings, which the metrics
+//! include anyway.
 
 use std::io;
 use std::net::IpAddr;
@@ -20,29 +22,30 @@ use subtle::ConstantTimeEq;
 
 use crate::origin::Origin;
 
-/// Who may read `/metrics` beside the same machine and signed requests. Nobody, by default.
+/// The clients that may read `/metrics` besides the same machine and signed requests. By default
+/// there are none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MetricsReaders {
-    /// A file with the token that they send as `Authorization: Bearer TOKEN`. It is read at each
-    /// such request, so that a new token counts at once.
+    /// A file with the token that clients send as `Authorization: Bearer TOKEN`. It is read at each
+    /// such request, so a new token takes effect immediately.
     pub token_file: Option<PathBuf>,
-    /// Where they may ask from without a token.
+    /// The networks whose clients need no token.
     pub networks: Networks,
 }
 
-/// How much of an answer a request may have.
+/// How much of a response a request may get without a signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Openness {
-    /// All of it, without a signature.
+    /// The full response.
     Whole,
-    /// That it is so or not, without the reasons.
+    /// Only the verdict, without the reasons.
     Word,
-    /// Nothing before its signature was checked.
+    /// Nothing: the signature must be checked first.
     Signed,
 }
 
 impl MetricsReaders {
-    /// How much a request may have before its signature is looked at.
+    /// Returns how much of the response a request may get before its signature is checked.
     pub(crate) async fn openness(&self, head: &Parts, origin: Option<Origin>) -> Openness {
         if ![Method::GET, Method::HEAD].contains(&head.method) {
             return Openness::Signed;
@@ -94,10 +97,10 @@ pub(crate) fn has_parameter(head: &Parts, name: &str) -> bool {
     parameters.any(|it| it.split('=').next() == Some(name))
 }
 
-/// Whether a file can be used as [`MetricsReaders::token_file`].
+/// Checks that a file can be used as [`MetricsReaders::token_file`].
 ///
 /// # Errors
-/// If it can't be read, or its first line is empty.
+/// If the file can't be read, or its first line is empty.
 pub fn check_token_file(file: &Path) -> io::Result<()> {
     match token(&std::fs::read(file)?) {
         Some(_) => Ok(()),
@@ -105,7 +108,7 @@ pub fn check_token_file(file: &Path) -> io::Result<()> {
     }
 }
 
-/// The first line, without the blanks that editors and `echo` leave around it.
+/// Returns the first line, without the white space that editors and `echo` add.
 fn token(content: &[u8]) -> Option<&[u8]> {
     let content = content.strip_prefix(BYTE_ORDER_MARK).unwrap_or(content);
     let line = content.split(|byte| *byte == b'\n').next()?.trim_ascii();

@@ -1,49 +1,50 @@
-//! An operator's orders to workers and drives, and why one may fail.
+//! An operator's commands to background workers and drives, and their errors.
 
 use crate::error::AdminError;
 
-/// The name of the worker that repairs.
+/// The name of the repair worker.
 pub(crate) const REPAIR: &str = "repair";
-/// The worker that runs where the drives are, which in a cluster is on the storage nodes.
+/// The name of the scrub worker. It runs where the drives are, which in a cluster is on the storage
+/// nodes.
 pub(crate) const SCRUB: &str = "scrub";
 
-/// What all workers of a name shall do.
+/// A command to all workers with one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WorkerOrder {
-    /// Work this share of the time, 1 to 100 percent, or else at the default pace.
+    /// Work for this share of the time, 1 to 100 percent. `None` restores the default pace.
     Pace(Option<u8>),
-    /// Rest until told otherwise.
+    /// Pause until resumed.
     Pause,
-    /// Go on.
+    /// Resume after a pause.
     Resume,
-    /// Look for work now.
+    /// Check for work now.
     Run,
 }
 
-/// How a drive leaves.
+/// The way in which a drive is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Leaving {
-    /// It was drained.
+    /// The drive was drained.
     Drained,
-    /// It is dead: only say what its loss means.
+    /// The drive is dead. Only report the effect of its loss.
     TellLoss,
-    /// It is dead, and its loss is accepted.
+    /// The drive is dead, and the operator accepts its loss.
     Lost,
 }
 
-/// An order that was not followed, by what the operator does now.
+/// The error of an operator's command, classified by what the operator does next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotDone {
-    /// There is no such thing.
+    /// The named resource does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// What was asked for can't be.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// Not as things are; the words say what has to be different.
+    /// The request conflicts with the current state. The message says what must change first.
     #[error("{0}")]
     Conflict(String),
-    /// It failed; it may be tried again.
+    /// The command failed and can be retried.
     #[error("{0}")]
     Failed(String),
 }

@@ -1,8 +1,9 @@
-//! Where a request came from, for policy conditions and for access to the probes.
+//! The origin of a request, for policy conditions and for access to the probes.
 //!
-//! A worker sees a gateway as the peer of a forwarded request. The gateway therefore names the client in a header,
-//! with an HMAC over that claim and the request. The HMAC key is the secret of a root key: gateways and workers can
-//! read it from the metadata, and a client that knows it has all rights anyway.
+//! A worker sees a gateway as the peer of a forwarded request. The gateway therefore names the
+//! client in a header, with an HMAC over that claim and the request. The HMAC key is the secret of
+//! a root key: gateways and workers can read it from the metadata, and a client that knows it has
+//! all rights anyway.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,10 +14,11 @@ use http::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use http::request::Parts;
 use sha2::Sha256;
 
-/// Its value is `ACCESS_KEY ADDRESS SCHEME HMAC`, with `proxy` before the HMAC if the address is a proxy's.
+/// The header that names the client. Its value is `ACCESS_KEY ADDRESS SCHEME HMAC`, with `proxy`
+/// before the HMAC if the address is a proxy's.
 pub(crate) const FORWARDED: HeaderName = HeaderName::from_static("holdfast-forwarded");
 
-/// The client's side of a request.
+/// The address and transport of a request's client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Origin {
     /// The address of the sender, in its canonical form.
@@ -28,18 +30,18 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The client's address, if it is known.
+    /// Returns the client's address, if it is known.
     pub(crate) fn client(self) -> Option<IpAddr> {
         (!self.is_proxy).then_some(self.address)
     }
 
-    /// Set if it is not.
+    /// Returns the proxy that hides the client, if the client's address is unknown.
     #[must_use]
     pub fn unknown_client(self) -> Option<UnknownClient> {
         self.is_proxy.then(|| UnknownClient::behind(self.address))
     }
 
-    /// The client of the connection, as the listener reports it.
+    /// Returns the client of the connection, as the listener reports it.
     pub(crate) fn of_connection(head: &Parts) -> Option<Self> {
         Some(Self {
             address: head.extensions.get::<SocketAddr>()?.ip().to_canonical(),
@@ -48,8 +50,9 @@ impl Origin {
         })
     }
 
-    /// The client that a gateway named, or else that of the connection. `None` if the gateway's claim can't be
-    /// verified: the gateway's own address must never stand in for the client's.
+    /// Returns the client that a gateway named, or else the client of the connection. Returns
+    /// `None` if the gateway's claim can't be verified, because the gateway's own address must
+    /// never stand in for the client's.
     pub(crate) async fn of(metadata: &Metadata, head: &Parts) -> Option<Self> {
         let Some(value) = head.headers.get(FORWARDED) else {
             return Self::of_connection(head);
@@ -89,7 +92,8 @@ pub(crate) async fn name_client(
     Ok(())
 }
 
-/// This process's root key, or another if that was replaced since the process started.
+/// Returns the id and secret of this process's root key, or of another root key if that was
+/// replaced since the process started.
 async fn signing_key(
     metadata: &Metadata,
     own: &str,
@@ -119,7 +123,8 @@ async fn root_secret(
     Ok(root.and_then(|root| root.signing_secret(None)))
 }
 
-/// Covers the request's own signature, so the header is useless for another request and expires with this one.
+/// Computes the HMAC of a claim. It covers the request's own signature, so the header is useless
+/// for another request and expires with this request.
 fn mac(secret: &str, claim: &str, head: &Parts) -> Hmac<Sha256> {
     let mut mac = Hmac::new_from_slice(secret.as_bytes()).expect("HMAC takes a key of any length");
     let (method, path) = (&head.method, head.uri.path());

@@ -1,8 +1,10 @@
-//! Whether requests work, judged by their results rather than by the state of the store's parts.
+//! Tracks whether requests succeed, based on their results rather than on the state of the store's
+//! components.
 //!
-//! A process follows the results of its clients' requests, and a gateway of a cluster also those of its `prober`.
-//! `streak` decides when failures have lasted. Heartbeats carry the report to other processes. All of this is kept in
-//! memory, so it needs no database and writes nothing to an idle disk.
+//! A process tracks the results of its clients' requests. A gateway in a cluster also tracks those
+//! of its `prober`. `streak` decides when failures are persistent. Heartbeats carry the report to
+//! other processes. All of this is kept in memory, so it needs no database and writes nothing to an
+//! idle disk.
 
 pub(crate) mod clocks;
 pub(crate) mod prober;
@@ -35,7 +37,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(600);
 /// The region and the report of each process, by its name.
 pub(crate) type Reports = BTreeMap<String, (Region, ServiceReport)>;
 
-/// The recent results of one process. Clones share them.
+/// The recent request results of one process. Clones share them.
 #[derive(Debug, Clone)]
 pub struct RequestHealth {
     /// The process's name.
@@ -49,9 +51,9 @@ pub struct RequestHealth {
     pub(crate) has_left_balancer: Arc<AtomicBool>,
     /// Whether this machine's clock is so far from the majority's that it refuses signatures, or soon will.
     pub(crate) has_wrong_clock: Arc<AtomicBool>,
-    /// From gateways that respond, but whose heartbeats don't arrive.
+    /// Reports fetched from gateways that respond but whose heartbeats don't arrive.
     pub(crate) fetched: Arc<Mutex<Reports>>,
-    /// Why PostgreSQL's leader takes no writes.
+    /// The sampled reason why PostgreSQL's leader accepts no writes.
     pub(crate) write_stop: Arc<Sampled<Option<&'static str>>>,
 }
 
@@ -61,7 +63,7 @@ struct State {
     writes: Results,
     /// `None` until the shared address has been probed.
     address: Option<Streak>,
-    /// `None` for a process that sends none.
+    /// Time of the last committed heartbeat. `None` for a process that sends none.
     last_heartbeat: Option<Instant>,
     /// Set while writes fail at all gateways of the region.
     region_writes: Option<RequestFailure>,
@@ -74,7 +76,8 @@ struct Results {
 }
 
 impl RequestHealth {
-    /// Reports failures after a minute, or after the delay of alerts if that is shorter.
+    /// Creates the tracker. Failures are reported after a minute, or after `alert_delay` if that is
+    /// shorter.
     #[must_use]
     pub fn new(process: String, alert_delay: Duration) -> Self {
         Self {
@@ -91,7 +94,7 @@ impl RequestHealth {
         }
     }
 
-    /// The same for a process that was recently restarted this often without a clean stop.
+    /// Sets the number of times that the process was recently restarted without a clean stop.
     #[must_use]
     pub fn after_crashes(self, unclean_restarts: u64) -> Self {
         Self {
@@ -100,7 +103,7 @@ impl RequestHealth {
         }
     }
 
-    /// The same for a process with these proxies in front.
+    /// Records whether the process trusts proxies in front of it.
     #[must_use]
     pub fn behind(self, proxies: &Proxies) -> Self {
         Self {
@@ -109,12 +112,12 @@ impl RequestHealth {
         }
     }
 
-    /// The database has committed a heartbeat of this process.
+    /// Records that the database has committed a heartbeat of this process.
     pub fn note_heartbeat(&self) {
         self.state.lock().last_heartbeat = Some(Instant::now());
     }
 
-    /// Takes the reports of all gateways of this region.
+    /// Records whether writes fail in the whole region, given the reports of all its gateways.
     pub(crate) fn note_gateways(&self, reports: &[&ServiceReport]) {
         let failures = Vec::from_iter(reports.iter().filter_map(|it| it.writes.as_ref()));
         let shared = failures
@@ -123,8 +126,9 @@ impl RequestHealth {
         self.state.lock().region_writes = shared.map(|it| (*it).clone());
     }
 
-    /// Withdraws the readiness for writes on the evidence that makes the status critical. Reads stay ready: an
-    /// orchestrator would take all gateways away for a failure of some requests.
+    /// Marks writes as not ready, on the same evidence that makes the status critical. Reads stay
+    /// ready, because otherwise an orchestrator would remove all gateways when only some requests
+    /// fail.
     pub(crate) fn observed(&self, mut readiness: Readiness) -> Readiness {
         let state = self.state.lock();
         let failed = |place: &str, it: &RequestFailure| {
@@ -152,7 +156,7 @@ impl RequestHealth {
         readiness
     }
 
-    /// Follows the requests that `metrics` counts. Never returns.
+    /// Tracks the results of the requests that `metrics` counts. Never returns.
     pub async fn follow_clients(self, metrics: Metrics) {
         loop {
             tokio::time::sleep(self.round()).await;
@@ -166,7 +170,7 @@ impl RequestHealth {
         }
     }
 
-    /// The report for a heartbeat.
+    /// Returns the report for a heartbeat.
     #[must_use]
     pub fn report(&self) -> ServiceReport {
         let state = self.state.lock();
@@ -187,8 +191,8 @@ impl RequestHealth {
         }
     }
 
-    /// The report for unsigned requests. Causes and S3's messages can name hosts, regions and keys, so it has only error
-    /// codes and the fixed texts of probes.
+    /// Returns the report for unsigned requests. Causes and S3's messages can name hosts, regions
+    /// and keys, so it has only error codes and the fixed texts of probes.
     pub(crate) fn public_report(&self) -> ServiceReport {
         let mut report = self.report();
         let state = self.state.lock();
@@ -213,14 +217,16 @@ impl RequestHealth {
         report
     }
 
-    /// The reports that need no database: the fetched ones, and that of this process in `region`.
+    /// Returns the reports that need no database: the fetched reports, and that of this process in
+    /// `region`.
     pub(crate) fn direct_reports(&self, region: &Region) -> Reports {
         let mut reports = self.fetched.lock().clone();
         reports.insert(self.name.clone(), (region.clone(), self.report()));
         reports
     }
 
-    /// For a gateway that returns to its balancer in full health: its failed probes affected no client.
+    /// Clears the probe results of a gateway that returns to its balancer in full health. Its
+    /// failed probes affected no client.
     pub(crate) fn forget_probes(&self) {
         let mut state = self.state.lock();
         state.reads.probes = Streak::default();
@@ -246,7 +252,8 @@ impl Results {
         let was_failing = self.probes.failure(window).is_some();
         self.probes
             .add(result.into(), began..Instant::now(), window);
-        // The outage is over, although clients that gave up have not shown that.
+        // The probes show that the outage is over, even if the clients have given up and send no
+        // requests.
         if was_failing && !self.probes.is_open() {
             self.clients.end_if_recovered(Instant::now(), window);
         }
@@ -259,13 +266,13 @@ impl Results {
     }
 }
 
-/// Whether these failures, one for each gateway, affect all gateways of a region. A full database does, although the
-/// probes of an idle gateway need no space.
+/// Returns whether these failures, one per gateway, affect all gateways of a region. A full
+/// database does, although the probes of an idle gateway need no space and succeed.
 pub(crate) fn is_everywhere(failures: &[&RequestFailure], gateways: usize) -> bool {
     failures.len() >= gateways || failures.iter().any(|it| it.error.contains(METADATA_FULL))
 }
 
-/// Whether `finding` already says why probes of this kind fail in `region`.
+/// Returns whether `finding` already explains why requests of the kind `code` fail in `region`.
 pub(crate) fn explains(finding: &Finding, code: Code, region: Option<&str>) -> bool {
     let is_there = finding
         .subject

@@ -15,15 +15,15 @@ use http::{Request, Response, Uri};
 use http_body_util::Full;
 use hyper_util::client::legacy::Client;
 
-/// Why there is no answer of a worker, in words for an operator.
+/// The reason why a worker gave no response, worded for the operator.
 pub(crate) enum Unanswered {
-    /// The request has not reached it: another one may be asked.
+    /// The request did not reach the worker, so another worker may be tried.
     NotAsked(String),
-    /// It may have done what it was asked for.
+    /// The request was sent, so the worker may have executed it.
     Asked(String),
 }
 
-/// Sends a request over `peer_wire`, or else as any client would.
+/// Sends a request over `peer_wire`, or without it over an ordinary client connection.
 pub(crate) async fn ask_over(
     peer_wire: Option<Wire>,
     address: &str,
@@ -53,11 +53,11 @@ pub(crate) async fn ask_over(
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = head.method.clone();
     *request.uri_mut() = uri(path)?;
-    // `Host` too: it is signed.
+    // Copy `Host` too, because it is signed.
     request.headers_mut().clone_from(&head.headers);
     request.headers_mut().remove(TRANSFER_ENCODING);
     let client: Client<Connector, Full<Bytes>> = holdfast_net::client::pool().build(connector);
-    // The kernel takes connections for a process that stands still.
+    // Check health first, because the kernel accepts connections even for a frozen process.
     let looked = tokio::time::timeout(AWAKE, client.get(uri(GetHealth::PATH)?)).await;
     looked
         .map_err(|_| Unanswered::NotAsked("not responding".to_owned()))?
@@ -85,11 +85,11 @@ fn bracketed(host: &str) -> String {
     }
 }
 
-/// How soon a worker answers a question that costs it nothing.
+/// Timeout for a worker's health check, which costs it no work.
 const AWAKE: Duration = Duration::from_secs(3);
 
-/// A process that has not said for so long that it runs has ended.
+/// A process that has sent no heartbeat for this long is considered stopped.
 pub(crate) const LIVES_MS: u64 = 20_000;
 
-/// The longest that an admin request takes: a backup of the metadata.
+/// Timeout of a forwarded request. The slowest admin request is a backup of the metadata.
 const DEADLINE: Duration = Duration::from_secs(3600);

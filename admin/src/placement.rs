@@ -1,7 +1,8 @@
-//! Whether a policy's writes can be placed on a set of drives.
+//! Checks whether a policy's writes can be placed on a set of drives.
 //!
-//! Readiness, policy changes and changes to the set of drives all ask here, and the answer comes from the code that
-//! places a PUT. Counting drives is not enough: a policy may protect nodes or zones.
+//! Readiness, policy changes and changes to the set of drives all use this module, which calls the
+//! code that places a PUT. Counting drives is not enough, because a policy may protect against the
+//! loss of nodes or zones.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,7 +11,7 @@ use holdfast_erasure::what_if::{WhatIf, Writes};
 use holdfast_metadata::model::Policy;
 use holdfast_types::{Drive, FailureDomain, Layout, Pool, Region};
 
-/// A layout of a policy that the drives can't take.
+/// A layout of a policy that can't be placed on the drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortfall {
     pub(crate) layout: Layout,
@@ -20,7 +21,7 @@ pub(crate) struct Shortfall {
     protect: FailureDomain,
     needed: usize,
     online: usize,
-    /// How many of the protected nodes or zones have a drive online.
+    /// Number of protected nodes or zones that have a drive online.
     domains: usize,
 }
 
@@ -55,7 +56,8 @@ impl fmt::Display for Shortfall {
     }
 }
 
-/// The first layout of `policy` in `region` whose writes fare worse than `tolerated` on `drives`.
+/// Returns the first layout of `policy` in `region` whose writes to `drives` have a worse outcome
+/// than `tolerated`.
 pub(crate) fn shortfall(
     policy: &Policy,
     region: &Region,
@@ -65,7 +67,7 @@ pub(crate) fn shortfall(
     shortfall_in_pools(policy, region, drives, tolerated, |_| true)
 }
 
-/// The same among its layouts in some pools.
+/// Like `shortfall`, but considers only the layouts in the pools that satisfy `counts`.
 pub(crate) fn shortfall_in_pools(
     policy: &Policy,
     region: &Region,
@@ -97,12 +99,14 @@ pub(crate) fn shortfall_in_pools(
     })
 }
 
-/// Whether `drives` take the writes of `policy`, complete or with debts.
+/// Returns whether `drives` can accept the writes of `policy`, possibly with fragments left for
+/// repair.
 pub(crate) fn can_write(policy: &Policy, region: &Region, drives: &[Drive]) -> bool {
     shortfall(policy, region, drives, Writes::Owing).is_none()
 }
 
-/// Why a region that takes the writes of `previous` refuses those of `policy`, if the cause is a drive class that is new.
+/// Returns the shortfall if a region accepts the writes of `previous`, but refuses those of
+/// `policy` because of a new drive class.
 pub(crate) fn lacks_new_class(
     previous: &Policy,
     policy: &Policy,
@@ -115,7 +119,8 @@ pub(crate) fn lacks_new_class(
         .filter(|_| can_write(previous, region, drives))
 }
 
-/// ` of class hdd`, to follow the word "drives"; nothing in a store that has only the default class.
+/// Returns a suffix for the word "drives", such as ` of class hdd`. It is empty in a store that has
+/// only the default class.
 pub(crate) fn of_class(pool: &Pool, drives: &[Drive]) -> String {
     match pool.class.is_default() && drives.iter().all(|drive| drive.class.is_default()) {
         true => String::new(),
@@ -129,7 +134,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// One online drive for each of these classes.
+    /// Returns one online drive for each of these classes.
     pub(crate) fn drives_of(classes: &[&str]) -> Vec<Drive> {
         let drive = |class: &&str| Drive {
             id: DriveId::generate(),
@@ -147,7 +152,7 @@ pub(crate) mod tests {
         classes.iter().map(drive).collect()
     }
 
-    /// Two copies on drives of this class.
+    /// Returns a policy with two copies on drives of this class.
     pub(crate) fn policy_on(class: &str) -> Policy {
         let rule = SizeRule::new("copies:2".parse().unwrap());
         let mut policy = Policy::new(class.to_owned(), rule, FailureDomain::Drive);

@@ -1,4 +1,5 @@
-//! Policies: made, changed, deleted, and checked against the drives there are.
+//! Handlers that create, change and delete storage policies, and validate them against the existing
+//! drives.
 
 mod check;
 mod preview;
@@ -72,7 +73,8 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
             }
             let generation = policy.generation;
             tracing::info!(policy = name, generation, "changed a policy");
-            // The promise must count the objects that were written with the previous layout.
+            // Wake the census, because the reported protection must include the objects written
+            // with the previous layout.
             let _is_there = admin.upkeep.workers.wake("census");
             journal_size::fit(&admin.metadata).await;
             admin.reshare_keys().await;
@@ -105,7 +107,7 @@ async fn delete(admin: &Admin, call: &Call<api::DeleteStoragePolicy>) -> Reply<D
 }
 
 impl Catalog {
-    /// The policy of a name.
+    /// Returns the policy with this name, or a not-found error.
     pub(crate) async fn policy(&self, name: &str) -> Result<Policy, AdminError> {
         let found = self.metadata.policy(name).await?;
         found.ok_or_else(|| AdminError::not_found(format!("there is no policy {name}")))
@@ -113,7 +115,7 @@ impl Catalog {
 }
 
 impl Admin {
-    /// The policy that `change` would create, if the store can take it.
+    /// Builds the policy that `change` would create, and checks that the store can support it.
     async fn new_policy(&self, change: &PolicyChange) -> Reply<Policy> {
         let policy = change.new_policy()?;
         let regions = self.regions().await?;
@@ -126,7 +128,7 @@ impl Admin {
         Ok(policy)
     }
 
-    /// The next generation of a policy, if the store can take it.
+    /// Builds the next generation of a policy, and checks that the store can support it.
     async fn changed_policy(&self, previous: &Policy, change: &PolicyChange) -> Reply<Policy> {
         let mut policy = previous.clone();
         apply(&mut policy, change)?;
@@ -139,20 +141,20 @@ impl Admin {
         Ok(policy)
     }
 
-    /// The drives in use in all regions, as if they were online and empty.
+    /// Returns the drives in use in all regions, as if they were online and empty.
     async fn drives_in_use(&self) -> Reply<Vec<Drive>> {
         let mut drives = self.drives_now().await;
         let mut records = self.metadata.drive_records().await?;
         records.retain(|record| record.duty == DriveDuty::InUse);
         drives.retain(|drive| records.iter().any(|record| record.id == drive.id));
-        // The drives of other regions are as they were last recorded.
+        // The drives of other regions are taken from their last records.
         let elsewhere = records.into_iter().filter_map(|record| record.drive);
         drives.extend(elsewhere.filter(|drive| drive.region != self.facts.region));
         Ok(drives.iter().map(as_if_well).collect())
     }
 
-    /// Whether the drives in use, all being well, can hold what the policy says, in this region and in
-    /// those that it names.
+    /// Checks that the drives in use, if all were healthy, could hold the policy's layouts in this
+    /// region and in the regions that the policy names.
     async fn fits(&self, policy: &Policy, force: bool) -> Result<(), AdminError> {
         if self.nodes.is_none() && !policy.on_demand.is_empty() {
             return Err(AdminError::invalid(
@@ -186,7 +188,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Refuses a change to a drive class that another region lacks: its gateways store what they receive there.
+    /// Refuses a change to a drive class that another region lacks, because that region's gateways
+    /// store their uploads locally.
     async fn keeps_writes_elsewhere(
         &self,
         previous: &Policy,
@@ -209,7 +212,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Refuses a change that stops writes here while drives are offline.
+    /// Refuses a change that stops writes in this region while drives are offline.
     fn keeps_writes(&self, previous: &Policy, policy: &Policy) -> Result<(), AdminError> {
         let (here, drives) = (&self.facts.region, self.drives.drives());
         match shortfall(policy, here, &drives, Writes::Owing) {
@@ -227,7 +230,7 @@ impl From<InvalidPolicy> for AdminError {
     }
 }
 
-/// The refusal of a policy with a layout that does not fit on the `drives` of a `place`.
+/// Builds the error for a policy with a layout that does not fit on the `drives` of a `place`.
 fn too_few_drives<'a>(
     policy: &Policy,
     shortfall: &Shortfall,

@@ -1,4 +1,4 @@
-//! What load balancers, orchestrators and Prometheus ask for: see `open` for who may have it.
+//! The probes for load balancers, orchestrators and Prometheus. `open` decides who may use them.
 
 use bytes::Bytes;
 use holdfast_admin_api::api;
@@ -23,7 +23,7 @@ use crate::state::Admin;
 
 handlers!(Admin: health, ready, metrics);
 
-/// The response to `GET /healthz`.
+/// Builds the response to `GET /healthz`.
 pub(crate) fn health_answer(view: &HealthView) -> FullResponse {
     let status = match view.healthy {
         true => StatusCode::OK,
@@ -32,7 +32,8 @@ pub(crate) fn health_answer(view: &HealthView) -> FullResponse {
     routine(json(status, view))
 }
 
-/// Adds the observations that make the status critical. The database is probed only for a question about writes.
+/// Adds the observations that make the status critical. The database is probed only if the request
+/// asks about writes.
 pub(crate) async fn observed(
     readiness: Readiness,
     (health, metadata): (&RequestHealth, &Metadata),
@@ -45,8 +46,8 @@ pub(crate) async fn observed(
     health.observed(with_write_stop(readiness, stop))
 }
 
-/// The answer to `GET /readyz`; `asked_for_writes`: being able to read is not enough.
-/// `observer` is given if findings were requested.
+/// Builds the response to `GET /readyz`. With `asked_for_writes`, the process must also be ready
+/// for writes. `observer` is given if findings were requested.
 pub(crate) async fn ready_answer(
     mut readiness: Readiness,
     openness: Openness,
@@ -76,7 +77,7 @@ pub(crate) async fn ready_answer(
     ))
 }
 
-/// The answer to `GET /metrics`.
+/// Builds the response to `GET /metrics`.
 pub(crate) fn metrics_answer(page: String) -> FullResponse {
     let mut response = Response::new(Full::new(Bytes::from(page)));
     let text = HeaderValue::from_static(PROMETHEUS_TEXT);
@@ -94,7 +95,7 @@ async fn health(_: &Admin, _: &Call<api::GetHealth>) -> Reply<FullResponse> {
     Ok(health_answer(&HealthView::RUNNING))
 }
 
-/// With `?writes` it also asks for writes.
+/// Reports readiness for reads, and with `?writes` also for writes.
 async fn ready(admin: &Admin, call: &Call<api::GetReadiness>) -> Reply<FullResponse> {
     let for_writes = call.params.writes.is_some();
     let sources = (&admin.facts.requests, &admin.metadata);
@@ -133,7 +134,7 @@ impl IntoResponseOf<String> for FullResponse {
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4";
 
 impl Admin {
-    /// What this process can do now.
+    /// Returns whether this process can serve reads and writes now.
     pub(crate) async fn readiness(&self) -> Readiness {
         let nodes = self.nodes.as_ref();
         let mut elsewhere = nodes.map_or_else(Vec::new, |nodes| nodes.store.drives());

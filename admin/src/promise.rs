@@ -1,7 +1,9 @@
-//! The loss of drives that the store survives now: its new objects, its stored objects, its metadata and its master keys.
+//! Computes the *promise*: how many drive losses the store survives now, for its new objects,
+//! stored objects, metadata and master keys.
 //!
-//! The banner, the status, the console, `policy check` and `drive remove` all show this one result. Each figure comes from
-//! the code that decides it: placement, the census, the journal and the shares of the keys.
+//! The banner, the status, the console, `policy check` and `drive remove` all show this one result.
+//! Each figure comes from the code that determines it: placement, the census, the journal and the
+//! shares of the keys.
 
 use std::time::Duration;
 
@@ -17,13 +19,13 @@ use holdfast_types::{Drive, Layout, Scheme};
 
 use crate::state::Admin;
 
-/// The largest upload or part.
+/// Maximum size of an upload or part.
 const MAX_BLOB_BYTES: u64 = 5 << 30;
-/// Enough for the first census of all but a large store.
+/// How long to wait for the first census. It is enough for all but large stores.
 const CENSUS_WAIT: Duration = Duration::from_secs(1);
 
 impl Admin {
-    /// The promise for the default policy; `None` if the policies can't be read.
+    /// Returns the promise for the default policy, or `None` if the policies can't be read.
     #[boxed]
     pub async fn default_promise(&self) -> Option<ProtectionView> {
         self.promise(DEFAULT_POLICY).await
@@ -34,7 +36,8 @@ impl Admin {
             .await
     }
 
-    /// The default promise as if a dead drive were removed, which a stopped journal waits for.
+    /// Returns the default promise as it will be after a dead drive's removal, which lets a stopped
+    /// journal continue.
     pub(crate) async fn promise_after_removal(&self) -> Option<ProtectionView> {
         let journal = self.metadata.journal_status().map(|it| JournalStatus {
             state: JournalState::Degraded,
@@ -43,7 +46,7 @@ impl Admin {
         self.promise_with(DEFAULT_POLICY, journal).await
     }
 
-    /// Gives the first census after a start a moment to finish.
+    /// Waits briefly for the first census after a start to finish.
     #[boxed]
     pub async fn await_census(&self) {
         let mut census = self.risk.clone();
@@ -73,9 +76,9 @@ impl Admin {
 }
 
 struct Facts {
-    /// The policy's main one is the first.
+    /// The policy's schemes, with the main scheme first.
     schemes: Vec<Scheme>,
-    /// Its objects may be newer than the census.
+    /// The name of a policy with less parity. Its objects may be newer than the census.
     weaker_policy: Option<String>,
     drives: Vec<Drive>,
     shared_disks: Option<usize>,
@@ -108,7 +111,7 @@ fn promise(facts: &Facts) -> ProtectionView {
     let stored = census.and_then(|it| it.weakest);
     let metadata = journal.map(|it| it.holders.len().saturating_sub(1));
 
-    // Without new objects to compare with, everything is worth a sentence.
+    // If no new objects can be written, there is no baseline, so every figure is mentioned.
     let is_weaker = |spares: usize| new.as_ref().is_none_or(|it| spares < it.spares);
     let mut exceptions = Vec::new();
     let refused = schemes.iter().zip(&writes).find(|it| it.1.is_none());
@@ -160,16 +163,16 @@ fn promise(facts: &Facts) -> ProtectionView {
 
 const COUNTING: &str = "The stored objects are still being counted.";
 
-/// The worst that an accepted upload gets.
+/// The weakest protection that an accepted upload gets.
 struct NewObjects {
     layout: Layout,
     spares: usize,
-    /// Smaller objects get more fragments.
+    /// The size from which objects get this protection. Smaller objects get more fragments.
     from_bytes: Option<u64>,
 }
 
 impl NewObjects {
-    /// `None` if uploads are refused.
+    /// Computes the protection of new objects, or returns `None` if uploads are refused.
     fn of(scheme: &Scheme, drives: &[Drive]) -> Option<Self> {
         let above_reserve = |it: &Drive| Drive {
             free_bytes: it.usable_bytes(),
@@ -183,13 +186,13 @@ impl NewObjects {
             spares: what_if.spares_of_write(1)?,
             from_bytes: None,
         };
-        // Each drive that is nearly full sets a size from which on objects don't fit on it.
+        // Each nearly full drive sets a size above which objects don't fit on it.
         let usable = drives.iter().filter(|it| scheme.pool.can_write(it, 1));
         let limits = usable.map(|it| it.free_bytes.saturating_mul(layout.k().into()));
         let mut limits: Vec<u64> = limits.filter(|it| *it < MAX_BLOB_BYTES).collect();
         limits.sort_unstable();
         for limit in limits {
-            // Twice the size, because even equal drives differ a little.
+            // Test twice the size, because even equal drives differ a little.
             match what_if.spares_of_write(limit * 2) {
                 Some(spares) if spares < worst.spares => {
                     worst.spares = spares;

@@ -1,4 +1,4 @@
-//! How much a bucket may hold.
+//! The handler that sets a bucket's quota.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketView;
@@ -20,7 +20,7 @@ pub(crate) fn quota_view(quota: Quota) -> QuotaView {
 
 pub(crate) fn parse_quota(view: QuotaView) -> Result<Quota, AdminError> {
     let QuotaView { bytes, objects } = view;
-    // What the database counts in.
+    // The database stores signed 64-bit integers.
     let most = i64::MAX.unsigned_abs();
     if [bytes, objects].iter().flatten().any(|limit| *limit > most) {
         return Err(AdminError::invalid(format!(
@@ -30,7 +30,7 @@ pub(crate) fn parse_quota(view: QuotaView) -> Result<Quota, AdminError> {
     Ok(Quota { bytes, objects })
 }
 
-/// Gives a bucket this quota in place of the one it has; how the bucket is then.
+/// Replaces a bucket's quota, and returns the updated bucket.
 async fn set(catalog: &Catalog, call: &Call<api::SetBucketQuota>) -> Reply<BucketView> {
     let (name, quota) = (call.params.bucket.as_str(), parse_quota(call.body()?)?);
     catalog.metadata.set_quota(name, quota).await?;

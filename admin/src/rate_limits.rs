@@ -1,4 +1,4 @@
-//! How much of a bucket, or by a key, is let through in a second.
+//! Handlers that limit the requests and bytes per second of a bucket or an access key.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketView;
@@ -19,13 +19,13 @@ pub(crate) fn rate_limit_view(limit: RateLimit) -> RateLimitView {
     }
 }
 
-/// A rate limit, and how many requests it has refused here.
+/// A rate limit, and the number of requests that it has refused in this process.
 pub(crate) struct RateLimitNow {
     pub(crate) limit: RateLimit,
     pub(crate) refused: u64,
 }
 
-/// Gives a bucket this limit in place of the one it has; how the bucket is then.
+/// Replaces a bucket's rate limit, and returns the updated bucket.
 async fn limit_bucket(
     catalog: &Catalog,
     call: &Call<api::SetBucketRateLimit>,
@@ -38,7 +38,7 @@ async fn limit_bucket(
     catalog.bucket_view(bucket).await
 }
 
-/// Gives a key this limit in place of the one it has; how the key is then.
+/// Replaces a key's rate limit, and returns the updated key.
 async fn limit_key(catalog: &Catalog, call: &Call<api::SetKeyRateLimit>) -> Reply<KeyView> {
     let name = call.params.key.as_str();
     catalog
@@ -51,14 +51,14 @@ async fn limit_key(catalog: &Catalog, call: &Call<api::SetKeyRateLimit>) -> Repl
 }
 
 impl Catalog {
-    /// The limit of a bucket.
+    /// Returns a bucket's rate limit with its count of refusals.
     pub(crate) async fn bucket_limit(&self, bucket: &Bucket) -> Result<RateLimitNow, AdminError> {
         let of = RateLimited::Bucket;
         let limit = self.metadata.rate_limit(of, &bucket.name).await?;
         Ok(self.rate_limit_now(of, &bucket.name, limit))
     }
 
-    /// A limit with what it has refused here.
+    /// Pairs a limit with the number of requests that it has refused in this process.
     pub(crate) fn rate_limit_now(
         &self,
         of: RateLimited,
@@ -77,7 +77,7 @@ impl Catalog {
         name: &str,
         asked: RateLimitView,
     ) -> Result<(), AdminError> {
-        // What the database counts in.
+        // The database stores signed 64-bit integers.
         let allowed = 1..=i64::MAX.unsigned_abs();
         if [asked.requests_per_second, asked.bytes_per_second]
             .iter()
@@ -101,7 +101,7 @@ impl Catalog {
         self.metadata.set_rate_limit(named).await?;
         tracing::info!(of = of.as_str(), name, ?limit, "a rate limit was set");
         if let Err(error) = self.rate_limits.read().await {
-            // It is set, and read again in a few seconds.
+            // The limit is stored, and the next periodic reload picks it up in a few seconds.
             tracing::warn!(%error, "can't load the new rate limit yet");
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Whether this process can do its work, and if not, why: for load balancers and for people.
+//! Computes whether this process can serve reads and writes, and why not, for load balancers and
+//! operators.
 
 use holdfast_admin_api::probes::Readiness;
 use holdfast_metadata::cluster::AuditFailure;
@@ -8,7 +9,7 @@ use holdfast_types::{Drive, DriveState};
 
 use crate::writability::Writability;
 
-/// A process whose strict audit log fails refuses all requests.
+/// Adds a failure of the audit log. A process whose strict audit log fails refuses all requests.
 pub(crate) fn with_audit(mut readiness: Readiness, failure: Option<AuditFailure>) -> Readiness {
     if let Some(AuditFailure { cause, is_strict }) = failure {
         readiness.reads &= !is_strict;
@@ -20,7 +21,8 @@ pub(crate) fn with_audit(mut readiness: Readiness, failure: Option<AuditFailure>
     readiness
 }
 
-/// An empty database has no drives, so its holds need no mention here.
+/// Adds a hold, during which the metadata refuses writes or all requests. The holds of an empty
+/// database are skipped, because it has no drives and is not ready anyway.
 pub(crate) fn with_hold(mut readiness: Readiness, hold: Option<Hold>) -> Readiness {
     if let Some(hold @ (Hold::Outdated | Hold::Promoted)) = hold {
         readiness.writes = false;
@@ -36,17 +38,20 @@ pub(crate) fn with_hold(mut readiness: Readiness, hold: Option<Hold>) -> Readine
     readiness
 }
 
-/// Judges by the metadata's word and the drives' states, for objects of the default layout.
+/// Computes readiness from the metadata's health and the drives' states, for objects of the default
+/// layout.
 ///
-/// Reads need `k` readable drives: with fewer no object of this layout can be read at all. With
-/// more than `m` drives away, objects that had fragments on too many of them can't be read; that is
-/// a reason, not a failure, because all others can. Writes need drives on which the policies in
-/// use can be placed; room for the metadata
-/// (a full disk stops no reads); and a journal of the
-/// metadata that is on enough drives for a commit. While a drive that held it is being replaced
-/// commits go on: that is a reason, not a failure. A process of a cluster that lacks master keys
-/// can't read what others can: it is not ready. Where this region has too few drives, `elsewhere` counts for reads:
-/// those of other regions, which have copies.
+/// Reads need `k` readable drives, because with fewer no object of this layout can be read. If this
+/// region has too few, the drives of other regions (`elsewhere`) count, because they have copies.
+/// With more than `m` drives offline, some objects can't be read. That is listed as a reason but is
+/// not a failure, because all other objects can be read.
+///
+/// Writes need drives on which the policies in use can be placed, free space for the metadata, and
+/// a metadata journal on enough drives to commit. A full disk stops no reads. Commits continue
+/// while a drive of the journal is being replaced, so that too is only a reason.
+///
+/// A process in a cluster that lacks master keys is not ready, because it can't read what the
+/// others can.
 #[must_use]
 pub(crate) fn readiness(
     metadata: Result<(), String>,
@@ -143,7 +148,7 @@ mod tests {
             .collect()
     }
 
-    /// With only the default policy, of this layout.
+    /// Computes readiness for a store whose only policy has this layout.
     fn readiness(
         metadata: Result<(), String>,
         writes: Result<(), String>,

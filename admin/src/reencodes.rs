@@ -1,4 +1,5 @@
-//! Re-encodes: the objects of a bucket that were written under another policy are brought over.
+//! Handlers for re-encodes, which convert a bucket's objects that were written under another policy
+//! to the current policy.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::reencodes::{ReencodeView, ReencodesView};
@@ -13,7 +14,7 @@ use crate::route::{Call, Reply, handlers};
 
 handlers!(Catalog: list, show, start, pause, resume, cancel);
 
-/// Re-encodes that one answer lists.
+/// Maximum number of re-encodes in one response.
 const MAX_REENCODES: usize = 1000;
 
 fn reencode_view(catalog: &Catalog, job: ReencodeJob) -> ReencodeView {

@@ -1,4 +1,4 @@
-//! Regions, and what each is still to get of the others' bytes.
+//! Handlers for regions and their replication backlog.
 
 mod backlog;
 pub(crate) mod metadata_loss;
@@ -30,7 +30,7 @@ handlers!(Admin: list, add, remove, alone, forget, replication, pending, lost, r
 async fn confine(admin: &Admin, call: &Call<api::SetBucketRegions>) -> Reply<DoneView> {
     let (bucket, BucketRegions { regions }) = (call.params.bucket.as_str(), call.body()?);
     let mut known = admin.regions().await?;
-    // One of them may have been given up since.
+    // Accept the bucket's current regions too, because one of them may have been forgotten since.
     known.extend(admin.metadata.bucket(bucket).await?.regions);
     for name in &regions {
         if !known.contains(&parse_region(name)?) {
@@ -190,7 +190,7 @@ async fn remove(admin: &Admin, call: &Call<api::RemoveRegion>) -> Reply<DoneView
     done(format!("removed region {name}"))
 }
 
-/// Gives up a region of which nothing is left, a stretch at a time: `?after=PLACE`.
+/// Forgets a region that is permanently lost, one batch per request: `?after=CURSOR`.
 async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<ForgottenView> {
     let name = call.params.name.as_str();
     let region = parse_region(name)?;
@@ -241,7 +241,7 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
         admin.metadata.mark_forgotten(&region).await?;
         admin.metadata.keep_loss_points(&region).await?;
         remove_drives(admin, &region).await?;
-        // Otherwise the status reports them as offline for a day.
+        // Remove the region's processes, or the status would report them as offline for a day.
         for seen in &processes {
             admin.metadata.leave(seen.process.id).await?;
         }
@@ -261,7 +261,8 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
     })
 }
 
-/// A region that was given up can be given up again: the reply may have been lost, or placements left behind.
+/// Returns whether a region exists or once existed. A region can be forgotten again, because the
+/// response may have been lost or placements left behind.
 async fn exists_or_existed(admin: &Admin, region: &Region) -> Result<bool, AdminError> {
     let records = admin.metadata.drive_records().await?;
     let mut drives = records.iter().filter_map(|record| record.drive.as_ref());
@@ -270,7 +271,7 @@ async fn exists_or_existed(admin: &Admin, region: &Region) -> Result<bool, Admin
         || admin.metadata.forgotten_mark(region).await?.is_some())
 }
 
-/// Refuses to do away with a region that objects are still sent to.
+/// Refuses to remove a region that a policy or rule still sends objects to.
 async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError> {
     let policies = admin.metadata.policies().await?;
     if let Some(policy) = policies.iter().find(|it| it.names(region)) {
@@ -308,7 +309,8 @@ async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError>
     Ok(())
 }
 
-/// Nothing is placed there, or looked for there, from then on.
+/// Marks a region's drives as removed, so that no fragment is placed on them or read from them any
+/// more.
 async fn remove_drives(admin: &Admin, region: &Region) -> Result<(), AdminError> {
     let records = admin.metadata.drive_records().await?;
     // A machine may have moved to another region under its old name.

@@ -20,7 +20,7 @@ pub(crate) fn with_common_headers(
     response
 }
 
-/// A response with its whole body.
+/// A response whose body is fully in memory.
 pub(crate) type FullResponse = Response<Full<Bytes>>;
 
 pub(crate) fn json(status: StatusCode, view: &impl Serialize) -> FullResponse {

@@ -148,7 +148,7 @@ fn lock_view(lock: ObjectLockConfiguration) -> ObjectLockView {
     ObjectLockView { mode, days, years }
 }
 
-/// `None` if the view would lose a part of the rule.
+/// Converts a rule to its view. Returns `None` if the view can't represent the whole rule.
 fn rule_view(rule: &LifecycleRule) -> Option<LifecycleRuleView> {
     let filter = rule.filter();
     let has_sizes = filter.larger_than.or(filter.smaller_than).is_some();
@@ -182,7 +182,7 @@ fn lock_of(view: ObjectLockView) -> Reply<ObjectLockConfiguration> {
     to_s3::lock_of(view).map_err(refusal)
 }
 
-/// `None` without rules.
+/// Validates and converts the rules. Returns `None` if there are none.
 fn lifecycle_of(views: &[LifecycleRuleView]) -> Reply<Option<LifecycleConfiguration>> {
     if let Some(reason) = views.iter().find_map(LifecycleRuleView::contradiction) {
         return Err(AdminError::invalid(reason));

@@ -1,4 +1,5 @@
-//! How much more each policy can take: a part of `GET /admin/v1/status`.
+//! Computes the *room* in `GET /admin/v1/status`: the object bytes that each policy can still
+//! store, after redundancy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,7 +53,7 @@ impl Admin {
     }
 }
 
-/// The nodes that take writes in a pool, without their reserves.
+/// Returns the nodes that accept writes in a pool, with their free space minus the reserves.
 fn node_rooms(pool: &Pool, drives: &[Drive], usable: &BTreeMap<String, u64>) -> Vec<NodeRoom> {
     let mut nodes: BTreeMap<&str, NodeRoom> = BTreeMap::new();
     for drive in drives.iter().filter(|drive| pool.can_write(drive, 0)) {
@@ -66,10 +67,11 @@ fn node_rooms(pool: &Pool, drives: &[Drive], usable: &BTreeMap<String, u64>) -> 
     nodes.into_values().collect()
 }
 
-/// Takes the reserves out of each node's free bytes.
+/// Subtracts the reserves from each node's free bytes.
 ///
-/// Drives on one file system share its free bytes and its reserve, and nodes don't report which drives do. So a
-/// node loses the same fraction as its drives together. That is exact if all of them share, or none.
+/// Drives on one file system share its free bytes and its reserve, and nodes don't report which
+/// drives share. A node's free bytes are therefore reduced by the same fraction as the sum over its
+/// drives. That is exact if all of the drives share a file system, or none do.
 fn usable_by_node(mut free: BTreeMap<String, u64>, drives: &[Drive]) -> BTreeMap<String, u64> {
     let mut sums: BTreeMap<&str, (u128, u128)> = BTreeMap::new();
     for drive in drives.iter().filter(|drive| drive.state.readable()) {
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
     use crate::placement::tests::drives_of;
 
-    /// The space for two copies on one node with a reserve of 10 bytes.
+    /// Returns the space for two copies on one node, with a reserve of 10 bytes per drive.
     fn two_copies(free: [u64; 3], node_free: u64) -> u64 {
         let mut drives = drives_of(&["default"; 3]);
         for (drive, free) in drives.iter_mut().zip(free) {

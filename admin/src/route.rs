@@ -1,4 +1,4 @@
-//! What a handler takes and returns, and the macro that binds it to its endpoint.
+//! The argument and result types of handlers, and the macro that binds a handler to its endpoint.
 
 mod call;
 
@@ -21,7 +21,7 @@ pub(crate) struct Binding<S> {
     pub(crate) handler: HandlerOn<S>,
 }
 
-/// The route of the endpoint that a handler's signature names.
+/// Returns the route of the endpoint that a handler's signature names.
 pub(crate) const fn route_of<'a, S, E: Endpoint, F>(_: fn(&'a S, &'a Call<E>) -> F) -> Route {
     Route::of::<E>()
 }
@@ -29,8 +29,8 @@ pub(crate) const fn route_of<'a, S, E: Endpoint, F>(_: fn(&'a S, &'a Call<E>) ->
 /// Lists the handlers of a topic. The topic must also be listed in `router.rs`.
 ///
 /// With `handlers!(Admin: remove)` the handler is
-/// `async fn remove(&Admin, &Call<api::RemoveDrive>) -> Reply<RemovedView>`. It runs only for authorized requests.
-/// Gateways too run the handlers that take a `Catalog`.
+/// `async fn remove(&Admin, &Call<api::RemoveDrive>) -> Reply<RemovedView>`. It runs only for
+/// authorized requests. Handlers that take a `Catalog` also run in gateways.
 macro_rules! handlers {
     ($scope:ty: $($handler:path),+ $(,)?) => {
         pub(crate) const HANDLERS: &[$crate::route::Binding<$scope>] = &[$($crate::route::Binding {

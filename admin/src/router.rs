@@ -85,7 +85,8 @@ const fn count<T>(mut topics: &[&[T]]) -> usize {
     total
 }
 
-/// The routes as axum serves them: without `admin`, only those of the catalog. Any other path or method is 404.
+/// Builds the axum router. Without `admin` it has only the routes of the catalog. Any other path or
+/// method gets a 404.
 ///
 /// # Panics
 /// If two routes match the same requests.
@@ -99,7 +100,7 @@ pub(crate) fn router(catalog: &Arc<Catalog>, admin: Option<&Arc<Admin>>) -> Rout
         .method_not_allowed_fallback(no_route)
 }
 
-/// Whether only a worker can answer requests for this route.
+/// Returns whether only a worker can handle requests for this route.
 pub(crate) fn needs_worker(route: &Route) -> bool {
     let mut bindings = ON_CATALOG.iter().copied().flatten();
     !bindings.any(|it| it.route.action == route.action)
@@ -140,7 +141,8 @@ async fn no_route(method: Method, uri: Uri) -> AdminError {
 }
 
 impl IntoResponse for AdminError {
-    /// Passes the error itself on: [`Api`](crate::Api) logs it and writes it with the request's id.
+    /// Attaches the error itself to the response. [`Api`](crate::Api) logs it and serializes it
+    /// with the request's id.
     fn into_response(self) -> AnyResponse {
         let mut response = AnyResponse::default();
         response.extensions_mut().insert(self);

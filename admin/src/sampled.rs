@@ -1,6 +1,7 @@
-//! The last result of a query that may be slow, for callers that must not wait long.
+//! Caches the last result of a possibly slow query, for callers that must not wait long.
 //!
-//! A result is reused for at most [`MAX_PAUSE`]. It grows older only while its query fails or hangs, so callers show its age.
+//! A result is reused for at most [`MAX_PAUSE`]. It gets older than that only while its query fails
+//! or hangs, so callers show its age.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use parking_lot::Mutex;
 const PAUSE_FACTOR: u32 = 20;
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// An older result is reported as outdated. It allows for a pause between two queries of a minute each.
+/// Age at which a result is reported as outdated. It allows for a pause between two queries of a
+/// minute each.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(180);
 
 /// Chooses the pauses between the runs of a query.
@@ -22,17 +24,19 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// Only a query that is slow twice is expensive. Once, it may have waited for a failover or a lock.
+    /// Returns the pause after a query of this duration. Only a query that is slow twice in a row
+    /// counts as expensive, because a single slow run may have waited for a failover or a lock.
     pub(crate) fn pause_after(&mut self, duration: Duration) -> Duration {
         let previous = std::mem::replace(&mut self.previous, duration);
         MAX_PAUSE.min(duration.min(previous) * PAUSE_FACTOR)
     }
 }
 
-/// Runs at most one query at a time, and a slow one seldom.
+/// A cached query result. At most one query runs at a time, and a slow query runs rarely.
 #[derive(Debug, Default)]
 pub struct Sampled<T> {
-    /// With the start of its query. Before the first result, with the time of the first request.
+    /// The last result and the start time of its query. Before the first result, the time is that
+    /// of the first request.
     last: Arc<Mutex<(T, Option<Instant>)>>,
     /// Locked while a query runs.
     schedule: Arc<tokio::sync::Mutex<Schedule>>,
@@ -45,17 +49,18 @@ struct Schedule {
 }
 
 impl<T: Clone + Send + 'static> Sampled<T> {
-    /// Makes the next query due at once. Returns false, and does nothing, while one runs.
+    /// Makes the next query due immediately. Returns false and does nothing while a query runs.
     pub(crate) fn expire(&self) -> bool {
         self.schedule.try_lock().map(|mut it| it.due = None).is_ok()
     }
 
-    /// `None` if no result was ever requested.
+    /// Returns the age of the result, or `None` if none was ever requested.
     pub(crate) fn age(&self) -> Option<Duration> {
         self.last.lock().1.map(|it| it.elapsed())
     }
 
-    /// Starts `query` if one is due. Returns its result if that arrives within `limit`, and else the previous one.
+    /// Starts `query` if a refresh is due. Returns the new result if it arrives within `limit`, and
+    /// otherwise the previous result.
     pub(crate) async fn get<E: Display>(
         &self,
         limit: Duration,
@@ -87,7 +92,8 @@ impl<T: Clone + Send + 'static> Sampled<T> {
     }
 }
 
-/// Enough to connect to a database server on another continent, and well below Prometheus' 10 s for a scrape.
+/// How long callers wait for a query. It is enough to connect to a database server on another
+/// continent, and well below Prometheus's 10 s for a scrape.
 pub(crate) const QUERY_LIMIT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// That of `admin`.
+    /// Creates the full API, with the routes of `admin`.
     #[must_use]
     pub fn new(admin: Arc<Admin>) -> Self {
         let catalog = Arc::clone(&admin.catalog);
@@ -39,15 +39,15 @@ impl Api {
         Self { catalog, router }
     }
 
-    /// Only the routes that need no worker.
+    /// Creates an API with only the routes that need no worker.
     #[must_use]
     pub fn of_catalog(catalog: Arc<Catalog>) -> Self {
         let router = crate::router::router(&catalog, None);
         Self { catalog, router }
     }
 
-    /// Answers one request, which carries its [`RequestId`] and its peer's `SocketAddr` as
-    /// extensions; one without a peer is treated as from afar.
+    /// Handles one request, which carries its [`RequestId`] and its peer's `SocketAddr` as
+    /// extensions. A request without a peer is treated as coming from another machine.
     pub async fn handle<B>(&self, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes> + Send,
@@ -56,7 +56,8 @@ impl Api {
         let (mut head, body) = request.into_parts();
         let id = head.extensions.get().copied();
         let id = id.unwrap_or_else(RequestId::generate);
-        // Probes are not recorded: they must report that the log can't be written.
+        // Probes are not audited, because they must still work to report that the log can't be
+        // written.
         let audit = (!is_probe(&head)).then_some(&self.catalog.audit);
         let entry = audit.map(|it| it.begin(AuditService::Admin, &mut head, id));
         let response = match entry.transpose() {
@@ -95,7 +96,8 @@ impl Api {
         response
     }
 
-    /// Which routes there are is for those whose signature was checked.
+    /// Authenticates a request and then routes it, so that only authenticated clients learn which
+    /// routes exist.
     async fn answer<B>(
         &self,
         mut head: Parts,
@@ -155,7 +157,8 @@ impl AdminService for Api {
     }
 }
 
-/// Notes what the head of a request says, before it is authenticated.
+/// Records the operation, bucket and claimed key of a request in the audit trail, before
+/// authentication.
 pub(crate) fn note_request(trail: &Trail, head: &Parts) {
     if let Some(route) = Route::find(&head.method, head.uri.path()) {
         trail.operation(

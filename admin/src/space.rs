@@ -18,7 +18,7 @@ use crate::state::Admin;
 
 handlers!(Admin: space);
 
-/// More rows than any table has, and a valid `LIMIT`.
+/// A row limit that exceeds the size of any table and is still a valid `LIMIT`.
 const NO_LIMIT: u64 = u64::MAX >> 2;
 
 async fn space(admin: &Admin, call: &Call<api::GetSpace>) -> Reply<SpaceReportView> {
@@ -94,7 +94,8 @@ async fn for_regions(admin: &Admin, most: u64) -> Reply<[SpaceUseView; 4]> {
     ])
 }
 
-/// Divides the deleted data into the part that metadata backups keep, and the part that only waits.
+/// Divides the deleted data into the part that metadata backups keep, and the part that only awaits
+/// deletion.
 async fn deleted(metadata: &Metadata, moved: OldCopies, most: u64) -> Reply<[SpaceUseView; 3]> {
     let (totals, backups, restore_points, reconcile) = tokio::try_join!(
         metadata.totals_up_to(most),
@@ -112,7 +113,7 @@ async fn deleted(metadata: &Metadata, moved: OldCopies, most: u64) -> Reply<[Spa
         kind.to_free = RESTORE_POINTS;
         all_bytes
     } else if is_partial {
-        // `held_by` reads all garbage.
+        // Skip `held_by`, because it reads all garbage.
         0
     } else {
         let held = metadata.held_by(&backups).await?;
@@ -181,7 +182,8 @@ impl Kind {
         bounded(self.sized(0), true, Bound::NotCounted)
     }
 
-    /// Adds up the shares of buckets or regions. A name may have several.
+    /// Sums the bytes of each bucket or region, and notes the largest. A name may occur several
+    /// times.
     fn shared_by(&self, shares: impl IntoIterator<Item = (String, u64)>) -> SpaceUseView {
         let mut by_name = BTreeMap::<_, u64>::new();
         for (name, bytes) in shares.into_iter().filter(|it| it.1 > 0) {
@@ -286,6 +288,6 @@ const ORPHANS: Kind = Kind {
 const MINIO_FILES: Kind = Kind {
     name: "minio-files",
     title: "MinIO's files",
-    // Whether they may go depends on the drives and the imports.
+    // The advice is filled in later, because it depends on the drives and the imports.
     to_free: "",
 };

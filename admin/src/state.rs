@@ -1,4 +1,4 @@
-//! The parts of a worker that the admin handlers use.
+//! The components of a worker process that the admin handlers use.
 
 use std::sync::Arc;
 
@@ -16,37 +16,37 @@ use crate::upkeep::Upkeep;
 use crate::verification::live::LiveVerification;
 use crate::writability::PolicyCache;
 
-/// The admin API of one process, and what it administers.
+/// The state of a worker's admin API, with handles to the components that it manages.
 pub struct Admin {
-    /// What needs no worker. Its fields and methods are reached through `Deref`.
+    /// The state that needs no worker. Its fields and methods are available through `Deref`.
     pub catalog: Arc<Catalog>,
-    /// The drives as they are now.
+    /// The fragment store, which has the current state of the drives.
     pub drives: Arc<dyn FragmentStore>,
-    /// The last count of blobs at risk, once there is one.
+    /// The last count of blobs at risk, or `None` before the first count.
     pub risk: watch::Receiver<Option<Risk>>,
-    /// The drives' marks; `None` with the embedded database.
+    /// The drives' marks, which detect a rollback. `None` with the embedded database.
     pub marks: Option<holdfast_replication::Marks>,
     /// Background work and the set of drives.
     pub upkeep: Arc<Upkeep>,
-    /// The storage nodes; `None` where all drives are of this process.
+    /// The storage nodes. `None` if this process has all drives itself.
     pub nodes: Option<Arc<NodeSet>>,
-    /// Takes backups of the metadata.
+    /// The manager of metadata backups.
     pub backups: Backups,
-    /// Imports and links.
+    /// The engine for imports and links.
     pub links: holdfast_links::Engine,
-    /// Verifies the store.
+    /// The verification of the running store.
     pub verification: Arc<LiveVerification>,
-    /// Keeps the master keys.
+    /// The master keys.
     pub master_keys: Arc<MasterKeys>,
-    /// How the deliveries to webhooks are.
+    /// The delivery status of each webhook.
     pub webhooks: WebhookBoard,
-    /// The policies, for readiness.
+    /// The storage policies, used to compute readiness.
     pub policies: PolicyCache,
-    /// What only the metrics are read from.
+    /// State that only the metrics need.
     pub metrics: crate::metrics::sources::Sources,
     /// State that only the findings need.
     pub findings: crate::findings::facts::Sources,
-    /// How fast the drives fill.
+    /// Recent readings of the free space, to forecast when the drives are full.
     pub space_history: Arc<forecast::SpaceHistory>,
     /// Recent replication lag.
     pub lag_history: Arc<LagHistory>,

@@ -200,8 +200,8 @@ fn inexact(
 }
 
 impl Admin {
-    /// The last count, unless it says that nothing is at risk and is outdated: operators wait for that zero before
-    /// they take the next node away.
+    /// Returns the last count of blobs at risk. An outdated count of zero is withheld, because
+    /// operators wait for that zero before they take the next node offline.
     pub(crate) fn current_risk(&self) -> Option<Risk> {
         let risk = self.risk.borrow().clone()?;
         let is_outdated = risk.is_outdated(&self.drives.drives(), self.marks.as_ref());

@@ -1,4 +1,4 @@
-//! The admin API as its clients meet it.
+//! Tests the admin API through the requests that clients send.
 
 mod access;
 mod applied;
@@ -15,12 +15,13 @@ use serde_json::json;
 
 use self::server::{Server, Signing, default_policy, drives, signed};
 
-/// Whether the tests of generated files should rewrite them.
+/// Returns whether the tests of generated files should rewrite those files.
 fn is_update() -> bool {
     std::env::var("HOLDFAST_UPDATE").is_ok_and(|value| value == "1")
 }
 
-/// A request for each route: its method, and its path with something at each placeholder.
+/// Returns a sample request for each route: its method, and its path with each placeholder filled
+/// in.
 fn samples() -> impl Iterator<Item = (&'static str, String)> {
     let fill = |segment: &'static str| match segment {
         "{key}" => "OTHERKEY",

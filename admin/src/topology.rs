@@ -29,7 +29,7 @@ use crate::state::Admin;
 
 handlers!(Admin: topology, loss);
 
-/// The unreadable blobs whose objects are looked up.
+/// Maximum number of unreadable blobs whose objects are looked up.
 const MAX_CHECKED_BLOBS: usize = 1000;
 const MAX_LISTED_VERSIONS: usize = 100;
 const MAX_PAGE: usize = 1000;

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 const SAMPLE_MS: u64 = 10_000;
 pub(crate) const MAX_MINUTES: u64 = 360;
-/// Periods of one response, at most.
+/// Maximum number of periods in one response.
 const MAX_PERIODS: u64 = 120;
 
 fn traffic_totals(metrics: &Metrics) -> TrafficPeriod {
@@ -84,7 +84,7 @@ impl TrafficHistory {
     fn view(&self, minutes: u64, now_ms: u64) -> TrafficView {
         let span_ms = minutes * 60_000;
         let period_ms = (span_ms / MAX_PERIODS).next_multiple_of(SAMPLE_MS);
-        // The other gateways must have taken their last sample too.
+        // Allow a second for the other gateways to take their last sample too.
         let end_ms = now_ms.saturating_sub(1000) / period_ms * period_ms;
         let range = end_ms.saturating_sub(span_ms / period_ms * period_ms)..end_ms;
         let samples = self.samples.lock();
@@ -105,7 +105,7 @@ impl TrafficHistory {
 mod tests {
     use super::*;
 
-    /// One request in each sample of the first `seconds`.
+    /// Returns a history with one request in each sample of the first `seconds`.
     fn steady(seconds: u64) -> TrafficHistory {
         let history = TrafficHistory::new();
         for start_ms in (0..seconds * 1000).step_by(SAMPLE_MS as usize) {

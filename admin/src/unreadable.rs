@@ -1,9 +1,12 @@
 //! Counts the objects that no region can serve, and the blobs at risk in each region.
 //!
-//! The census knows only its own region, and only blobs. Here the placement index gives the blobs that some region
-//! can't read, and their placements show whether another region can. The cost is bounded: where there are too many
-//! such blobs, the result is a lower bound until `search` has checked them all. Pending copies are checked at once,
-//! because in a replicated bucket they are the few blobs that one region has to itself.
+//! The census covers only its own region, and counts only blobs. This module uses the placement
+//! index to find the blobs that some region can't read, and their placements to see whether another
+//! region can.
+//!
+//! The cost is bounded: if there are too many such blobs, the result is a lower bound until
+//! `search` has checked them all. Pending copies are checked immediately, because in a replicated
+//! bucket they are the few blobs that exist in only one region.
 
 mod refresh;
 mod search;
@@ -20,19 +23,20 @@ use uuid::Uuid;
 use self::search::{Progress, Search};
 use crate::sampled::Sampled;
 
-/// For each region: the unreadable blobs, and the pending copies, that are checked.
+/// Maximum number of unreadable blobs, and of pending copies, that are checked per region.
 const MAX_BLOBS: usize = 10_000;
-/// For each region: pages of the placement index, of 2,000 rows each.
+/// Maximum number of pages of the placement index per region. A page has 2,000 rows.
 const MAX_SET_PAGES: usize = 50;
 const BLOBS_PER_QUERY: usize = 1000;
-/// Copies of an object share its blobs.
+/// Maximum number of slices per query. It exceeds the number of blobs because copies of an object
+/// share its blobs.
 const SLICES_PER_QUERY: usize = 10 * BLOBS_PER_QUERY;
 
 /// The result of one count.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Availability {
     pub(crate) unreadable: UnreadableView,
-    /// By region: the blobs with missing or unreachable fragments.
+    /// Number of blobs with missing or unreachable fragments, by region.
     pub(crate) at_risk: BTreeMap<Region, u64>,
     /// Whether some region has too many unreachable blobs for one count.
     needs_search: bool,
@@ -40,11 +44,11 @@ pub(crate) struct Availability {
     readable: BTreeSet<DriveId>,
 }
 
-/// Keeps the last count.
+/// Caches the last count.
 #[derive(Default)]
 pub(crate) struct AvailabilitySource {
     last: Sampled<Option<Availability>>,
-    /// At the last request: the readable drives, and whether the search was complete.
+    /// The inputs at the last request: the readable drives, and whether the search was complete.
     inputs: Mutex<(BTreeSet<DriveId>, bool)>,
     search: Mutex<Option<Search>>,
 }
@@ -68,7 +72,8 @@ impl AvailabilitySource {
 }
 
 impl Availability {
-    /// The blobs at risk, and for each region a walk over the blobs that it can't read.
+    /// Counts the blobs at risk, and returns for each region an iterator over the blobs that it
+    /// can't read.
     async fn of_sets(
         metadata: &Metadata,
         drives: &[Drive],
@@ -121,7 +126,8 @@ impl Availability {
         set.spares(|drive| self.readable.contains(&drive))
     }
 
-    /// Also counts the region's blobs at risk.
+    /// Returns an iterator over the blobs that `region` can't read, and counts the region's blobs
+    /// at risk.
     async fn unreadable_sets(
         &mut self,
         metadata: &Metadata,
@@ -165,7 +171,7 @@ impl Availability {
         Ok(blobs)
     }
 
-    /// The copies of those of `blobs` that no region can read.
+    /// Returns the placements of the `blobs` that no region can read.
     async fn unreadable_copies(
         &self,
         metadata: &Metadata,
@@ -182,7 +188,8 @@ impl Availability {
         Ok(copies)
     }
 
-    /// The versions, with their sizes, that have bytes in those of `blobs` which no region can read.
+    /// Returns the id and size of each version that uses one of the `blobs` that no region can
+    /// read.
     async fn unreadable_versions(
         &mut self,
         metadata: &Metadata,

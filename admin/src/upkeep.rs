@@ -1,4 +1,5 @@
-//! Background work and the set of drives: what an operator may see of them and tell them.
+//! The operator's interface to background maintenance and the set of drives: their status, and
+//! commands to them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,26 +20,26 @@ use holdfast_types::{Clock, DriveId};
 use crate::drives::set::DriveSet;
 use crate::orders::{Leaving, NotDone, REPAIR, SCRUB, WorkerOrder};
 
-/// Background work and the set of drives of this process.
+/// The background workers and the set of drives of this process.
 pub struct Upkeep {
-    /// Keeps orders over restarts.
+    /// The metadata, which persists the operator's commands across restarts.
     pub metadata: Metadata,
-    /// The workers.
+    /// The background workers.
     pub workers: WorkerTable,
-    /// How the repair is.
+    /// The status of repair.
     pub repair: RepairHandle,
-    /// How far drives are that are being emptied.
+    /// The progress of the drives that are being drained.
     pub drain: DrainHandle,
-    /// The drives.
+    /// The set of drives.
     pub drives: Arc<DriveSet>,
-    /// What time it is.
+    /// The source of the current time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Gives workers that are yet to start the orders that operators gave in earlier lives.
+/// Loads the stored pace and pause settings into `workers`, before the workers start.
 ///
 /// # Errors
-/// The metadata could not be asked.
+/// The metadata could not be read.
 #[boxed]
 pub async fn remember_orders(
     metadata: &Metadata,
@@ -64,10 +65,10 @@ pub async fn remember_orders(
     Ok(())
 }
 
-/// A worker as the admin API shows it.
+/// Converts a worker's status to its view in the admin API.
 fn worker_view(worker: WorkerStatus) -> WorkerView {
     let eta_seconds = worker.eta.map(|eta| eta.as_secs());
-    // Its own last result may be out of date.
+    // If another process holds the lease, this process's last result may be out of date.
     let is_elsewhere = worker.lease.as_ref().is_some_and(|lease| !lease.is_ours);
     WorkerView {
         name: worker.name.to_owned(),
@@ -111,12 +112,13 @@ fn drain_view(one: Draining, eta: Option<Duration>) -> DrainView {
 }
 
 impl Upkeep {
-    /// The workers as they are now.
+    /// Returns the current status of the workers.
     pub(crate) fn workers(&self) -> Vec<WorkerView> {
         self.workers.list().into_iter().map(worker_view).collect()
     }
 
-    /// Tells all workers of a name what to do. Kept over restarts.
+    /// Sends a command to all workers with one name. Pace and pause settings persist across
+    /// restarts.
     pub(crate) async fn order(&self, worker: &str, order: WorkerOrder) -> Result<(), NotDone> {
         let unknown = || NotDone::NotFound(format!("there is no worker {worker}"));
         let (pace, paused) = match order {
@@ -153,7 +155,7 @@ impl Upkeep {
             })
     }
 
-    /// How the repair is.
+    /// Returns the status of repair.
     pub(crate) fn repair(&self) -> RepairView {
         let status = self.repair.status();
         let worker = self.workers.list();
@@ -200,8 +202,9 @@ impl Upkeep {
         }
     }
 
-    /// How far each drive is that is to be emptied. Which these are stands in the metadata: the worker that
-    /// empties them hears of it a little later, and may be another process's.
+    /// Returns the progress of each draining drive. The list of such drives comes from the
+    /// metadata, because the drain worker learns of a drain a little later and may run in another
+    /// process.
     pub(crate) async fn draining(&self) -> BTreeMap<DriveId, DrainView> {
         let mut known = self.drained_here();
         let Ok(records) = self.metadata.drive_records().await else {
@@ -222,7 +225,7 @@ impl Upkeep {
         wanted.map(view).collect()
     }
 
-    /// What this process knows of them.
+    /// Returns the drain progress that this process's own worker knows.
     fn drained_here(&self) -> BTreeMap<DriveId, DrainView> {
         let drain = self.workers.list().into_iter();
         let eta = drain
@@ -233,7 +236,7 @@ impl Upkeep {
             .collect()
     }
 
-    /// Makes a drive of an empty folder and takes it into use.
+    /// Formats an empty folder as a drive and starts to use it.
     pub(crate) async fn add_drive(&self, new: AddDrive) -> Result<AddedView, NotDone> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.add(&new).await }).await
@@ -249,7 +252,7 @@ impl Upkeep {
         finish(async move { drives.set_class(drive, change).await }).await
     }
 
-    /// Empties drives, or lets them be used again.
+    /// Starts to drain drives. If `is_wanted` is false, returns them to use instead.
     pub(crate) async fn drain_drives(
         &self,
         ids: Vec<DriveId>,
@@ -259,7 +262,7 @@ impl Upkeep {
         finish(async move { drives.drain(&ids, is_wanted).await }).await
     }
 
-    /// Makes a drive of an empty folder and lets it take the place of another one.
+    /// Formats an empty folder as a drive that replaces `old`.
     pub(crate) async fn replace_drive(
         &self,
         old: DriveId,
@@ -269,7 +272,7 @@ impl Upkeep {
         finish(async move { drives.replace(old, &new).await }).await
     }
 
-    /// Parts with a drive for good.
+    /// Removes a drive permanently.
     pub(crate) async fn remove_drive(
         &self,
         drive: DriveId,
@@ -280,7 +283,8 @@ impl Upkeep {
     }
 }
 
-/// A change of the drives is not cut half-way because whoever asked for it has left.
+/// Runs a change of the drives in its own task, so that it is not interrupted if the client
+/// disconnects.
 async fn finish<T: Send + 'static>(
     change: impl Future<Output = Result<T, NotDone>> + Send + 'static,
 ) -> Result<T, NotDone> {

@@ -1,7 +1,7 @@
-//! A verification of the live store, begun, looked at and stopped over the admin API.
+//! Handlers that start, query and stop a verification of the running store.
 //!
-//! It may take hours, so no request waits for it: one begins it, others ask how far it is. One runs
-//! at a time ([`LiveVerification`]).
+//! A verification may take hours, so no request waits for it. One request starts it, and later
+//! requests poll its progress. Only one verification runs at a time ([`LiveVerification`]).
 
 pub(crate) mod live;
 
@@ -20,7 +20,7 @@ use crate::state::Admin;
 
 handlers!(Admin: look, begin, stop);
 
-/// A worker's answer, and whether it knows of a verification.
+/// Buffers a worker's response, and returns it with whether that worker knows of a verification.
 pub(crate) async fn knows(answer: Response<Body>) -> Result<(Response<Body>, bool), AdminError> {
     let (head, body) = answer.into_parts();
     let body = body.collect().await.map_err(|error| {
@@ -33,7 +33,8 @@ pub(crate) async fn knows(answer: Response<Body>) -> Result<(Response<Body>, boo
     Ok((Response::from_parts(head, Body::from(body)), knows))
 }
 
-/// A report names objects in several of its parts, each time by `bucket` and `key`.
+/// Hides the object keys that the caller may not list. A report names objects in several places,
+/// always by `bucket` and `key`.
 async fn filtered(mut view: VerifyView, mut filter: KeyFilter<'_>) -> Reply<VerifyView> {
     let mut pending = Vec::from_iter(view.report.as_mut());
     while let Some(value) = pending.pop() {

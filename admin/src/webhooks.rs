@@ -1,7 +1,8 @@
-//! Webhooks over the admin API: made, shown, tried and removed. A token is taken and never shown.
+//! Handlers that create, show, test and delete webhooks. A webhook's token is stored but never
+//! shown.
 //!
-//! An address that may not be connected to is refused here already where it can be seen; one that
-//! hides behind a name is refused when it is connected to.
+//! A forbidden address is refused here if the URL has it literally. If a host name resolves to such
+//! an address, the connection is refused later.
 
 pub(crate) mod dead_letters;
 
@@ -32,7 +33,7 @@ async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView>
 }
 
 async fn create(admin: &Admin, call: &Call<api::CreateWebhook>) -> Reply<WebhookView> {
-    // What can't be read is not repeated: it may hold the token.
+    // The error for an unparsable body does not quote the body, which may hold the token.
     let asked: CreateWebhook = call.body()?;
     check(&asked)?;
     let mut webhook = Webhook {
@@ -102,7 +103,7 @@ async fn test(admin: &Admin, call: &Call<api::TestWebhook>) -> Reply<WebhookTest
 }
 
 impl Admin {
-    /// The webhook of a name.
+    /// Returns the webhook with this name, or a not-found error.
     pub(super) async fn webhook(&self, name: &str) -> Result<Webhook, AdminError> {
         let all = self.metadata.webhooks().await?;
         let found = all.into_iter().find(|one| one.name == name);
@@ -158,9 +159,9 @@ fn check(asked: &CreateWebhook) -> Result<(), AdminError> {
     Ok(())
 }
 
-/// Each has a reader of the change log.
+/// Maximum number of webhooks. Each has its own reader of the change log.
 const MAX_WEBHOOKS: usize = 100;
-/// Of those that were put aside.
+/// Maximum number of dead letters in a webhook's status.
 const SHOWN_LETTERS: usize = 100;
 
 #[cfg(test)]

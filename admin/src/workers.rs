@@ -1,4 +1,4 @@
-//! Background work: how far it is, and what it is told.
+//! Handlers that show the progress of background workers and control them.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::route::DoneView;
@@ -13,7 +13,8 @@ use crate::state::Admin;
 
 handlers!(Admin: list, pace, pause, resume, run, repair);
 
-/// The name of the process that has a lease now. Only that process knows the status of the work.
+/// Returns the name of the process that currently holds a lease. Only that process knows the status
+/// of the work.
 pub(crate) async fn lease_holder(
     metadata: &Metadata,
     name: &str,

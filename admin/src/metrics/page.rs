@@ -1,8 +1,8 @@
-//! Tables of metrics, and their text in Prometheus's format.
+//! Tables of metrics, and their rendering in Prometheus's text format.
 
 use std::fmt::{Display, Write as _};
 
-/// A metric whose number is read from a `T`.
+/// A metric whose value is read from a `T`.
 pub(super) struct Row<T> {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
@@ -10,17 +10,17 @@ pub(super) struct Row<T> {
     pub(super) read: Read<T>,
 }
 
-/// What Prometheus may do with the number.
+/// The Prometheus type of a metric.
 pub(super) enum Kind {
-    /// It only grows, until the process ends. Its name ends in `_total`.
+    /// A value that only increases until the process ends. Its name ends in `_total`.
     Counter,
-    /// It goes up and down.
+    /// A value that can increase and decrease.
     Gauge,
 }
 
 pub(super) enum Read<T> {
     Whole(fn(&T) -> u64),
-    /// `None`: it is not known now, and not shown.
+    /// The function returns `None` while the value is unknown, and the sample is then omitted.
     IfKnown(fn(&T) -> Option<f64>),
 }
 
@@ -63,17 +63,18 @@ pub(super) const fn gauge_if_known<T>(
     }
 }
 
-/// The text that Prometheus reads.
+/// A metrics page in Prometheus's text format.
+///
 /// Source: Prometheus, "Exposition formats", text format 0.0.4.
 pub(super) struct Page(pub(super) String);
 
 impl Page {
-    /// Adds each metric of a table, read from one thing.
+    /// Adds each metric of a table, read from one source.
     pub(super) fn show<T>(&mut self, table: &[Row<T>], from: T) {
         self.show_each(table, [(String::new(), from)]);
     }
 
-    /// Adds each metric of a table, read from each of several things, which their labels tell apart.
+    /// Adds each metric of a table, with one sample per source. Each source comes with its labels.
     pub(super) fn show_each<T>(
         &mut self,
         table: &[Row<T>],
@@ -85,7 +86,7 @@ impl Page {
                 Kind::Counter => "counter",
                 Kind::Gauge => "gauge",
             };
-            // Also of what has no number now: who looks for a metric learns that there is one.
+            // Write the header even without samples, so that the metric can be discovered.
             self.line(format_args!("# HELP {} {}", row.name, row.help));
             self.line(format_args!("# TYPE {} {kind}", row.name));
             for (labels, from) in &from {
@@ -114,14 +115,14 @@ impl Page {
     }
 }
 
-/// A label as it is written.
+/// Formats a label as `name="value"`, with the value escaped.
 pub(super) fn label(name: &str, value: impl Display) -> String {
     let value = value.to_string();
     let value = value.replace('\\', r"\\").replace('"', r#"\""#);
     format!("{name}=\"{}\"", value.replace('\n', r"\n"))
 }
 
-/// How long ago that was.
+/// Returns the whole seconds from `then_ms` to `now_ms`, or 0 for a time in the future.
 pub(super) fn seconds_since(then_ms: u64, now_ms: u64) -> u64 {
     now_ms.saturating_sub(then_ms) / 1000
 }

@@ -1,4 +1,4 @@
-//! What the processes of a cluster know each other by.
+//! Metrics on the peer certificates with which the processes of a cluster authenticate each other.
 
 use super::page::{Page, Row, gauge, label};
 
@@ -8,7 +8,8 @@ const CERTIFICATES: [Row<u64>; 1] = [gauge(
     |left| *left,
 )];
 
-/// `None` where all is one process.
+/// Exports the remaining validity of the certificates. `certificates` is `None` for a
+/// single-process store.
 pub(super) fn show(certificates: Option<Vec<(Option<String>, u64)>>, page: &mut Page) {
     let certificates = certificates.unwrap_or_default().into_iter();
     let certificates = certificates.map(|(node, left)| {

@@ -1,4 +1,4 @@
-//! The process itself: what runs, and what it takes of the machine.
+//! Metrics on the process itself: its version and its resource usage.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -19,8 +19,8 @@ const INFO: [Row<()>; 1] = [gauge(
     |()| 1,
 )];
 
-/// Read from when the process began to serve. The names are those that Prometheus' own client libraries
-/// use.
+/// Each row reads from the time at which the process began to serve. The names are those that
+/// Prometheus's own client libraries use.
 const PROCESS: [Row<SystemTime>; 4] = [
     gauge_if_known(
         "process_start_time_seconds",
@@ -70,7 +70,7 @@ fn cpu_time() -> Option<Duration> {
     Some(Duration::new(u64::try_from(time.tv_sec).ok()?, nanos))
 }
 
-/// `None` where the system has no `/proc`.
+/// Returns the resident memory, or `None` on a system without `/proc`.
 fn resident_bytes() -> Option<f64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status

@@ -14,7 +14,7 @@ use super::page::{Page, Row, counter, gauge, label, seconds_since};
 use crate::findings::safe_points::PointFacts;
 use crate::state::Admin;
 
-/// Read from what a region lacks of a bucket, and the time of the count.
+/// Each row reads from a region's backlog for one bucket, and the time of the count.
 const LAG: [Row<(Lag, u64)>; 5] = [
     gauge(
         "holdfast_replication_missing_blobs",
@@ -127,7 +127,8 @@ const SPOOL: [Row<SpoolUsage>; 4] = [
 /// A scrape must not wait for a database that is down.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Empty outside a cluster, and while the database does not respond.
+/// Returns the usage of copies on demand. Empty outside a cluster, and while the database does not
+/// respond.
 pub(super) async fn demand_usage(admin: &Admin) -> Vec<DemandUsage> {
     if admin.nodes.is_none() {
         return Vec::new();
@@ -164,7 +165,7 @@ pub(super) fn show_points(points: &PointFacts, lags: &Lags, page: &mut Page) {
     page.show_each(&POINT_AGE, labelled);
 }
 
-/// From each node's last poll.
+/// Exports the spool statistics from each node's last poll.
 pub(super) fn show_spools(nodes: Option<&RemoteStore>, page: &mut Page) {
     let nodes = nodes.into_iter().flat_map(RemoteStore::nodes);
     let labelled = nodes.filter_map(|(node, view)| {

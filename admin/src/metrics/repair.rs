@@ -1,4 +1,4 @@
-//! What is at risk, what is owed, what was made anew and what was moved.
+//! Metrics on blobs at risk, pending repairs, and rebuilt and moved fragments.
 
 use holdfast_replication::{Owed, RepairStatus, Risk};
 
@@ -23,7 +23,7 @@ const RISK: [Row<Risk>; 3] = [
     ),
 ];
 
-/// Read from what is owed, and the time.
+/// Each row reads from the pending repairs and the current time.
 const OWED: [Row<(Owed, u64)>; 4] = [
     gauge(
         "holdfast_repair_owed_blobs",

@@ -12,27 +12,27 @@ use tokio::sync::watch;
 
 use crate::sampled::Sampled;
 
-/// What only the metrics are read from.
+/// The handles that only the metrics page reads.
 pub struct Sources {
-    /// What the gateway counts of requests.
+    /// The gateway's request metrics.
     pub gateway: GatewayMetrics,
     /// The data path.
     pub blobs: Blobs,
-    /// What was moved to drives that had less than their share.
+    /// Statistics of the fragments moved to drives that had less than their share.
     pub rebalance: RebalanceHandle,
-    /// What was moved to other zones and nodes.
+    /// Statistics of the fragments moved to other zones and nodes.
     pub spread: SpreadHandle,
-    /// How the re-encode at hand is.
+    /// The progress of the current re-encode.
     pub reencode: ReencodeHandle,
-    /// The last whole comparison of placements and drives.
+    /// The result of the last complete inventory, which compares placements and drives.
     pub inventory: watch::Receiver<InventoryReport>,
-    /// What lifecycle has done, and what waits for it.
+    /// The completed lifecycle actions and their backlog.
     pub lifecycle: watch::Receiver<LifecycleReport>,
-    /// What reading writes again found.
+    /// The results of read-back sampling.
     pub samples: watch::Receiver<SampleReport>,
-    /// What comparing parity found.
+    /// The results of parity checks.
     pub parity: watch::Receiver<ParityReport>,
-    /// What regions do not have yet.
+    /// The replication backlog of the regions.
     pub lag: Sampled<Lags>,
     /// The statistics of PostgreSQL's tables.
     pub tables: Sampled<Vec<TableStatistics>>,

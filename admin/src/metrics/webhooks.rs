@@ -1,11 +1,11 @@
-//! How the deliveries to each webhook are.
+//! Metrics on the deliveries to each webhook.
 
 use holdfast_replication::WebhookStatus;
 
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
 use crate::state::Admin;
 
-/// Read from a webhook's status, and the time.
+/// Each row reads from a webhook's status and the current time.
 const WEBHOOKS: [Row<(WebhookStatus, u64)>; 10] = [
     counter(
         "holdfast_webhook_sent_total",

@@ -1,7 +1,8 @@
-//! Decides whether a node may have a drive that the metadata already records.
+//! Decides whether a node may take over a drive that the metadata records on another node.
 //!
-//! A copy of a disk has the identity of the original, so a clone and a disk that was moved look alike. While the
-//! recorded node can read the drive, the other one is a copy. Otherwise only the operator knows.
+//! A copy of a disk has the identity of the original, so a clone and a moved disk look alike. While
+//! the recorded node can still read the drive, the other disk is a copy. Otherwise only the
+//! operator can tell.
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::DriveDuty;
@@ -10,17 +11,18 @@ use holdfast_types::Drive;
 
 use crate::orders::NotDone;
 
-/// Whether the operator has said that the disks were moved.
+/// Whether the operator has confirmed that the disks were moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Move {
     Confirmed,
     Unconfirmed,
 }
 
-/// Those of the drives that a node shows which are recorded on another node, and may be recorded on this one.
+/// Returns the drives in `shown` that are recorded on another node and may be reassigned to the
+/// node that shows them.
 ///
 /// # Errors
-/// `Conflict` if a drive belongs to another region, is a copy, or may be one.
+/// `Conflict` if a drive belongs to another region, is a copy, or may be a copy.
 pub(crate) async fn moved_drives(
     metadata: &Metadata,
     store: &RemoteStore,
@@ -44,7 +46,7 @@ pub(crate) async fn moved_drives(
                 drive.region
             )));
         }
-        // A member still lists a disk that was pulled out of it.
+        // A node of the cluster still lists a disk that was pulled out of it.
         if owner == node || !drive.state.readable() && member(store, node).is_some() {
             continue;
         }
@@ -69,7 +71,8 @@ fn member(store: &RemoteStore, node: &str) -> Option<Member> {
     store.members().into_iter().find(|it| it.name == node)
 }
 
-/// Asks the node now: the last check may be from before its disk was pulled or put back.
+/// Returns whether the recorded node can read the drive. It queries the node now, because the disk
+/// may have been pulled or put back since the last poll.
 async fn is_readable_on_its_node(store: &RemoteStore, recorded: &Drive) -> bool {
     let Some(owner) = member(store, &recorded.node) else {
         return false;

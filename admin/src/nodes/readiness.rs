@@ -1,8 +1,8 @@
-//! The worker that serves storage nodes under Kubernetes: it tells each whether it is [whole](super::safety), and lets
-//! a new volume replace the drive that was at its mount point.
+//! The worker that supports storage nodes under Kubernetes. It notifies each node whether it is
+//! [intact](super::safety), and lets a new volume replace the drive that was at its mount point.
 //!
-//! Nodes ask for both in their descriptions of themselves, so other clusters pay nothing. After a restore, the worker
-//! adopts the drives that were added since the backup, in any cluster.
+//! Nodes request both services in their self-descriptions, so other clusters incur no cost. In any
+//! cluster, after a restore, the worker also adopts the drives that were added since the backup.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,18 +25,19 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// The worker `node-readiness`.
 pub struct NodeReadiness {
-    /// Only for the lease.
+    /// The metadata handle, used only for the lease.
     metadata: Metadata,
     nodes: Arc<NodeSet>,
     marks: Option<Marks>,
     probed: usize,
     whole: usize,
-    /// By node, why its missing drives were not replaced. That is no error, which would delay the next assessments.
+    /// By node, the reasons why its missing drives were not replaced. They are not treated as
+    /// errors, because an error would delay the next assessments.
     refusals: HashMap<String, Vec<String>>,
 }
 
 impl NodeReadiness {
-    /// For the nodes of this process's region.
+    /// Creates the worker for the nodes of this process's region.
     #[must_use]
     pub fn new(nodes: Arc<NodeSet>, marks: Option<Marks>) -> Self {
         Self {
@@ -74,10 +75,11 @@ impl NodeReadiness {
         Ok(DriveSet::adopt_from_nodes(metadata, store, cluster).await?)
     }
 
-    /// Also completes a replacement that was interrupted after the new drive was recorded. Returns the refusals.
+    /// Replaces a node's missing drives, and completes a replacement that was interrupted after the
+    /// new drive was recorded. Returns the refusals.
     ///
-    /// A disk that is not mounted looks like a new volume. So a drive is replaced only if no blob needs it, and one that
-    /// returns takes its place again.
+    /// An unmounted disk looks like a new volume. A drive is therefore replaced only if no blob
+    /// needs it, and a drive that returns takes its place again.
     async fn replace_missing(
         &self,
         node: &NodeView,
@@ -118,7 +120,8 @@ impl NodeReadiness {
         Ok(refusals)
     }
 
-    /// Without a successor, the old drive's folder becomes one.
+    /// Replaces `old` by `successor`. Without a successor, formats the old drive's folder as a new
+    /// drive.
     async fn replace(&self, old: &Drive, successor: Option<&Drive>) -> Result<(), NotDone> {
         let upkeep = &self.nodes.upkeep;
         upkeep.drives.stake_of(old.id).await?;
@@ -136,7 +139,8 @@ impl NodeReadiness {
     }
 }
 
-/// A node that replaces drives is assessed before its first probe.
+/// Returns whether a node needs an assessment. A node that replaces drives is assessed even before
+/// its first probe.
 fn is_assessed(node: &NodeView) -> bool {
     node.is_probed || node.replaces_empty_drives
 }

@@ -1,9 +1,11 @@
-//! Two questions about a region's storage nodes, answered from the placements of their blobs.
+//! Two checks of a region's storage nodes, computed from the placements of their blobs.
 //!
-//! - A node is *whole* if it has its drives, all gateways reach it, and no fragment waits to be rebuilt on it.
-//! - Nodes *may stop* if every readable blob stays readable, and writes continue wherever the layout allows that.
+//! - A node is *intact* if it has its drives, all gateways reach it, and no fragment waits to be
+//!   rebuilt on it.
+//! - Nodes *may stop* if every readable blob stays readable, and writes continue wherever the
+//!   layout allows that.
 //!
-//! Blobs that are lost already count for neither. Copies in other regions don't count either.
+//! Both checks ignore blobs that are already lost, and copies in other regions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -21,22 +23,22 @@ use holdfast_types::{Drive, DriveId, DriveState, FragmentStore as _, Region};
 use super::NodeSet;
 use crate::placement::{can_write, shortfall};
 
-/// A gateway that has sent no heartbeat for this long is taken for stopped.
+/// A gateway that has sent no heartbeat for this long is considered stopped.
 const SILENT_MS: u64 = 15_000;
 
 /// A gateway notices within this time that a node's former address is dead: two polls that time out. An earlier
 /// heartbeat may describe the node's previous start.
 const NOTICED_MS: u64 = 6000;
 
-/// The drives of a region at one moment.
+/// A snapshot of the state of a region's drives.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Survey {
     drives: BTreeMap<DriveId, Drive>,
-    /// Those that are being drained, or were replaced.
+    /// The drives that are being drained or were replaced.
     leaving: HashSet<DriveId>,
-    /// Those that may be intact, on a node that does not respond.
+    /// The drives that may be intact but are on a node that does not respond.
     offline: HashSet<DriveId>,
-    /// Those that went back in time, and were not compared with the metadata yet.
+    /// The drives that were rolled back and have not been compared with the metadata yet.
     behind: HashSet<DriveId>,
     /// The online nodes that some gateway does not reach, each with that gateway.
     unreached: BTreeMap<String, String>,
@@ -45,7 +47,7 @@ pub(super) struct Survey {
 }
 
 impl NodeSet {
-    /// Describes the nodes as they respond now.
+    /// Polls the nodes, and returns the survey and the views of the nodes that responded.
     pub(super) async fn survey(
         &self,
         marks: Option<&Marks>,
@@ -116,7 +118,7 @@ impl Survey {
         self.drives.get(&id).is_some_and(|it| it.state.readable())
     }
 
-    /// By node, the blobs of which it should have another fragment.
+    /// Returns, by node, the number of blobs that have a fragment to be rebuilt on that node.
     pub(super) async fn unrepaired(
         &self,
         metadata: &Metadata,
@@ -142,7 +144,8 @@ impl Survey {
         Ok(blobs)
     }
 
-    /// A missing fragment counts for the node of its drive. One without a drive counts for each node that could take it.
+    /// Returns the nodes on which a set lacks a fragment. A missing fragment counts for the node of
+    /// its drive, or without a drive for each node that could take it.
     fn nodes_lacking(&self, set: &PlacementSet) -> BTreeSet<&str> {
         let may_return = |id| self.offline.contains(&id) && !self.leaving.contains(&id);
         if set.spares(|id| self.is_readable(id) || may_return(id)) < 0 {
@@ -162,7 +165,8 @@ impl Survey {
         for id in &placement.drives {
             match id.and_then(|id| self.drives.get(&id)) {
                 Some(drive) if intact.iter().any(|it| it.id == drive.id) => {}
-                // Its node will not come back for it.
+                // A replaced drive on an offline node falls to the last arm, because its fragment
+                // will be rebuilt elsewhere.
                 Some(drive) if !self.offline.contains(&drive.id) || may_return(drive.id) => {
                     nodes.insert(drive.node.as_str());
                 }
@@ -172,7 +176,7 @@ impl Survey {
         nodes
     }
 
-    /// Why an online node is not whole.
+    /// Returns the reasons why an online node is not intact.
     pub(super) fn problems(&self, node: &NodeView, unrepaired: u64) -> Vec<String> {
         let own = Vec::from_iter(self.drives.values().filter(|it| it.node == node.node));
         let mut problems = Vec::new();
@@ -202,7 +206,7 @@ impl Survey {
         problems
     }
 
-    /// Why these nodes may not stop together; empty if they may.
+    /// Returns the reasons why the nodes in `stopping` may not stop together. Empty if they may.
     pub(super) async fn obstacles(
         &self,
         metadata: &Metadata,
@@ -241,14 +245,14 @@ impl Survey {
         Ok(reasons)
     }
 
-    /// Whether all gateways can use the drive while `stopping` are off.
+    /// Returns whether all gateways can use the drive while the nodes in `stopping` are off.
     fn remains(&self, drive: &Drive, stopping: &BTreeSet<&str>) -> bool {
         drive.state.readable()
             && !stopping.contains(&*drive.node)
             && !self.unreached.contains_key(&drive.node)
     }
 
-    /// Whether the set is readable now, and may not be without `stopping`.
+    /// Returns whether the set is readable now but may not be without the nodes in `stopping`.
     fn needs(&self, set: &PlacementSet, stopping: &BTreeSet<&str>) -> bool {
         let remains = |id| {
             let drive = self.drives.get(&id);
@@ -279,7 +283,7 @@ impl Survey {
         ))
     }
 
-    /// The faults of the other nodes.
+    /// Describes the faults of the nodes that are not stopping.
     fn causes(&self, stopping: &BTreeSet<&str>) -> BTreeSet<String> {
         let others = self
             .drives

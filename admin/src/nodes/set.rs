@@ -18,17 +18,17 @@ use crate::upkeep::Upkeep;
 
 /// The set of storage nodes.
 pub struct NodeSet {
-    /// Records them.
+    /// The metadata, which records the nodes.
     pub metadata: Metadata,
-    /// Reaches them.
+    /// The client of the nodes.
     pub store: RemoteStore,
-    /// Whose they are.
+    /// The cluster that the nodes belong to.
     pub cluster: ClusterId,
-    /// The region that they must be in.
+    /// The region that the nodes must be in.
     pub region: Region,
-    /// The region of processes that name none.
+    /// The store's first region, which is the default for processes that name no region.
     pub first_region: Region,
-    /// Adds and removes their drives.
+    /// Background maintenance, which adds and removes the nodes' drives.
     pub upkeep: Arc<Upkeep>,
 }
 
@@ -130,7 +130,8 @@ impl NodeSet {
                 found.node
             )));
         }
-        // A first node would let clients in, and its drives would be formatted for the wrong cluster.
+        // Refuse a first node if the database may have been lost. It would admit clients, and its
+        // drives would be formatted for the wrong cluster.
         let used = self.metadata.used_node().await.map_err(failed)?;
         if let Some(used) = used.filter(|it| *it != found.node) {
             return Err(NotDone::Conflict(format!(
@@ -226,7 +227,7 @@ impl NodeSet {
             .map_err(failed)
     }
 
-    /// The drives of a node that were not removed.
+    /// Returns the drives of a node that were not removed.
     async fn drives_in_use(&self, name: &str) -> Result<Vec<DriveId>, NotDone> {
         let nodes = self.metadata.nodes().await.map_err(failed)?;
         if !nodes.iter().any(|node| node.name == name) {
@@ -244,8 +245,9 @@ impl NodeSet {
     }
 }
 
-/// The folders of a node that could become drives. One that was formatted and never recorded, because the
-/// process that did it died in between, is among them: it is taken up as it is.
+/// Returns the folders of a node that could become drives. That includes a folder that was
+/// formatted but never recorded, because the process died in between. Such a folder is reused as it
+/// is.
 pub(super) fn new_folders(node: &SeenNode, records: &[DriveRecord]) -> Vec<String> {
     let is_recorded = |drive: &&Drive| records.iter().any(|record| record.id == drive.id);
     let formatted = node.drives.iter().filter(|it| !is_recorded(it));

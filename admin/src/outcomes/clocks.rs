@@ -1,5 +1,5 @@
-//! Compares the clocks in the heartbeats. The majority is the reference, because the database's own machine may be the
-//! one that is wrong.
+//! Compares the clocks in the heartbeats. The majority is the reference, because the clock of the
+//! database's own machine may be wrong.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use holdfast_s3::sigv4::MAX_CLOCK_SKEW_SECS;
 
 use crate::peer::LIVES_MS;
 
-/// Longer than a heartbeat waits for a failover.
+/// Tolerated clock difference. It is longer than a failover can delay a heartbeat.
 const TOLERATED_MS: u64 = 60_000;
 /// Signatures are refused beyond this difference.
 pub(crate) const REFUSING_MS: u64 = MAX_CLOCK_SKEW_SECS * 1000;
-/// A gateway leaves its balancer before that.
+/// The difference at which a gateway leaves its load balancer, before it would refuse signatures.
 const LEAVING_MS: u64 = REFUSING_MS * 2 / 3;
 
 /// A process whose clock differs from the reference.
@@ -20,7 +20,8 @@ pub(crate) struct Skew<'a> {
     pub(crate) process: &'a ClusterProcess,
     pub(crate) by_ms: u64,
     pub(crate) is_ahead: bool,
-    /// Without a majority the reference is the database's clock, and either side may be wrong.
+    /// Whether a majority of the clocks agree. If not, the reference is the database's clock, and
+    /// either side may be wrong.
     pub(crate) has_majority: bool,
 }
 
@@ -30,7 +31,7 @@ impl Skew<'_> {
     }
 }
 
-/// The time on a running process's machine when its row was read.
+/// Returns the time on a running process's machine at the moment its row was read.
 pub(crate) fn clock_ms(row: &SeenProcess) -> Option<u64> {
     let reported_ms = row.process.service.clock_ms?;
     (row.seen_ms_ago <= LIVES_MS).then_some(reported_ms + row.seen_ms_ago)

@@ -1,7 +1,8 @@
-//! A gateway's probes, which find failures without clients, and requests that hang or never arrive.
+//! A gateway's probes. They detect failures while there are no clients, and requests that hang or
+//! never arrive.
 //!
-//! They take the steps of a request one by one: the S3 listener, the database over the clients' connections, and the
-//! drives. No bucket or object exists for them.
+//! The probes test the steps of a request separately: the S3 listener, the database over the
+//! clients' connections, and the drives. They use no bucket or object.
 
 use std::time::{Duration, Instant};
 
@@ -19,21 +20,22 @@ use uuid::Uuid;
 
 use super::RequestHealth;
 
-/// An overloaded gateway refuses clients before its queues are this long.
+/// Timeout of a probe step. An overloaded gateway refuses clients before its queues are this long.
 const LIMIT: Duration = Duration::from_secs(15);
-/// A balancer may send only some connections to a broken server. Single probes would then mostly succeed, and end the streak.
+/// Number of probes per round after a failure. A balancer may send only some connections to a
+/// broken server, so single probes would mostly succeed and end the streak.
 const PROBES_AFTER_FAILURE: usize = 16;
 const DATA_NOT_WRITTEN: &str = "the drives can't be written";
 
 /// Sends the probes of one gateway.
 pub struct Prober {
-    /// Receives the results.
+    /// The tracker that receives the results.
     pub health: RequestHealth,
     /// The cluster that must respond.
     pub cluster: ClusterId,
     /// The gateway's id in the table of processes.
     pub gateway: Uuid,
-    /// A handle for clients.
+    /// The metadata handle that client requests use.
     pub metadata: Metadata,
     /// The probe of the drives.
     pub data: DataProbe,
@@ -41,12 +43,12 @@ pub struct Prober {
     pub listener: HttpUrl,
     /// The proxies that this listener trusts.
     pub proxies: Proxies,
-    /// The address that the gateways of its region share.
+    /// The address that the gateways of the region share.
     pub shared: Option<HttpUrl>,
 }
 
 impl Prober {
-    /// Never returns.
+    /// Runs the probes. Never returns.
     #[boxed]
     pub async fn run(self) {
         tokio::join!(self.follow_gateway(), self.follow_address());
@@ -70,7 +72,7 @@ impl Prober {
                 ),
             );
             let (mut read, mut write) = (listener.clone().and(read), listener.and(write));
-            // It costs syncs on several drives, so it is rare while all is well.
+            // The drive probe costs syncs on several drives, so it runs rarely while nothing fails.
             if write.is_ok() && (is_failing || data_probed.elapsed() >= window) {
                 data_probed = Instant::now();
                 match timeout(LIMIT, self.data.run()).await {
@@ -122,7 +124,7 @@ impl Prober {
         .map_err(|it| Fault::new(it.error, &format!("{}: {}", url.authority(), it.cause)))
     }
 
-    /// Any response of this cluster counts, also `SlowDown`.
+    /// Probes a listener. Any response from this cluster counts as success, even `SlowDown`.
     async fn request(&self, url: &HttpUrl, proxies: &Proxies) -> Result<(), String> {
         let response = probe_listener(url, proxies, PROBE_HEADER).await;
         let response = response.map_err(|it| it.to_string())?;

@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 use holdfast_gateway::outcomes::Tally;
 use holdfast_metadata::cluster::RequestFailure;
 
-/// Below this share, the three attempts of an SDK fail less than once in 8,000 operations.
+/// Minimum share of failed requests. Below it, all three attempts of an SDK fail in less than one
+/// of 8,000 operations.
 const LEAST_PERCENT: u64 = 5;
-/// A process that was frozen sees one long failure when it continues.
+/// Minimum number of failures, because a process that was frozen sees one long failure when it
+/// resumes.
 const LEAST_FAILURES: u64 = 3;
 
 /// The results since failures began.
 #[derive(Debug, Default)]
 pub(super) struct Streak {
-    /// From the first failure to the latest.
+    /// The time from the first failure to the latest.
     span: Option<Range<Instant>>,
     tally: Tally,
 }
@@ -25,7 +27,8 @@ impl Streak {
         let (is_bad, has_successes) =
             (round.failed_percent() >= LEAST_PERCENT, round.succeeded > 0);
         self.tally.add(round);
-        // Otherwise the successes of a long streak with few failures would hide a later outage.
+        // Reset the streak, or the successes of a long streak with few failures would hide a later
+        // outage.
         if self.tally.failed_percent() < LEAST_PERCENT {
             *self = Self::default();
         } else if is_bad {
@@ -37,7 +40,8 @@ impl Streak {
         }
     }
 
-    /// For a moment at which requests succeed. Some also do so during an outage, so the last failure must not be recent.
+    /// Ends the streak at a moment when requests succeed. Some requests succeed during an outage
+    /// too, so the last failure must not be recent.
     pub(super) fn end_if_recovered(&mut self, now: Instant, window: Duration) {
         self.end_after(now, window / 4);
     }
@@ -71,7 +75,8 @@ mod tests {
 
     use super::*;
 
-    /// A round of 5 s has a failure (a letter), a success (`+`), one failure in a hundred (`%`) or no request.
+    /// Simulates rounds of 5 s, each with a failure (a letter), a success (`+`), one failure in a
+    /// hundred (`%`) or no request (`.`).
     fn error_after(rounds: &str) -> Option<String> {
         let (mut streak, mut now, window) =
             (Streak::default(), Instant::now(), Duration::from_secs(60));

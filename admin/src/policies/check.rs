@@ -1,9 +1,9 @@
-//! `policy check`: what a policy is worth on the drives there are, in plain words.
+//! `policy check`: describes in plain words which failures a policy survives on the existing
+//! drives.
 //!
-//! Which failures lose or block is asked of the code that places puts
-//! ([`holdfast_erasure::what_if`]); how likely a loss is follows from a model
-//! ([`holdfast_erasure::durability`]) that is printed with its inputs, because without them the
-//! number means nothing.
+//! The placement code ([`holdfast_erasure::what_if`]) determines which failures lose data or block
+//! writes. The probability of a loss comes from a model ([`holdfast_erasure::durability`]). The
+//! model is printed with its inputs, because the number is meaningless without them.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use crate::regions::metadata_loss::MetadataCopies;
 use crate::route::{Call, Reply};
 use crate::state::Admin;
 
-/// What an operator says instead of what is assumed.
+/// The operator's overrides of the model's assumptions.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 struct CheckInputs {
     afr: Option<f64>,
@@ -35,23 +35,25 @@ struct CheckInputs {
     zone_rebuild_days: Option<f64>,
 }
 
-/// Twice what large fleets see (Backblaze: 1.57 % in 2024), because a small one can have a bad batch.
+/// The assumed annual failure rate of a drive. It is twice what large fleets see (Backblaze: 1.57 %
+/// in 2024), because a small fleet can have a bad batch.
 const AFR: f64 = 0.03;
-/// One fragment in a thousand.
+/// The assumed share of fragments that rot per year: one in a thousand.
 const ROT_PER_YEAR: f64 = 0.001;
 /// The default scrub period.
 const SCRUB_DAYS: f64 = 14.0;
-/// Until a drive that went away is taken for lost: the default of `drive_gone_seconds`.
+/// Time until an offline drive counts as lost: the default of `drive_gone_seconds`.
 const DETECT_HOURS: f64 = 600.0 / 3600.0;
-/// What a hard disk rebuilds at the default pace beside clients: half of what `tests/perf/hard_disks.py` measures.
+/// Rebuild rate of a hard disk at the default pace while it serves clients: half of what
+/// `tests/perf/hard_disks.py` measures.
 const HELPER_BYTES_PER_SECOND: f64 = 30e6;
-/// One worker with 10 Gbit/s, at that pace.
+/// Rebuild rate of one worker with 10 Gbit/s, at the default pace.
 const NETWORK_BYTES_PER_SECOND: f64 = 625e6;
 const ZONE_LOSS_YEARS: f64 = 1000.0;
 const ZONE_REBUILD_DAYS: f64 = 14.0;
 const DAYS_PER_YEAR: f64 = 365.25;
 
-/// With what an operator says instead of what is assumed in the query, as `?afr=0.05`.
+/// Checks a policy. Query parameters such as `?afr=0.05` override the assumptions.
 pub(super) async fn check(
     admin: &Admin,
     call: &Call<api::CheckStoragePolicy>,
@@ -133,7 +135,7 @@ impl Admin {
     }
 }
 
-/// What the durability follows from, here and now.
+/// The inputs of the durability model for this store.
 struct Assumed {
     afr: f64,
     rot_per_year: f64,
@@ -276,7 +278,7 @@ fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumed) -> La
     }
 }
 
-/// Which objects a scheme is for.
+/// Describes the objects that a scheme is used for.
 pub(super) fn used_for(policy: &Policy, scheme: &Scheme) -> String {
     let region = &scheme.pool.region;
     let mut uses = Vec::new();
@@ -335,8 +337,8 @@ fn nothing_fails(now: &Outcome) -> FailureView {
     }
 }
 
-/// One line for each kind of failure if all of that kind do the same; else one for each that does
-/// harm, and one for the others.
+/// Groups the outcomes into lines. A kind of failure gets one line if all its cases have the same
+/// effect, and otherwise one line per effect.
 fn grouped(outcomes: &[Outcome]) -> Vec<FailureView> {
     let mut kinds: BTreeMap<(usize, Vec<FailureDomain>), Vec<&Outcome>> = BTreeMap::new();
     for outcome in outcomes {
@@ -390,7 +392,7 @@ fn any(kind: &[FailureDomain]) -> &'static str {
     }
 }
 
-/// Names that a line lists before it says "and others".
+/// Maximum number of names in a line. The rest are counted as "others".
 const NAMED: usize = 3;
 
 fn some(kind: &[FailureDomain], alike: &[&Outcome]) -> String {

@@ -1,6 +1,8 @@
-//! Validates a draft of a policy as saving does, and reports its cost and the failures that it survives.
+//! Validates a draft policy as saving it would, and reports its cost and the failures that it
+//! survives.
 //!
-//! The console calls this while a user types. So it tries only single failures, and `policy check` tries pairs too.
+//! The console calls this while a user types, so it tries only single failures. `policy check` also
+//! tries pairs.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::policies::PolicyChange;
@@ -19,7 +21,7 @@ pub(super) async fn preview(
     admin: &Admin,
     call: &Call<api::PreviewStoragePolicy>,
 ) -> Reply<PolicyPreviewView> {
-    // A layout that can't be placed would seem to lose nothing.
+    // Never force, because a layout that can't be placed would appear to lose nothing.
     let change = PolicyChange {
         force: false,
         ..call.body_or_default()?
@@ -68,7 +70,7 @@ fn layout_view(policy: &Policy, scheme: &Scheme, drives: &[Drive]) -> LayoutPrev
 fn worst_case(what_if: &WhatIf<'_>, domain: FailureDomain) -> WorstCaseView {
     let units = what_if.units().into_iter().filter(|it| it.kind == domain);
     let outcomes: Vec<_> = units.map(|unit| what_if.outcome(vec![unit])).collect();
-    // The only node or zone is not among the units, and holds every fragment.
+    // If there is only one node or zone, it is not among the units, and it holds every fragment.
     WorstCaseView {
         domain,
         loses: outcomes.is_empty() || outcomes.iter().any(|it| it.loses),

@@ -4,7 +4,7 @@ use holdfast_types::{DriveState, FailureDomain, SizeRule};
 use super::*;
 use crate::placement::tests::drives_of;
 
-/// The promise of a healthy store at 4+2 on six drives, after a change.
+/// Returns the promise of a healthy 4+2 store on six drives, after applying `change`.
 fn promised(change: impl FnOnce(&mut Facts)) -> ProtectionView {
     let layout: Layout = "4+2".parse().unwrap();
     let drives = drives_of(&["default"; 6]);

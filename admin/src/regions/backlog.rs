@@ -46,7 +46,7 @@ pub(super) async fn replication(
         .map(|it| (it.region.as_str(), it.bucket.as_str()))
         .collect();
     for lag in &mut owed {
-        // There may be older ones that nobody has found yet.
+        // The backfill may still find older pending objects.
         if unsearched.contains(&(&lag.region, &lag.bucket)) {
             lag.complete_until_ms = None;
         }
@@ -106,7 +106,7 @@ pub(super) async fn replication(
     Ok(view)
 }
 
-/// A page: `?region=NAME&after=PLACE&limit=N`.
+/// Lists one page of pending versions: `?region=NAME&after=CURSOR&limit=N`.
 pub(super) async fn pending(
     admin: &Admin,
     call: &Call<api::ListPendingVersions>,
@@ -128,7 +128,7 @@ pub(super) async fn pending(
     .await
 }
 
-/// The same of what was lost with regions that were given up.
+/// Lists one page of the versions that were lost with forgotten regions.
 pub(super) async fn lost(admin: &Admin, call: &Call<api::ListLostVersions>) -> Reply<PendingView> {
     let limit = page_limit(call.params.limit.as_deref(), MOST, MOST)?;
     let after = listed(call.params.after.as_deref())?;
@@ -141,7 +141,8 @@ pub(super) async fn lost(admin: &Admin, call: &Call<api::ListLostVersions>) -> R
     .await
 }
 
-/// Replaces lost objects with the newest ones of their keys that have survived: `?bucket=NAME&after=PLACE`.
+/// Replaces each lost object with the newest surviving object of its key:
+/// `?bucket=NAME&after=CURSOR`.
 pub(super) async fn restore(
     admin: &Admin,
     call: &Call<api::RestoreLostObjects>,
@@ -183,7 +184,7 @@ pub(super) async fn restore(
     })
 }
 
-/// Behind a full page.
+/// Returns the cursor of the next page if this page is full.
 fn next_place(found: &[PendingVersion], limit: usize) -> Option<String> {
     let last = found.last().filter(|_| found.len() == limit);
     last.map(|last| format!("{}.{}", last.place.0, last.place.1))
@@ -208,7 +209,7 @@ async fn page(
     Ok(PendingView { versions, next })
 }
 
-/// Where a list is to go on: two words with a point between them.
+/// Parses a cursor, which is two fields separated by a dot.
 fn place<T>(
     after: Option<&str>,
     read: impl Fn(&str, &str) -> Option<T>,
@@ -224,7 +225,8 @@ fn place<T>(
     })
 }
 
-/// A stretch of a bucket: `?bucket=NAME&after=PLACE`.
+/// Lists one batch of a bucket's versions that exist only in the region:
+/// `?bucket=NAME&after=CURSOR`.
 pub(super) async fn alone(
     admin: &Admin,
     call: &Call<api::ListVersionsOnlyInRegion>,
@@ -277,9 +279,9 @@ fn shown(version: PendingVersion) -> PendingVersionView {
     }
 }
 
-/// Versions of one page.
+/// Maximum number of versions per page.
 const MOST: usize = 1000;
-/// The same where each is written.
+/// Maximum number of versions per page of a restore, which writes each version.
 const FEW: usize = 100;
 
 fn demand_usage_view(usage: DemandUsage) -> DemandUsageView {

@@ -1,6 +1,8 @@
-//! What a loss does to the metadata, without which no object can be read. Every report on a loss begins with this.
+//! Computes the effect of a loss on the metadata, without which no object can be read. Every loss
+//! report begins with this.
 //!
-//! Only `[metadata] servers` says where a database server is, and only by region. Everything else is reported as unknown.
+//! Only `[metadata] servers` gives the location of a database server, and only by region.
+//! Everything else is reported as unknown.
 
 use std::collections::BTreeSet;
 
@@ -16,23 +18,24 @@ use crate::sampled::QUERY_LIMIT;
 use crate::state::Admin;
 use crate::status::cluster::database_status;
 
-/// The journal's promise. An idle store's journal is 0 s behind, but the loss may come under load.
+/// The lag that the journal promises not to exceed. An idle store's journal is 0 s behind, but the
+/// loss may happen under load.
 const JOURNAL_WINDOW_SECONDS: u64 = 10;
 
 /// The region in `[metadata] servers` of a managed database that fails over between regions.
 pub(crate) const MANAGED_REGION: &str = "global";
 
-/// Where the metadata is now.
+/// The current locations of the metadata and its journals.
 pub(crate) struct MetadataCopies {
-    /// `None` with SQLite.
+    /// The probe of the PostgreSQL servers. `None` with SQLite.
     probe: Option<DatabaseProbe>,
     /// The region of this process.
     here: Region,
     /// All regions of the store.
     regions: Vec<Region>,
-    /// Copies in these regions don't count, because they are declared down.
+    /// The regions that are declared down. Copies there don't count.
     down: Vec<Region>,
-    /// The age in ms of the complete journal of PostgreSQL in each region that can be read.
+    /// The age in milliseconds of PostgreSQL's complete journal in each readable region.
     journals: Vec<(Region, u64)>,
     sqlite_journal_drives: usize,
 }
@@ -63,7 +66,7 @@ impl MetadataCopies {
         })
     }
 
-    /// The loss of any drive, node or zone.
+    /// Describes the effect of losing any drive, node or zone.
     pub(crate) fn local_loss(&self) -> MetadataLossView {
         let age_ms = self.newest_journal(None).map(|it| it.1);
         let summary = match &self.probe {
@@ -211,7 +214,7 @@ fn statuses(probe: &DatabaseProbe) -> Vec<DatabaseStatus> {
         .collect()
 }
 
-/// Whether the servers are known to be in several regions.
+/// Returns whether the servers are known to be in several regions.
 pub(crate) fn is_stretched(servers: &[DatabaseStatus]) -> bool {
     let regions: BTreeSet<_> = servers.iter().map(|it| &it.region).collect();
     regions.len() > 1
@@ -234,8 +237,8 @@ mod tests {
         Region::parse(name).unwrap()
     }
 
-    /// The regions of the servers, the leader first. `?` is unknown, `!` marks a disconnected standby, and `+` is a
-    /// standby that is not listed.
+    /// Builds servers from a list of their regions, the leader first. `?` is an unknown region, `!`
+    /// marks a disconnected standby, and `+` is a standby that is not listed.
     fn copies(servers: &str) -> MetadataCopies {
         let server = |(index, word): (usize, &str)| ServerProbe {
             failure: None,

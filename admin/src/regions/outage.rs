@@ -1,4 +1,5 @@
-//! A region that is down for a while: which buckets' writes wait for it, and which go on without it.
+//! Handlers for a temporary outage of a region. For each bucket, writes either wait for the region
+//! or continue without it.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::regions::outage::{OutageView, PromiseView, RegionDown};
@@ -84,7 +85,9 @@ async fn up(admin: &Admin, call: &Call<api::DeclareRegionUp>) -> Reply<DoneView>
     ))
 }
 
-/// Each of the `policies` can be an object's storage class, which adds its regions and commit mode to the bucket's.
+/// Returns how a bucket's writes behave without `region`, or `None` if they never wait for it. Each
+/// of the `policies` can be an object's storage class, which adds its regions and commit mode to
+/// the bucket's.
 fn promise(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<PromiseView> {
     let of_bucket = policies.iter().find(|policy| policy.name == bucket.policy);
     let waits = |class: &&Policy| {
@@ -116,5 +119,5 @@ async fn known(admin: &Admin, name: &str) -> Result<Region, AdminError> {
     }
 }
 
-/// Buckets of one query.
+/// Number of buckets per query.
 const PAGE: usize = 1000;

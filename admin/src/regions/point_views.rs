@@ -1,4 +1,4 @@
-//! Safe points and the snapshots of a region's loss, as the API lists them.
+//! Builds the API views of safe points, and of the snapshots that were kept when a region was lost.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::listing::KeyFilter;
 use crate::route::Reply;
 use crate::snapshots::history::kept_view;
 
-/// The oldest first.
+/// Returns the views of `points`, the oldest first.
 pub(crate) async fn views(
     points: Vec<SafePoint>,
     damaged: &BTreeSet<(Region, String)>,

@@ -1,4 +1,5 @@
-//! Safe points: turned on and off, named, and used after the loss of a region.
+//! Handlers that turn safe points on and off, name them, and recover objects from them after the
+//! loss of a region.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::regions::parse_region;

@@ -15,7 +15,7 @@ use crate::error::AdminError;
 use crate::open::Openness;
 use crate::response::{FullResponse, json};
 
-/// A routed request, before it has the type of its endpoint.
+/// A routed request, before it is converted to the type of its endpoint.
 pub(crate) struct Incoming {
     segments: Vec<(String, String)>,
     query: String,
@@ -44,7 +44,7 @@ impl<S: Send + Sync> FromRequest<S> for Incoming {
 }
 
 impl Incoming {
-    /// Puts the body's fields and the parameters `query` into the audit log.
+    /// Records the body's fields and the parameters named in `query` in the audit log.
     pub(crate) fn note_arguments(&self, query: &[&str]) {
         let Some(caller) = self
             .checked
@@ -64,7 +64,7 @@ impl Incoming {
         }
     }
 
-    /// The `{bucket}` in the route's path, if it has one.
+    /// Returns the `{bucket}` segment of the route's path, if there is one.
     pub(crate) fn bucket(&self) -> Option<&str> {
         let found = self.segments.iter().find(|(name, _)| name == "bucket");
         found.map(|(_, value)| value.as_str())
@@ -76,7 +76,7 @@ impl Incoming {
         value.clone()
     }
 
-    /// A parameter without a value is empty.
+    /// Returns a decoded query parameter. A parameter without a value is an empty string.
     fn parameter(&self, name: &str) -> Option<String> {
         self.query
             .split('&')
@@ -104,18 +104,18 @@ impl<E: Endpoint> Call<E> {
         Self { params, checked }
     }
 
-    /// Who signed the request. Fails only for a probe that needs no signature.
+    /// Returns the signer of the request. Fails only for a probe that needs no signature.
     pub(crate) fn caller(&self) -> Reply<&Caller> {
         let caller = self.checked.caller.as_ref();
         caller.ok_or_else(|| AdminError::denied("the request is not signed"))
     }
 
-    /// The identity of [`Self::caller`].
+    /// Returns the identity of [`Self::caller`].
     pub(crate) fn identity(&self) -> Reply<&Arc<Identity>> {
         Ok(&self.caller()?.identity)
     }
 
-    /// How much a probe may reveal.
+    /// Returns how much a probe's response may reveal.
     pub(crate) fn openness(&self) -> Openness {
         self.checked.openness
     }
@@ -125,7 +125,8 @@ impl<E: Endpoint> Call<E> {
             .map_err(|error| AdminError::invalid(format!("the body can't be read: {error}")))
     }
 
-    /// Puts the body into the audit log, for a route that names its target there. It must not hold a secret.
+    /// Records the body in the audit log, for a route that names its target there. The body must
+    /// not hold a secret.
     pub(crate) fn note_body(&self) {
         if let Some(caller) = &self.checked.caller {
             caller
@@ -134,7 +135,7 @@ impl<E: Endpoint> Call<E> {
         }
     }
 
-    /// The body of a route where it may be left out.
+    /// Parses an optional body. An empty body gives the default value.
     pub(crate) fn body_or_default(&self) -> Reply<E::Request>
     where
         E::Request: Default,
@@ -150,7 +151,8 @@ impl<E: Endpoint> Call<E> {
     }
 }
 
-/// What a handler may return for an endpoint whose response is a `V`. Only the probes return something other than `V`.
+/// A type that a handler may return for an endpoint whose response is a `V`. Only the probes return
+/// a type other than `V`.
 pub(crate) trait IntoResponseOf<V> {
     fn into_response_of(self, status: StatusCode) -> FullResponse;
 }

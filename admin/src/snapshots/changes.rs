@@ -16,7 +16,7 @@ use crate::route::{Call, Reply, handlers, page_limit};
 
 handlers!(Catalog: diff, feed);
 
-/// The most changes that a page examines.
+/// Maximum number of changes that one page examines.
 const MAX_CHANGES: usize = 1000;
 
 fn diff_entry_view(entry: DiffEntry) -> DiffEntryView {

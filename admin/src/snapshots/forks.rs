@@ -1,6 +1,7 @@
-//! Forks: writable buckets that start as a past state of another.
+//! Forks: writable buckets that start as a past state of another bucket.
 //!
-//! Creating one needs all rights: a user's Allows on the fork's name could otherwise be used to read any object.
+//! Creating a fork needs all rights. Otherwise a user's Allow statements on the fork's name could
+//! be used to read any object.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::route::DoneView;

@@ -34,7 +34,7 @@ fn history_view(history: History) -> HistoryView {
     }
 }
 
-/// The histories of all buckets that have one.
+/// Returns the histories of all buckets that have one.
 pub(crate) async fn all(metadata: &Metadata) -> Result<Vec<History>, MetadataError> {
     let mut all: Vec<History> = Vec::new();
     loop {

@@ -1,7 +1,8 @@
 //! Snapshots, history windows, diffs, restores, forks and change feeds.
 //!
-//! These routes only read and write rows, so gateways answer them too. The workers `history` and `history-cuts` do the
-//! background work. A *point* is a snapshot's name, or a time as `20261226t091500z` or by RFC 3339.
+//! These routes only read and write metadata rows, so gateways handle them too. The workers
+//! `history` and `history-cuts` do the background work. A *point* is a snapshot's name, or a time
+//! written as `20261226t091500z` or in RFC 3339.
 
 pub(crate) mod changes;
 pub(crate) mod forks;
@@ -20,10 +21,11 @@ use crate::error::AdminError;
 use crate::placement::shortfall;
 use crate::route::Reply;
 
-/// The most snapshots, histories or forks on a page.
+/// Maximum number of snapshots, histories or forks per page.
 const MAX_PAGE: usize = 500;
 
-/// The bucket of this name. The error names it, because a request may have several.
+/// Returns the bucket with this name. The error includes the name, because a request may refer to
+/// several buckets.
 pub(crate) async fn find_bucket(catalog: &Catalog, name: &str) -> Reply<Bucket> {
     let missing = || AdminError::not_found(format!("there is no bucket `{name}`"));
     if name.contains(char::is_control) {
@@ -69,7 +71,7 @@ async fn check_drives(catalog: &Catalog, bucket: &Bucket, regions: &[Region]) ->
     Ok(())
 }
 
-/// The parameter `after` of a list that is ordered by bucket name.
+/// Validates the parameter `after` of a list that is ordered by bucket name.
 fn after_name(after: Option<&str>) -> Reply<&str> {
     match after {
         Some(name) if name.contains(char::is_control) => {
@@ -79,7 +81,8 @@ fn after_name(after: Option<&str>) -> Reply<&str> {
     }
 }
 
-/// Cuts `found`, which was read with a limit of `limit + 1`, to a page. Returns the position of the next page.
+/// Truncates `found`, which was read with a limit of `limit + 1`, to one page. Returns the cursor
+/// of the next page.
 pub(crate) fn end_page<T>(
     found: &mut Vec<T>,
     limit: usize,

@@ -1,4 +1,4 @@
-//! Snapshots: taken, listed, locked, copied to regions and deleted.
+//! Handlers that take, list, lock, copy and delete snapshots.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::named::{
@@ -56,7 +56,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateSnapshot>) -> Reply<Sn
     request.buckets.sort();
     request.buckets.dedup();
     let mut buckets = Vec::new();
-    // The metadata refuses more.
+    // The metadata refuses a snapshot of more buckets than this.
     for bucket in request.buckets.iter().take(NewSnapshot::MAX_BUCKETS) {
         buckets.push(find_bucket(catalog, bucket).await?);
     }

@@ -1,7 +1,7 @@
-//! Restores: jobs that put a bucket, or a prefix of it, back to a point.
+//! Restores: jobs that return a bucket, or a prefix of it, to its state at a point.
 //!
-//! Starting one needs all rights: it overwrites objects whatever the bucket's policy says, and makes deleted ones
-//! readable again.
+//! Starting a restore needs all rights, because it overwrites objects regardless of the bucket's
+//! policy, and makes deleted objects readable again.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::restores::{RestoreView, SkippedKeyView};
@@ -16,7 +16,7 @@ use crate::route::{Call, Reply, handlers};
 
 handlers!(Catalog: start, show, cancel);
 
-/// The longest key of S3, in bytes.
+/// Maximum length of an S3 key, in bytes.
 const MAX_PREFIX_LEN: usize = 1024;
 
 fn view(bucket: String, restore: Restore) -> RestoreView {
@@ -77,7 +77,8 @@ async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<Resto
     Ok(view(bucket, restore))
 }
 
-/// An import's mirror would send the restored state over objects that only the source still has.
+/// Refuses to restore a mirrored bucket while a region is down or objects are lost. The mirror
+/// would overwrite objects that only the source still has.
 async fn check_mirror(catalog: &Catalog, bucket: &Bucket) -> Reply<()> {
     let metadata = &catalog.metadata;
     let routes = metadata.routes(Some(bucket.id)).await?;

@@ -37,7 +37,7 @@ impl Facts {
         }
     }
 
-    /// One entry for each process, although one with two roles has two rows.
+    /// Returns one entry per process. A process with two roles has two rows, which are merged.
     pub(crate) fn process_statuses(&self) -> Vec<ProcessStatus> {
         let rows = self.records.as_ref().map_or(&[][..], |it| &it.processes);
         let mut all: Vec<ProcessStatus> = Vec::new();
@@ -60,7 +60,7 @@ impl Facts {
         all
     }
 
-    /// The last heartbeats of the running processes, one for each role.
+    /// Returns the last heartbeats of the running processes, one for each role.
     pub(crate) fn online_processes(&self) -> Vec<&ClusterProcess> {
         let rows = || self.records.iter().flat_map(|it| &it.processes);
         rows()
@@ -128,7 +128,7 @@ pub(crate) fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> Da
             }
         }
         ServerState::Unreachable(reason) => {
-            // A standby that the URL leaves out only has to reach the leader.
+            // A standby that is not in the URL only has to reach the leader.
             let mut connected = leader.into_iter().flat_map(|it| it.1);
             if server.is_in_url || !connected.any(|it| it.eq_ignore_ascii_case(&server.name)) {
                 status.role = DatabaseRole::Offline;

@@ -9,7 +9,8 @@ use holdfast_metadata::drill::DrillPass;
 use crate::findings::facts::Facts;
 
 impl Facts {
-    /// Of each region that has drives. Empty while the database does not answer.
+    /// Returns the drill results of each region that has drives. Empty while the database does not
+    /// respond.
     pub(crate) fn drills(&self) -> Vec<DrillView> {
         let Ok(records) = &self.records else {
             return Vec::new();
@@ -28,7 +29,8 @@ impl Facts {
         views.collect()
     }
 
-    /// Of each region that has drives. Empty with SQLite, and while the database does not answer.
+    /// Returns the recovery point of each region that has drives. Empty with SQLite, and while the
+    /// database does not respond.
     pub(crate) fn recovery_points(&self) -> Vec<RecoveryPointView> {
         let (Some(_), Ok(records)) = (&self.database, &self.records) else {
             return Vec::new();

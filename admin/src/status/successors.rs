@@ -1,7 +1,9 @@
-//! Decides whether a dead gateway or worker has a successor. Its row stays for a day in either case.
+//! Decides whether a dead gateway or worker has a successor. The dead process's row stays for a day
+//! in either case.
 //!
-//! A successor has the dead process's admin address or data folder, or it is new to the cluster, as a pod with an empty volume is.
-//! A new process stands in for only one dead process. A neighbour that merely restarts stands in for none.
+//! A successor has the dead process's admin address or data folder, or is new to the cluster, like
+//! a pod with an empty volume. A new process replaces only one dead process. Another process that
+//! merely restarts replaces none.
 
 use std::cmp::Reverse;
 
@@ -9,10 +11,11 @@ use holdfast_metadata::cluster::{FolderReport, SeenProcess};
 
 use super::cluster::HEARTBEAT_LIMIT_MS;
 
-/// Processes that first start this close to each other are neighbours, even if one dies before its next heartbeat.
+/// Processes whose first starts are this close were deployed together. Neither replaces the other,
+/// even if one dies before its next heartbeat.
 const STARTED_TOGETHER_MS: u64 = 10_000;
 
-/// The rows that have no successor.
+/// Returns the rows that have no successor.
 pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
     let mut left = Vec::from_iter(rows);
     left.retain(|old| {
@@ -37,7 +40,8 @@ pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
     left
 }
 
-/// Whether `new` is a later start of `old`: two processes can't have one listener at the same time.
+/// Returns whether `new` is a later start of `old`, judging by the address: two processes can't
+/// have the same listener at the same time.
 pub(super) fn replaces(new: &SeenProcess, old: &SeenProcess) -> bool {
     // The name is `process PID on HOST`.
     let host = |it: &SeenProcess| it.process.name.rsplit(' ').next().map(str::to_owned);
@@ -49,7 +53,8 @@ pub(super) fn replaces(new: &SeenProcess, old: &SeenProcess) -> bool {
         && (!is_loopback || host(new) == host(old))
 }
 
-/// Machines that were cloned have the same folder, so the time of the start matters too.
+/// Returns whether `new` is a restart of `old`, judging by the data folder. Cloned machines have
+/// the same folder id, so the start time is checked too.
 fn is_restart(new: &SeenProcess, old: &SeenProcess) -> bool {
     let start_ms_ago = folder(new).map(|it| it.held_ms.saturating_add(new.seen_ms_ago));
     have_one_folder(new, old) && follows(new, start_ms_ago, old)
@@ -62,7 +67,8 @@ fn stands_in_for(new: &SeenProcess, old: &SeenProcess) -> bool {
         && starts.is_none_or(|(new, old)| new.abs_diff(old) > STARTED_TOGETHER_MS)
 }
 
-/// Whether `old` is dead, and `new` has the same work and began after the last heartbeat of `old`.
+/// Returns whether `old` is dead, and `new` has the same role and region and began after the last
+/// heartbeat of `old`.
 fn follows(new: &SeenProcess, began_ms_ago: Option<u64>, old: &SeenProcess) -> bool {
     old.seen_ms_ago > HEARTBEAT_LIMIT_MS
         && began_ms_ago.is_some_and(|it| it < old.seen_ms_ago)

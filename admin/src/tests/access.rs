@@ -1,4 +1,4 @@
-//! Who gets in, and what strangers learn.
+//! Tests authentication, and what unauthenticated clients can learn.
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderValue};

@@ -1,4 +1,4 @@
-//! What `holdfast admin apply` notes.
+//! Tests the record of the values that `holdfast admin apply` has applied.
 
 use http::StatusCode;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Buckets and policies: listed, and how much a bucket or a key may have.
+//! Tests the lists of buckets and policies, and the quotas and rate limits of buckets and keys.
 
 use holdfast_metadata::model::{NamedRateLimit, RateLimit, RateLimited};
 use http::StatusCode;
@@ -152,7 +152,7 @@ async fn a_bucket_and_a_key_are_given_rate_limits_which_hold_at_once() {
         .collect();
     let both = json!({"requests_per_second": 1, "bytes_per_second": 5});
     assert_eq!(rates, [(&both, &json!(1)), (&none, &json!(0))]);
-    // Another process sets one: it holds here once it is read again.
+    // A limit that another process sets takes effect here after the next reload.
     let other = NamedRateLimit {
         of: RateLimited::Key,
         name: "OTHERKEY".to_owned(),

@@ -1,4 +1,4 @@
-//! Access keys: made, imported, limited, listed and removed.
+//! Tests creating, importing, limiting, listing and deleting access keys.
 
 use holdfast_metadata::model::AccessKey;
 use http::StatusCode;
@@ -31,7 +31,7 @@ async fn a_limited_key_is_for_s3_alone_and_shows_its_limits() {
         for (method, path) in samples() {
             let (status, refused) = server.send(signed(method, &path, "", &by_it)).await;
             let code = &refused["error"]["code"];
-            // Health is everybody's.
+            // The health check is open to everyone.
             let expected = match path.as_str() {
                 "/healthz" => (200, &Value::Null),
                 _ => (403, &json!("AccessDenied")),

@@ -1,4 +1,4 @@
-//! The manual and what runs say the same.
+//! Checks that the manual matches the code.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use holdfast_admin_api::findings::Code;
 
 use super::server::{Server, drives};
 
-/// The cells of each row of a page's tables whose first one is code: `| `NAME` | ... |`.
+/// Returns the cells of each table row in a page whose first cell is in backticks.
 fn rows(page: &str) -> Vec<Vec<String>> {
     let file = format!("../docs/{page}");
     let text = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}"));
@@ -20,7 +20,7 @@ fn rows(page: &str) -> Vec<Vec<String>> {
     .collect()
 }
 
-/// `METHOD /path`, whatever its placeholders are called.
+/// Normalizes `METHOD /path` by removing the names of its placeholders.
 fn bare(route: &str) -> String {
     let segments = route.split('/');
     let bare = segments.map(|one| if one.starts_with('{') { "{}" } else { one });
@@ -80,7 +80,7 @@ async fn each_metric_is_in_the_manual_with_its_type_and_the_other_way_round() {
     assert_eq!(documented, there);
 }
 
-/// The lines of the alert rules, trimmed.
+/// Returns the trimmed lines of the alert rules.
 fn alert_rules() -> Vec<String> {
     let file = "../docker/cluster/monitoring/alerts.yaml";
     let text = std::fs::read_to_string(file).unwrap();

@@ -1,4 +1,4 @@
-//! What is answered without a signature: health, readiness and metrics.
+//! Tests the routes that need no signature: health, readiness and metrics.
 
 use http::StatusCode;
 use http::header::AUTHORIZATION;
@@ -89,7 +89,7 @@ async fn metrics_are_for_a_token_and_for_named_networks() {
     }
     std::fs::write(&file, "another").unwrap();
     assert_eq!(ask(far, "t0ken").await.0, 403, "a new one counts at once");
-    // The token is for metrics alone.
+    // The token is valid only for the metrics.
     let mut request = unsigned("GET", "/admin/v1/status");
     let value = "Bearer another".parse().unwrap();
     request.headers_mut().insert(AUTHORIZATION, value);

@@ -1,4 +1,5 @@
-//! Every endpoint against every kind of caller. A new endpoint is covered as soon as it is declared.
+//! Tests every endpoint with every kind of caller. A new endpoint is covered as soon as it is
+//! declared.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,11 +23,11 @@ use crate::origin::{FORWARDED, name_client};
 const SECRET: &str = "a-secret-for-tests";
 const OTHER_ACCOUNT: &str = "200000000002";
 
-/// What a caller may do.
+/// The access that a caller is expected to have.
 #[derive(Clone, Copy, PartialEq)]
 enum Expected {
     Nothing,
-    /// The endpoint, unless it needs all rights.
+    /// The caller may use the endpoint, unless it needs all rights.
     TheAction,
     Everything,
 }
@@ -163,7 +164,7 @@ async fn each_endpoint_needs_its_action() {
             let is_allowed = expected == Expected::Everything
                 || (expected == Expected::TheAction && !route.options.needs_all_rights);
             if is_allowed {
-                // The IAM service may still refuse a narrow user for want of an `iam:` action.
+                // The IAM service may still refuse a restricted user who lacks an `iam:` action.
                 let is_by_handler = expected == Expected::TheAction && !message.contains(action);
                 assert!(status != 500 && (status != 403 || is_by_handler), "{story}");
             } else {
@@ -224,7 +225,7 @@ async fn the_key_list_shows_account_user_and_expiry() {
     assert_eq!(shown("other-root"), expected);
 }
 
-/// The request as a gateway forwards it for a client.
+/// Returns the request as a gateway would forward it for a client.
 async fn forwarded(
     server: &Server,
     request: Request<Full<Bytes>>,

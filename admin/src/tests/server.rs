@@ -1,4 +1,4 @@
-//! An admin API over real parts and drives in memory, and requests to it.
+//! A test server with real components and in-memory drives, and helpers that send requests to it.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ pub(super) struct Server {
     pub(super) folder: TempDir,
 }
 
-/// How a test's request is signed.
+/// The parameters with which a test request is signed.
 pub(super) struct Signing<'a> {
     pub(super) key: (&'a str, &'a str),
     pub(super) service: &'a str,
@@ -118,7 +118,7 @@ pub(super) fn drives(missing: u8) -> Vec<Drive> {
         .collect()
 }
 
-/// The policy that a first start makes.
+/// Returns the policy that a store creates at its first start.
 pub(super) fn default_policy() -> Policy {
     Policy::new(
         "default".to_owned(),
@@ -325,7 +325,7 @@ pub(super) fn unsigned(method: &str, path: &str) -> Request<Full<Bytes>> {
         .unwrap()
 }
 
-/// A request signed by AWS's own signer.
+/// Builds a request signed by AWS's own signer.
 pub(super) fn signed(
     method: &str,
     path: &str,
@@ -369,7 +369,7 @@ pub(super) fn signed(
     request
 }
 
-/// Background work that was not started, and a set without drives.
+/// Builds background maintenance with no running workers and no drives.
 async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc<Upkeep> {
     let workers = Workers::new();
     let cluster = ClusterId::from_bytes([9; 16]);

@@ -42,7 +42,7 @@ async fn the_metrics_page_is_current() {
 /// The key that selects and sorts a row, and its line of Markdown.
 type Row<'a> = (&'a str, String);
 
-/// The description of a route, followed by its query parameters.
+/// Returns the description of a route, followed by its query parameters.
 fn describe(route: &Route) -> String {
     let (description, names) = (route.description.trim(), route.query);
     match names.is_empty() {
@@ -92,7 +92,7 @@ fn fill_tables(page: &str, header: &str, mut rows: Vec<Row<'_>>) -> String {
     lines.join("\n") + "\n"
 }
 
-/// The line that starts the table for `key`.
+/// Returns the marker line that starts the table for `key`.
 fn marker_of<'a>(page: &'a str, key: &str) -> &'a str {
     let matches = page.lines().filter_map(|line| {
         let prefixes = line.strip_prefix(MARKER)?.split_whitespace();

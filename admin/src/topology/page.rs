@@ -1,4 +1,5 @@
-//! One page of a large topology: totals for every region and zone, a page of nodes, and few drives.
+//! One page of a large topology: totals for every region and zone, a page of nodes, and a limited
+//! number of drives.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -7,13 +8,13 @@ use holdfast_admin_api::status::cluster::NodeStatus;
 use holdfast_admin_api::topology::{TopologyPage, UnitState, UnitView};
 use holdfast_types::DriveState;
 
-/// Which page is requested.
+/// The requested page.
 pub(super) struct Selection<'a> {
     /// The number of nodes on earlier pages.
     pub(super) offset: usize,
-    /// The most nodes, and the most drives apart from those of `node`.
+    /// Maximum number of nodes, and of drives apart from those of `node`.
     pub(super) limit: usize,
-    /// A node whose drives are wanted in any case.
+    /// A node whose drives are always included.
     pub(super) node: Option<&'a str>,
 }
 
@@ -45,7 +46,8 @@ pub(super) fn select(
             .iter()
             .map(|it| totals(it, Some(&it[0].zone), Some(&it[0].node))),
     );
-    // A node without drives is on no page, and is where the next drive may go.
+    // Always include nodes without drives. They belong to no page, and the next drive may be added
+    // there.
     let is_shown = |name: &str| nodes.iter().any(|it| it[0].node == name);
     statuses.retain(|it| it.drives == 0 || is_shown(&it.name));
 
@@ -78,7 +80,8 @@ fn totals(drives: &[DriveView], zone: Option<&String>, node: Option<&String>) ->
     }
 }
 
-/// A drained drive holds no data, so it counts only if the unit has no other.
+/// Returns the state of a unit. A drained drive holds no data, so it counts only if the unit has no
+/// other drive.
 fn state(drives: &[DriveView]) -> UnitState {
     let is_drained = |drive: &DriveView| drive.draining.as_ref().is_some_and(|it| it.drained);
     let all_drained = drives.iter().all(is_drained);
@@ -122,7 +125,7 @@ fn fingerprint(drives: &[DriveView]) -> String {
 mod tests {
     use super::*;
 
-    /// 250 nodes of 4 drives in two zones.
+    /// Returns 250 nodes of 4 drives in two zones.
     fn drives() -> Vec<DriveView> {
         let drive = |number: usize| DriveView {
             id: number.to_string(),

@@ -19,7 +19,7 @@ async fn show(catalog: &Catalog, call: &Call<api::GetTraffic>) -> Reply<TrafficV
     Ok(catalog.traffic.view(minutes, catalog.clock.now_ms()))
 }
 
-/// The time span of a chart.
+/// Parses the time span of a chart, in minutes.
 pub(crate) fn parse_minutes(text: &str) -> Reply<u64> {
     let minutes = text
         .parse::<u64>()

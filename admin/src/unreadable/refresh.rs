@@ -6,7 +6,8 @@ use crate::sampled::{MAX_AGE, QUERY_LIMIT};
 use crate::state::Admin;
 
 impl Admin {
-    /// `None` until there is a count for the drives as they are now. Takes at most [`QUERY_LIMIT`].
+    /// Returns the count for the drives' current state, or `None` until there is one. Takes at most
+    /// [`QUERY_LIMIT`].
     pub(crate) async fn availability(&self) -> Option<Availability> {
         let (source, drives) = (&self.findings.availability, self.drives_of_all_regions());
         let is_one_region = drives.iter().all(|it| it.region == self.facts.region);
@@ -27,13 +28,14 @@ impl Admin {
                 .map(Some)
         };
         let last = source.last.get(QUERY_LIMIT, query).await;
-        // An old count may still raise the alarm, but it can't show that all objects are readable.
+        // An old count may still report unreadable objects, but it can't prove that all objects are
+        // readable.
         let is_recent = source.last.age() <= Some(MAX_AGE);
         last.filter(|it| it.readable == readable && (is_recent || it.unreadable.objects > 0))
             .inspect(|it| self.update_search(it))
     }
 
-    /// Starts or stops the search, as `counted` needs it.
+    /// Starts or stops the background search, depending on whether `counted` needs it.
     fn update_search(&self, counted: &Availability) {
         let (source, readable) = (&self.findings.availability, &counted.readable);
         let mut search = source.search.lock();

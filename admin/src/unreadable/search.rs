@@ -22,13 +22,13 @@ const DRIVE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
 pub(super) struct Progress {
-    /// Blobs that no region could read.
+    /// The blobs that no region could read.
     pub(super) blobs: BTreeSet<BlobId>,
     /// Whether the last pass checked all blobs.
     pub(super) is_complete: bool,
 }
 
-/// Runs until it is dropped, or the readable drives change.
+/// A background search. It runs until it is dropped or the set of readable drives changes.
 pub(super) struct Search {
     readable: BTreeSet<DriveId>,
     progress: watch::Receiver<Progress>,
@@ -36,7 +36,8 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// `blobs` are those of the previous search, so that they stay in the report meanwhile.
+    /// Starts a search. `blobs` are the results of the previous search, which stay in the report
+    /// meanwhile.
     pub(super) fn start(
         metadata: Metadata,
         current_drives: impl Fn() -> Vec<Drive> + Send + 'static,
@@ -66,7 +67,7 @@ impl Search {
         }
     }
 
-    /// Whether these drives, and no others, have been readable since the start.
+    /// Returns whether exactly these drives have been readable since the search started.
     pub(super) fn is_current(&self, readable: &BTreeSet<DriveId>) -> bool {
         !self.task.is_finished() && self.readable == *readable
     }
@@ -110,7 +111,7 @@ async fn pass(
                 it.blobs.extend(found.keys().take(space).copied());
             });
             blobs.extend(found.into_keys());
-            // The database also serves the clients of the dead region.
+            // Throttle the search, because the database also serves the clients of the dead region.
             sleep(began.elapsed()).await;
         }
     }

@@ -1,4 +1,4 @@
-//! The verification of the live store: one at a time, in a task of its own.
+//! Runs verifications of the running store, one at a time, in a background task.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use parking_lot::Mutex;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
-/// See the module.
+/// The current or last verification of the running store.
 pub struct LiveVerification(Arc<Mutex<Inner>>);
 
 struct Inner {
-    /// `None` once the process stops: what it holds must be let go then.
+    /// `None` once the process is stopping, because the verifier's handles must be released then.
     verifier: Option<Verifier>,
     last: Option<Attempt>,
     task: TaskSet<(), (), JoinError>,
 }
 
-/// A verification that goes on or has ended.
+/// A verification that is running or has ended.
 struct Attempt {
     depth: Depth,
     watch: Watch,
@@ -29,7 +29,7 @@ struct Attempt {
 }
 
 impl LiveVerification {
-    /// None goes on yet.
+    /// Creates the state with no verification running.
     #[must_use]
     pub fn new(verifier: Verifier) -> Self {
         Self(Arc::new(Mutex::new(Inner {
@@ -39,7 +39,8 @@ impl LiveVerification {
         })))
     }
 
-    /// Ends it for good, and lets go of the rooms.
+    /// Stops a running verification, prevents new ones, and releases the verifier's handles to the
+    /// store.
     pub fn close(&self) {
         let mut inner = self.0.lock();
         inner.verifier = None;
@@ -48,7 +49,8 @@ impl LiveVerification {
         }
     }
 
-    /// Begins one; `None` if one is running. If it finds damage, it wakes the repair and the census among `workers`.
+    /// Starts a verification, or returns `None` if one is running. If it finds damage, it wakes the
+    /// repair and the census among `workers`.
     pub(crate) fn begin(&self, depth: Depth, workers: WorkerTable) -> Option<VerifyView> {
         let mut inner = self.0.lock();
         if inner.view().state == VerifyState::Running {
@@ -69,25 +71,26 @@ impl LiveVerification {
             if result.as_ref().is_ok_and(|report| !report.is_whole()) {
                 let _are_here = ["repair", "census"].map(|name| workers.wake(name));
             }
-            // Before it is said to have ended: who waits for that may close the rooms.
+            // Release the verifier before publishing the result, because a caller that waits for
+            // the result may then close the store.
             drop(verifier);
             if let Some(last) = &mut shared.lock().last {
                 last.result = Some(Ok(result.map(Box::new)));
             }
             Ok(())
         };
-        // The previous task has left its result, but may not have returned yet.
+        // The previous task has stored its result, but may not have returned yet.
         inner.task.cancel_all();
         inner.task.start((), (), || Box::pin(work));
         Some(inner.view())
     }
 
-    /// The one that goes on, or the last.
+    /// Returns the state of the running verification, or else of the last one.
     pub(crate) fn look(&self) -> VerifyView {
         self.0.lock().view()
     }
 
-    /// Stops the one that goes on, if one does.
+    /// Stops the running verification, if there is one.
     pub(crate) fn stop(&self) -> VerifyView {
         let mut inner = self.0.lock();
         if let Some(last) = &inner.last {
@@ -122,7 +125,7 @@ impl Inner {
         let progress = last.watch.read();
         let (state, error, report) = match &last.result {
             None => (VerifyState::Running, None, None),
-            // A report is maps with text keys and plain values.
+            // Serialization can't fail: a report has only maps with text keys and plain values.
             Some(Ok(Ok(report))) => (VerifyState::Ended, None, serde_json::to_value(report).ok()),
             Some(Ok(Err(VerifyError::Stopped))) => (VerifyState::Stopped, None, None),
             Some(Err(panic)) => (VerifyState::Failed, Some(panic.to_string()), None),

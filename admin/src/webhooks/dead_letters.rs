@@ -1,7 +1,7 @@
-//! Events that webhooks refused, over the admin API: shown, posted again, thrown away.
+//! Handlers that list, retry and discard dead letters, which are events that a webhook refused.
 //!
-//! Posting again is an order that is durable when it is answered: the deliveries take it from the
-//! metadata, after a restart too.
+//! A retry request is durable once it is acknowledged. The delivery worker reads it from the
+//! metadata, even after a restart.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::webhooks::dead_letters::{
@@ -17,7 +17,7 @@ use crate::state::Admin;
 
 handlers!(Admin: list, retry, discard);
 
-/// A page: `?after=ID&limit=N`.
+/// Lists one page of dead letters: `?after=ID&limit=N`.
 async fn list(admin: &Admin, call: &Call<api::ListDeadLetters>) -> Reply<DeadLettersView> {
     let after = call.params.after.clone().map(|id| cursor(&id));
     let after = after.transpose()?.unwrap_or_default();
@@ -89,7 +89,8 @@ fn dead_letter_view(letter: DeadLetter) -> DeadLetterView {
     }
 }
 
-/// The letters that a body names. It must say which: nothing named is not all.
+/// Returns the dead letters that a request selects. It must name some or select all explicitly: an
+/// empty list is an error.
 fn which(asked: &LettersAsked) -> Result<Letters, AdminError> {
     match (asked.all, asked.letters.as_slice()) {
         (true, []) => Ok(Letters::After(ChangeCursor::default())),
@@ -103,7 +104,7 @@ fn which(asked: &LettersAsked) -> Result<Letters, AdminError> {
     }
 }
 
-/// A letter's name: the place of its change in the log.
+/// Returns a dead letter's id, which is the position of its change in the change log.
 fn id(cursor: ChangeCursor) -> String {
     format!("{}-{}", cursor.transaction, cursor.number)
 }
@@ -124,9 +125,9 @@ fn cursor(id: &str) -> Result<ChangeCursor, AdminError> {
         .ok_or_else(|| AdminError::invalid(format!("`{id}` is not a dead letter id such as 0-17")))
 }
 
-/// Letters of a page, unless the request says otherwise.
+/// Default number of dead letters per page.
 const PAGE: usize = 100;
-/// The most letters of one request.
+/// Maximum number of dead letters per request.
 const MAX_PAGE: usize = 1000;
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Placement,
 use super::*;
 use crate::placement::tests::drives_of;
 
-/// One drive for each letter, which names its node.
+/// Builds a survey with one drive for each letter of `nodes`. The letter is the name of the drive's
+/// node.
 fn survey(nodes: &str) -> (Survey, Vec<DriveId>) {
     let mut drives = drives_of(&vec!["default"; nodes.len()]);
     for (drive, node) in drives.iter_mut().zip(nodes.chars()) {

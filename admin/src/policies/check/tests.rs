@@ -1,4 +1,4 @@
-//! The words of a check.
+//! Tests the text that `policy check` prints.
 
 use holdfast_metadata::model::PolicyRule;
 use holdfast_types::{DriveClass, DriveId, Pool, Region, SizeRule};
@@ -99,7 +99,7 @@ fn a_check_says_what_it_was_computed_from() {
     let none = CheckInputs::default();
     let layout: Layout = "4+2".parse().unwrap();
     let estimated = Assumed::new(&drives, layout, &none, 0);
-    // 4 TB onto one new drive at 30 MB/s, and ten minutes.
+    // 4 TB onto one new drive at 30 MB/s, plus ten minutes for detection.
     assert!((estimated.repair_hours(layout) - (4e12 / 30e6 / 3600.0 + 1.0 / 6.0)).abs() < 1e-9);
     let measured = Assumed::new(&drives, layout, &none, 100_000_000);
     assert!((measured.repair_hours(layout) - (40_000.0 / 3600.0 + 1.0 / 6.0)).abs() < 1e-9);
