@@ -1,7 +1,9 @@
-//! Whether the policies in use can be written in this region now: the part of readiness that asks placement.
+//! Checks whether the policies in use can be written in this region now. This is the part of
+//! readiness that depends on placement.
 //!
-//! A probe must be answered while the database hangs, and any client may send one. So one read of the policies is
-//! under way at most, and a probe that does not get its result in time uses the previous one.
+//! A probe must get a response while the database hangs, and any client may send one. At most one
+//! read of the policies therefore runs at a time, and a probe that does not get the result in time
+//! uses the previous result.
 
 use std::cmp::min_by_key;
 use std::collections::BTreeSet;
@@ -18,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::placement::{can_write, shortfall};
 
-/// The policies as they were last read.
+/// A cache of the most recently read storage policies.
 #[derive(Debug)]
 pub struct PolicyCache {
     known: Arc<Mutex<Arc<KnownPolicies>>>,
@@ -29,12 +31,12 @@ pub struct PolicyCache {
 #[derive(Debug, Default)]
 struct KnownPolicies {
     all: Vec<Policy>,
-    /// How buckets use them. Read only while a policy other than the default can't be written, or one waits for a
-    /// region that can't.
+    /// How buckets use the policies. This is read only while a policy other than the default can't
+    /// be written, or a policy waits for a region that can't accept writes.
     uses: BTreeSet<PolicyUse>,
 }
 
-/// Buckets that follow one policy in the same way.
+/// A group of buckets that use one policy in the same way.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct PolicyUse {
     policy: String,
@@ -44,24 +46,27 @@ struct PolicyUse {
     varies: bool,
 }
 
-/// What placement says about writes.
+/// Whether the policies can be written, according to the placement code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Writability {
     /// The default policy's layout for large objects in this region.
     pub(crate) layout: Layout,
-    /// That layout or the one that the store was created with, whichever needs fewer drives for a read.
+    /// `layout` or the layout that the store was created with, whichever needs fewer drives for a
+    /// read.
     pub(crate) read_layout: Layout,
-    /// Whether the default policy and every policy that a bucket follows can be written here, and some bucket's
-    /// writes don't wait for a region that can't take them.
+    /// Whether the default policy and every policy that a bucket uses can be written here, and at
+    /// least one bucket's writes don't wait for a region that can't accept them.
     pub(crate) is_writable: bool,
-    /// One for each policy that can't be written here, followed or not, and for each that waits for such a region.
+    /// One reason for each policy that can't be written here, used or not, and for each policy that
+    /// waits for a region that can't accept writes.
     pub(crate) reasons: Vec<String>,
-    /// The reasons of the second kind.
+    /// The subset of `reasons` about policies that wait for a region.
     pub(crate) waiting_for_regions: Vec<String>,
 }
 
 impl PolicyCache {
-    /// Also reads the policies in the background: a process may get its first probe when the database is already down.
+    /// Creates the cache and starts to refresh it in the background, because the database may
+    /// already be down when the first probe arrives.
     #[must_use]
     pub fn start(metadata: Metadata) -> Self {
         let known = Arc::<Mutex<Arc<KnownPolicies>>>::default();
@@ -73,7 +78,7 @@ impl PolicyCache {
                     && let Ok(all) = metadata.policies().await
                 {
                     let (mut known, uses) = (shared.lock(), before.uses.clone());
-                    // A probe may have read newer ones meanwhile.
+                    // A probe may have read newer policies meanwhile.
                     if Arc::ptr_eq(&known, &before) {
                         *known = Arc::new(KnownPolicies { all, uses });
                     }
@@ -88,7 +93,8 @@ impl PolicyCache {
         }
     }
 
-    /// `layout` stands for the default policy until that has been read. `drives` are those of all regions.
+    /// Checks whether the policies can be written. `layout` stands for the default policy until
+    /// that has been read. `drives` are the drives of all regions.
     pub(crate) async fn writability(
         &self,
         metadata: &Metadata,
@@ -187,7 +193,8 @@ impl PolicyUse {
         })
     }
 
-    /// Why its writes fail, if too few of the regions that they wait for can take them.
+    /// Returns the reason why these buckets' writes fail, if too few of the regions that they wait
+    /// for can accept them.
     fn stopped_by_regions(&self, policies: &[Policy], drives: &[Drive]) -> Option<String> {
         let policy = policies.iter().find(|it| it.name == self.policy)?;
         let may_miss = match policy.commit {
@@ -214,12 +221,12 @@ impl PolicyUse {
 
 #[cfg(test)]
 impl Writability {
-    /// That of a store with only the default policy.
+    /// Returns the writability of a store with only the default policy.
     pub(crate) fn of_layout(layout: Layout, drives: &[Drive]) -> Self {
         Self::of_changed_layout(layout, layout, drives)
     }
 
-    /// The same if the store was created with another layout.
+    /// Like `of_layout`, for a store that was created with the layout `first`.
     pub(crate) fn of_changed_layout(first: Layout, current: Layout, drives: &[Drive]) -> Self {
         let rule = SizeRule::new(current);
         let default = Policy::new(DEFAULT_POLICY.to_owned(), rule, FailureDomain::Drive);
@@ -231,10 +238,11 @@ impl Writability {
     }
 }
 
-/// Half of the second that Kubernetes gives a probe.
+/// Timeout for reading the policies: half of the second that Kubernetes gives a probe.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// As often as the heartbeat, to keep an idle cluster quiet.
+/// Interval of the background refresh. It equals that of the heartbeat, to keep an idle cluster
+/// quiet.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// Buckets of one query.
+/// Number of buckets per query.
 const PAGE: usize = 1000;

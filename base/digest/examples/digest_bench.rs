@@ -1,4 +1,5 @@
-//! CPU time of the MD5 of concurrent bodies: each hashed by itself with `md-5`, and all together.
+//! Measures the CPU time of hashing concurrent bodies with MD5: separately with `md-5`, and
+//! together with `Md5Stream`.
 //!
 //! `cargo run --release -p holdfast-digest --example digest_bench`
 
@@ -52,7 +53,7 @@ async fn hash_together(body: Vec<Bytes>) -> [u8; 16] {
     md5.finish().await
 }
 
-/// The CPU-seconds per GB of all bodies at once, and their digests.
+/// Hashes all bodies concurrently. Returns the CPU-seconds per GB and the digests.
 async fn measure<F>(bodies: &[Vec<Bytes>], hash: fn(Vec<Bytes>) -> F) -> (f64, Vec<[u8; 16]>)
 where
     F: Future<Output = [u8; 16]> + Send + 'static,
@@ -71,7 +72,8 @@ where
     (seconds / gigabytes, digests)
 }
 
-/// Pieces that come back after 8 MiB, so that 16 bodies fit into memory, but not into a core's cache.
+/// Returns a body whose pieces repeat after 8 MiB, so that 16 bodies fit into memory but not into a
+/// core's cache.
 fn body(seed: usize) -> Vec<Bytes> {
     let mut random = seed as u64 + 1;
     let piece = |_| {

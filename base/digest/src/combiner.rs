@@ -1,19 +1,21 @@
-//! Decides which streams are hashed together, when, and by whom.
+//! Decides which MD5 streams are hashed together, when, and by which task.
 //!
-//! The idea is flat combining (Hendler, Incze, Shavit and Tzafrir, 2010): whoever has to work for
-//! itself does the others' waiting work with it. A stream that hashes starts a *run*, and takes up to
-//! fifteen others along, in the lanes that it would leave empty. A run ends when one of its streams has no
-//! more and its starter may go on, or after [`RUN_LEN`], so others' work holds up nobody for long.
+//! The idea is flat combining (Hendler, Incze, Shavit and Tzafrir, 2010): a task that has to do its
+//! own work also does the pending work of others. A stream that needs hashing starts a *run*, and
+//! fills the unused SIMD lanes with up to fifteen other streams. A run ends when one of its streams
+//! runs out of data and the starting stream may continue, or after [`RUN_LEN`], so that no task is
+//! delayed long by the work of others.
 //!
-//! Hashing each piece at once would leave nothing to share: while one of two streams hashes, only the
-//! other one can bring more. So pieces wait until every lane has one, or every stream there is, or
-//! until one stream has [`MAX_WAITING`]. A stream that is alone is hashed at once, and may be
-//! [`MAX_WAITING_ALONE`] ahead of a thread that does so. As sixteen waiting streams
-//! are always hashed, the bytes that wait in total do not grow with the number of streams.
+//! Hashing each piece immediately would leave nothing to share: while one of two streams hashes,
+//! only the other can supply more data. Pieces therefore wait until every lane or every existing
+//! stream has a piece, or until one stream has [`MAX_WAITING`] bytes pending. A single stream is
+//! hashed immediately, and may be [`MAX_WAITING_ALONE`] bytes ahead of a thread that hashes it.
+//! Sixteen waiting streams are always hashed, so the total of pending bytes does not grow with the
+//! number of streams.
 //!
-//! A run is synchronous, so no cancelled task can leave one half done, and a panic returns its streams
-//! as they are. Nothing is owed to a stream but a wake-up when a run ends: it can always hash for
-//! itself what it still needs.
+//! A run is synchronous, so a cancelled task can't leave it half done, and a panic returns its
+//! streams in their current state. A stream depends on other tasks only for a wake-up when a run
+//! ends, because it can always hash its remaining bytes itself.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,18 +29,18 @@ use crate::kernel::{self, Block, INITIAL_STATE, MAX_LANES, State};
 /// A run hashes at most this much of each stream: less than 1 ms at 0.45 GB/s per lane.
 const RUN_LEN: usize = 384 << 10;
 
-/// A stream with this much waiting has to hash, or to wait for a run, before it takes more. A body of 1 MiB can wait
-/// whole, until its fragments are durable and other bodies have come.
+/// A stream with this many pending bytes must hash, or wait for a run, before it accepts more. A
+/// whole body of 1 MiB can wait until its fragments are durable and other bodies have arrived.
 const MAX_WAITING: usize = (1 << 20) + (64 << 10);
 
-/// The same for the only stream, while another thread hashes it. With this lead that thread never runs dry, and the
-/// fragments are synced before it ends.
+/// The same limit for a single stream while another thread hashes it. With this lead the thread
+/// never runs out of data, and the fragments are synced before it finishes.
 const MAX_WAITING_ALONE: usize = 16 << 20;
 
 /// The streams that may be hashed together.
 #[derive(Debug)]
 pub(crate) struct Combiner {
-    /// How many streams a run takes at most.
+    /// Maximum number of streams in a run.
     lanes: usize,
     shared: Mutex<Shared>,
 }
@@ -46,12 +48,12 @@ pub(crate) struct Combiner {
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct StreamId(u64);
 
-/// What a stream's task waits for.
+/// The condition that a stream's task waits for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
-    /// It may take more bytes.
+    /// The stream can accept more bytes.
     Room,
-    /// All its bytes are hashed.
+    /// All bytes of the stream are hashed.
     Empty,
 }
 
@@ -59,21 +61,22 @@ pub(crate) enum Until {
 struct Shared {
     next_id: u64,
     streams: BTreeMap<StreamId, Stream>,
-    /// Those with pieces waiting that are in no run.
+    /// The streams that have pending pieces and are not in a run.
     ready: BTreeSet<StreamId>,
-    /// How many runs there are, each in a thread of its own.
+    /// Number of active runs, each in its own thread.
     runs: usize,
 }
 
 #[derive(Debug)]
 struct Stream {
-    /// `None` while the stream is in a run, which then has it, and the pieces up to then.
+    /// The MD5 state. `None` while a run owns it, together with the pieces that were pending when
+    /// the run started.
     state: Option<State>,
-    /// Of whole blocks, none empty.
+    /// The pending pieces. Each consists of one or more whole blocks.
     pieces: VecDeque<Bytes>,
-    /// Bytes that are not hashed yet, those in a run included.
+    /// Number of bytes that are not hashed yet, including those in a run.
     waiting_len: usize,
-    /// The stream's own task, while it waits for the end of a run.
+    /// The waker of the stream's task, while the task waits for a run to end.
     task: Option<Waker>,
 }
 
@@ -104,17 +107,17 @@ impl Combiner {
         id
     }
 
-    /// Forgets a stream. A run that has it goes on, and drops its result.
+    /// Removes a stream. A run that includes it continues, and discards its result.
     pub(crate) fn leave(&self, id: StreamId) {
         let mut shared = self.lock();
         shared.ready.remove(&id);
         let stream = shared.streams.remove(&id);
         drop(shared);
-        // Frees buffers, which the others need not wait for.
+        // Free the buffers outside the lock, so that other streams need not wait.
         drop(stream);
     }
 
-    /// Adds whole blocks, at least one.
+    /// Queues one or more whole blocks.
     pub(crate) fn push(&self, id: StreamId, blocks: Bytes) {
         assert!(!blocks.is_empty() && blocks.len().is_multiple_of(size_of::<Block>()));
         let mut shared = self.lock();
@@ -126,7 +129,7 @@ impl Combiner {
         }
     }
 
-    /// The state after all pieces, which [`Until::Empty`] waits for.
+    /// Returns the MD5 state after all pieces. The caller must first wait for [`Until::Empty`].
     pub(crate) fn state(&self, id: StreamId) -> State {
         let mut shared = self.lock();
         let stream = shared.stream(id);
@@ -134,8 +137,8 @@ impl Combiner {
         stream.state.expect("a run has only streams with pieces")
     }
 
-    /// A run that the stream's task has to hash now; `None` if it has what it waits for. Pending until
-    /// a run of another thread ends.
+    /// Returns a run that the stream's task must hash now, or `None` if the condition `until` is
+    /// met. Returns `Pending` while the task must wait for another thread's run to end.
     pub(crate) fn poll_turn(
         &self,
         id: StreamId,
@@ -181,7 +184,8 @@ impl Combiner {
         }
     }
 
-    /// Nothing panics between two changes that belong together, so a poisoned lock is as good as new.
+    /// Takes the lock, ignoring poisoning. No code panics between two related changes, so the state
+    /// stays consistent.
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -194,8 +198,8 @@ impl Shared {
             .expect("a stream leaves when it is dropped")
     }
 
-    /// Starts a run with a stream and those that come along: the next ones by age, so that all have
-    /// their turn.
+    /// Starts a run with `first` and the next ready streams in order of age, so that every stream
+    /// gets its turn.
     fn take_lanes(&mut self, first: StreamId, count: usize) -> Vec<Lane> {
         self.runs += 1;
         let next = self.ready.range(first..).chain(self.ready.range(..first));
@@ -213,7 +217,8 @@ impl Shared {
         lanes.collect()
     }
 
-    /// Ends a run; gives the tasks to wake: those of its streams, and those that waited to start one.
+    /// Ends a run. Returns the tasks to wake: those of its streams, and those that waited to start
+    /// a run.
     fn put_back(&mut self, lanes: &mut [Lane]) -> Vec<Waker> {
         self.runs -= 1;
         for lane in lanes.iter_mut() {
@@ -234,16 +239,17 @@ impl Shared {
     }
 }
 
-/// Up to [`MAX_LANES`] streams that one thread hashes together. Dropping it returns them.
+/// Up to [`MAX_LANES`] streams that one thread hashes together. Dropping the run returns them to
+/// the combiner.
 #[derive(Debug)]
 #[must_use]
 pub(crate) struct Run<'a> {
     combiner: &'a Combiner,
-    /// First the stream that started the run.
+    /// The streams of the run. The first is the stream that started it.
     lanes: Vec<Lane>,
-    /// What must be hashed of that stream before its task may go on.
+    /// Number of bytes of the starting stream that must be hashed before its task may continue.
     needed_len: usize,
-    /// Whether there was no other stream when it started.
+    /// Whether there was no other stream when the run started.
     pub(crate) is_alone: bool,
 }
 
@@ -256,8 +262,8 @@ struct Lane {
 }
 
 impl Run<'_> {
-    /// Hashes what the stream that started the run needs, and goes on while no lane is idle. `false` if
-    /// that is more than one run may hash.
+    /// Hashes the bytes that the starting stream needs, and continues while no lane is idle.
+    /// Returns `false` if the run reached its size limit first.
     pub(crate) fn hash(mut self) -> bool {
         self.advance_up_to_limit()
     }
@@ -274,7 +280,7 @@ impl Run<'_> {
         true
     }
 
-    /// Hashes run after run, until the stream has nothing waiting or another one has joined.
+    /// Hashes run after run, until the stream has no pending bytes or another stream has joined.
     pub(crate) fn hash_while_alone(mut self) {
         let id = self.lanes[0].id;
         self.needed_len = 0;
@@ -285,7 +291,8 @@ impl Run<'_> {
             if shared.streams.len() > 1 || !shared.streams.get(&id).is_some_and(has_more) {
                 return;
             }
-            // Under one lock: a task that found its stream in no run would start a second thread.
+            // End this run and start the next under one lock. Otherwise the stream's task could
+            // find it in no run and start a second thread.
             let tasks = shared.put_back(&mut self.lanes);
             self.lanes = shared.take_lanes(id, self.combiner.lanes);
             drop(shared);
@@ -293,7 +300,7 @@ impl Run<'_> {
         }
     }
 
-    /// Hashes as many blocks of each stream as all have in one piece.
+    /// Hashes the same number of blocks from each busy stream, limited by the shortest first piece.
     fn advance(&mut self) {
         let left = RUN_LEN - self.lanes[0].hashed_len;
         let mut states = [INITIAL_STATE; MAX_LANES];

@@ -1,7 +1,8 @@
-//! CRC-64/NVME, the checksum of every block and the default one of objects.
+//! CRC-64/NVME, the checksum of every block and the default checksum of objects.
 //!
-//! `crc-fast` multiplies 512 bits at a time with AVX-512, and otherwise 128. Zen 3 and Intel's desktop processors can
-//! do 256, in the same time. There, long inputs are first folded into 256 bytes that have the same CRC.
+//! `crc-fast` multiplies 512 bits at a time with AVX-512, and otherwise 128. Zen 3 and Intel's
+//! desktop processors can multiply 256 bits in the same time. On those, long inputs are first
+//! folded into 256 bytes that have the same CRC.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -13,7 +14,7 @@ use holdfast_types::Buffer;
 
 pub use self::polynomial::Polynomial;
 
-/// A CRC-64/NVME under way.
+/// The state of a CRC-64/NVME computation.
 #[derive(Debug, Clone, Copy)]
 pub struct Crc64 {
     state: u64,
@@ -26,7 +27,7 @@ impl Default for Crc64 {
 }
 
 impl Crc64 {
-    /// Takes the next bytes.
+    /// Adds the next bytes to the checksum.
     pub fn update(&mut self, bytes: &[u8]) {
         #[cfg(target_arch = "x86_64")]
         if !is_x86_feature_detected!("avx512vl")
@@ -38,8 +39,9 @@ impl Crc64 {
         self.state = advance(self.state, bytes);
     }
 
-    /// The same, but a pooled block is read only once, however many checksums it is a part of: its object's, and its own on
-    /// a drive. A CRC is linear, so the block's share is added to the state, moved on by the block's length.
+    /// Like `update`, but reads a pooled block only once, even though it is part of two checksums:
+    /// its object's, and its own on a drive. A CRC is linear, so the state is advanced by the
+    /// block's length and the block's cached CRC is added to it.
     pub fn update_shared(&mut self, bytes: &Bytes) {
         let share = Buffer::cached_crc(bytes, || {
             let mut alone = Self { state: 0 };
@@ -56,7 +58,7 @@ impl Crc64 {
         }
     }
 
-    /// The checksum of the bytes so far.
+    /// Returns the checksum of the bytes so far.
     #[must_use]
     pub const fn finalize(self) -> u64 {
         !self.state
@@ -105,7 +107,7 @@ mod tests {
             let (head, tail) = bytes[..len].split_at(len % 41);
             let mut crc = Crc64::default();
             crc.update(head);
-            // Also where `update` leaves it to AVX-512.
+            // Test the folding even on CPUs where `update` uses AVX-512 instead.
             #[cfg(target_arch = "x86_64")]
             if let Some((folded, rest)) = super::avx2::fold(crc.state, tail) {
                 assert_eq!(!super::advance(0, &[&folded, rest].concat()), expected);

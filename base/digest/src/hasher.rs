@@ -27,7 +27,8 @@ enum State {
 }
 
 impl Hasher {
-    /// Starts a checksum by the algorithm that S3 calls `name`; `None` for an unknown name.
+    /// Starts a checksum with the algorithm that S3 calls `name`. Returns `None` for an unknown
+    /// name.
     #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {
         Some(Self(match name {
@@ -45,7 +46,7 @@ impl Hasher {
         }))
     }
 
-    /// Takes the next bytes.
+    /// Adds the next bytes to the checksum.
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.0 {
             State::Crc32(state) => state.update(bytes),
@@ -60,7 +61,7 @@ impl Hasher {
         }
     }
 
-    /// The same for bytes that are also a block on a drive: see [`Crc64::update_shared`].
+    /// Like `update`, for bytes that are also a block on a drive. See [`Crc64::update_shared`].
     pub fn update_shared(&mut self, bytes: &Bytes) {
         match &mut self.0 {
             State::Crc64(state) => state.update_shared(bytes),
@@ -68,7 +69,7 @@ impl Hasher {
         }
     }
 
-    /// The checksum of all bytes; big-endian where it is a number, as S3 writes it.
+    /// Returns the checksum of all bytes. Numeric checksums are big-endian, as S3 writes them.
     #[must_use]
     pub fn finish(self) -> Vec<u8> {
         match self.0 {

@@ -1,8 +1,9 @@
 //! MD5's compression function (RFC 1321) for one stream, for two, and for up to sixteen at once.
 //!
-//! Each step of MD5 needs the result of the one before, so one stream leaves most of a core idle.
-//! Streams do not depend on each other: two share the scalar units at nearly twice the speed of one,
-//! and AVX2 carries eight, one in each 32-bit lane, twice over.
+//! Each step of MD5 needs the result of the previous step, so one stream leaves most of a core
+//! idle. Streams are independent of each other. Two streams share the scalar units at nearly twice
+//! the throughput of one. AVX2 handles two sets of eight streams, with one stream in each 32-bit
+//! lane.
 
 /// Calls `$step!(function, index, shift)` for each of the 64 steps.
 macro_rules! for_each_step {
@@ -23,17 +24,17 @@ macro_rules! for_each_step {
 #[cfg(target_arch = "x86_64")]
 mod avx2;
 
-/// What MD5 carries from one block to the next.
+/// The state that MD5 carries from one block to the next.
 pub(crate) type State = [u32; 4];
 
 pub(crate) type Block = [u8; 64];
 
 pub(crate) const INITIAL_STATE: State = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
-/// As many streams as one call of [`compress`] takes.
+/// Maximum number of streams in one call of [`compress`].
 pub(crate) const MAX_LANES: usize = 16;
 
-/// How many streams this machine computes in about the time of one.
+/// Returns how many streams this machine can hash in about the time of one.
 pub(crate) fn lanes() -> usize {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
@@ -47,7 +48,7 @@ pub(crate) fn lanes() -> usize {
 /// Shape: up to [`MAX_LANES`] streams, with equally many blocks each. Allocates nothing.
 ///
 /// # Panics
-/// Where the shape is another one; no state has changed then.
+/// If the arguments have another shape. No state has changed in that case.
 pub(crate) fn compress(states: &mut [State], blocks: &[&[Block]]) {
     assert!(states.len() == blocks.len() && states.len() <= MAX_LANES);
     assert!(blocks.iter().all(|other| other.len() == blocks[0].len()));
@@ -63,20 +64,20 @@ pub(crate) fn compress(states: &mut [State], blocks: &[&[Block]]) {
 #[cfg(any(test, target_arch = "x86_64"))]
 type Kernel = fn(&mut [State], &[&[Block]]);
 
-/// The kernels that this CPU can run besides the scalar one, the fastest first.
+/// Returns the vector kernels that this CPU can run, the fastest first.
 #[cfg(target_arch = "x86_64")]
 #[expect(unsafe_code, reason = "the compiler does not know the CPU")]
 fn vector_kernels() -> impl Iterator<Item = Kernel> {
-    // SAFETY: it is returned only if the CPU has AVX2 and AVX-512VL.
+    // SAFETY: this kernel is returned only if the CPU has AVX2 and AVX-512VL.
     let ternary: Kernel = |states, blocks| unsafe { avx2::compress_ternary(states, blocks) };
-    // SAFETY: it is returned only if the CPU has AVX2.
+    // SAFETY: this kernel is returned only if the CPU has AVX2.
     let plain: Kernel = |states, blocks| unsafe { avx2::compress(states, blocks) };
     let has_avx2 = is_x86_feature_detected!("avx2");
     let has_avx512 = has_avx2 && is_x86_feature_detected!("avx512vl");
     (has_avx512.then_some(ternary).into_iter()).chain(has_avx2.then_some(plain))
 }
 
-/// [`compress`] for every CPU.
+/// The portable implementation of [`compress`].
 fn compress_scalar(states: &mut [State], blocks: &[&[Block]]) {
     for (states, blocks) in states.chunks_mut(2).zip(blocks.chunks(2)) {
         match (states, blocks) {
@@ -87,7 +88,7 @@ fn compress_scalar(states: &mut [State], blocks: &[&[Block]]) {
     }
 }
 
-/// Which of a block's 16 words a step adds.
+/// Returns which of a block's 16 words a step adds.
 const fn word_of_step(step: usize) -> usize {
     match step / 16 {
         0 => step % 16,
@@ -97,7 +98,7 @@ const fn word_of_step(step: usize) -> usize {
     }
 }
 
-/// `N` streams in the scalar units, one step of each in turn.
+/// Hashes `N` streams in the scalar units, one step of each in turn.
 #[inline(always)]
 fn interleaved<const N: usize>(states: [&mut State; N], blocks: [&[Block]; N]) {
     for i in 0..blocks[0].len() {
@@ -108,8 +109,8 @@ fn interleaved<const N: usize>(states: [&mut State; N], blocks: [&[Block]; N]) {
             (F, $lane:ident, $sum:ident) => {
                 ordered($sum).wrapping_add(d[$lane] ^ (b[$lane] & (c[$lane] ^ d[$lane])))
             };
-            // The two halves have no bit in common, so they can be added one by one: the half
-            // without `b`, which is known last, goes first.
+            // The two halves have no bit in common, so they can be added separately. The half
+            // without `b` goes first, because `b` is computed last.
             (G, $lane:ident, $sum:ident) => {
                 ordered($sum.wrapping_add(c[$lane] & !d[$lane])).wrapping_add(b[$lane] & d[$lane])
             };
@@ -146,15 +147,15 @@ fn word(block: &Block, index: usize) -> u32 {
     u32::from_le_bytes(block.as_chunks().0[index])
 }
 
-/// `value`, computed before what is added to it.
+/// Returns `value`, and forces the compiler to compute it before anything is added to it.
 ///
-/// The compiler takes sums for free to regroup, and would put additions that could be done early
-/// behind the one operand that the step has to wait for. Without this, one stream is 20 % slower.
+/// The compiler may regroup sums, and would move additions that could be done early behind the one
+/// operand that the step has to wait for. Without this barrier, one stream is 20 % slower.
 #[inline(always)]
 #[cfg(target_arch = "x86_64")]
 fn ordered(mut value: u32) -> u32 {
     #[expect(unsafe_code, reason = "hides from the compiler how `value` came about")]
-    // SAFETY: it is a comment, without any instruction.
+    // SAFETY: the assembly is only a comment, without any instruction.
     unsafe {
         std::arch::asm!("/* {0:e} */", inout(reg) value, options(pure, nomem, nostack, preserves_flags));
     }

@@ -1,4 +1,4 @@
-//! One body's MD5: cuts pieces into whole blocks, and pads the last one.
+//! The MD5 of one body: splits its pieces into whole blocks, and pads the last block.
 
 use std::future::{Future, poll_fn};
 use std::sync::LazyLock;
@@ -9,43 +9,44 @@ use bytes::{Buf, Bytes};
 use crate::combiner::{Combiner, StreamId, Until};
 use crate::kernel::{self, Block, INITIAL_STATE};
 
-/// Computes the MD5 of one body, together with all others that the process computes.
+/// Computes the MD5 of one body, together with the other bodies that the process is hashing.
 ///
-/// Works on every async runtime. Dropping it, or one of its futures, at any point costs other streams
-/// nothing.
+/// Works on every async runtime. Dropping the stream or one of its futures at any point does not
+/// affect other streams.
 #[derive(Debug)]
 pub struct Md5Stream {
     combiner: &'static Combiner,
-    /// `None` before the first whole block.
+    /// The stream's id in the combiner. `None` before the first whole block.
     id: Option<StreamId>,
     len: u64,
-    /// Whole blocks of short pieces, which wait here until they are worth handing over.
+    /// Whole blocks from short pieces, collected until there are enough to queue.
     gathered: Vec<u8>,
-    /// The last `len % 64` bytes, which are no whole block yet.
+    /// The last `len % 64` bytes, which don't fill a block yet.
     tail: Block,
     spawn: Option<Spawn>,
 }
 
-/// Runs work on another thread.
+/// A function that runs work on another thread.
 pub type Spawn = fn(Box<dyn FnOnce() + Send>);
 
-/// From here on a stream is worth a thread.
+/// Length from which a stream is worth its own thread.
 const LONG_LEN: u64 = 1 << 20;
 
-/// A piece that is shorter is copied: it may keep a read buffer alive that is many times as large.
+/// Shorter pieces are copied, because they may keep a much larger read buffer alive.
 const SHORT_LEN: usize = 16 << 10;
 
-/// So many copied bytes become a piece.
+/// Number of copied bytes that are queued as one piece.
 const GATHERED_LEN: usize = 64 << 10;
 
 impl Md5Stream {
-    /// The MD5 of nothing so far.
+    /// Starts an empty stream.
     pub fn new() -> Self {
         static OF_PROCESS: LazyLock<Combiner> = LazyLock::new(|| Combiner::new(kernel::lanes()));
         Self::on(&OF_PROCESS)
     }
 
-    /// Lets a long stream that is alone be hashed on another thread, while its task receives and stores it.
+    /// Lets a long stream be hashed on another thread while it is the only stream, so that its task
+    /// can receive and store it meanwhile.
     #[must_use]
     pub fn with_threads(mut self, spawn: Spawn) -> Self {
         self.spawn = Some(spawn);
@@ -63,17 +64,18 @@ impl Md5Stream {
         }
     }
 
-    /// Takes the next bytes, without copying them unless they are few.
+    /// Adds the next bytes. They are copied only if they are few.
     ///
-    /// They are taken when this is called, so cancelling the future neither loses nor repeats them.
-    /// The future may hash up to about 1 ms at a time, for other streams too. It may also leave the
-    /// bytes for later: about 1 MiB and the last piece wait, and keep their buffers alive; 16 MiB of a stream that is alone.
+    /// The call itself adds the bytes, so cancelling the future neither loses nor repeats them. The
+    /// future may hash for up to about 1 ms at a time, also for other streams. It may also leave
+    /// the bytes pending, which keeps their buffers alive: about 1 MiB plus the last piece, or 16
+    /// MiB if this is the only stream.
     pub fn update(&mut self, piece: Bytes) -> impl Future<Output = ()> + Send + use<'_> {
         self.take(piece);
         self.hash(Until::Room)
     }
 
-    /// The digest of all bytes that were taken.
+    /// Returns the digest of all bytes that were added.
     pub async fn finish(mut self) -> [u8; 16] {
         self.hand_over_gathered();
         self.hash(Until::Empty).await;
@@ -127,7 +129,7 @@ impl Md5Stream {
         self.combiner.push(id, blocks);
     }
 
-    /// Hashes what waits, as far as it is this stream's turn.
+    /// Hashes pending bytes whenever it is this stream's turn, until the condition `until` is met.
     async fn hash(&self, until: Until) {
         let Some(id) = self.id else { return };
         let mut spawn = self
@@ -149,7 +151,8 @@ impl Md5Stream {
         (self.len % 64) as usize
     }
 
-    /// The tail, a one bit, zeros, and the length in bits: one block, or two if one is too short.
+    /// Returns the tail, a one bit, zeros, and the length in bits. That is one block, or two if one
+    /// is too short.
     fn padded_tail(&self) -> Vec<u8> {
         let mut padded = self.tail[..self.tail_len()].to_vec();
         padded.push(0x80);

@@ -1,4 +1,4 @@
-//! Many streams on a multi-thread runtime, compared with `md-5`.
+//! Hashes many streams on a multi-thread runtime, and compares the digests with those of `md-5`.
 
 use bytes::Bytes;
 use holdfast_digest::Md5Stream;
@@ -9,7 +9,8 @@ use proptest::{prop_assert_eq, prop_oneof, proptest};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinSet, yield_now};
 
-/// One body: the lengths of its pieces, and after how many of them the client goes away.
+/// One body: the lengths of its pieces, and the number of pieces after which the client
+/// disconnects.
 #[derive(Clone, Debug)]
 struct Upload {
     seed: u64,
@@ -45,7 +46,7 @@ impl Upload {
         self.pieces.iter().map(&mut piece).collect()
     }
 
-    /// The digest, unless the client went away, and the one expected.
+    /// Returns the computed and the expected digest, or `None` if the client disconnected.
     async fn run(self) -> Option<([u8; 16], [u8; 16])> {
         let body = self.body();
         let mut stream = Md5Stream::new();
@@ -54,7 +55,7 @@ impl Upload {
                 return None;
             }
             stream.update(piece.clone()).await;
-            // The next piece is not always there yet.
+            // Simulate a delay before some pieces.
             if (self.seed >> (i % 64)) & 1 == 0 {
                 yield_now().await;
             }

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 pub struct Backoff {
     /// The pause after the first failure.
     pub first: Duration,
-    /// The limit.
+    /// The maximum pause.
     pub longest: Duration,
 }
 
 impl Backoff {
-    /// From the first and the longest pause in milliseconds.
+    /// Creates a schedule from the first and the longest pause in milliseconds.
     pub const fn from_millis(first: u64, longest: u64) -> Self {
         Self {
             first: Duration::from_millis(first),
@@ -21,13 +21,13 @@ impl Backoff {
         }
     }
 
-    /// The pause after so many failures in a row, counted from 1.
+    /// Returns the pause after `failures` consecutive failures, counted from 1.
     pub fn pause(self, failures: u32) -> Duration {
         let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
         self.first.saturating_mul(factor).min(self.longest)
     }
 
-    /// The pause that follows `previous`. The first pause follows zero.
+    /// Returns the pause that follows `previous`. Pass zero to get the first pause.
     pub fn after(self, previous: Duration) -> Duration {
         previous.saturating_mul(2).max(self.first).min(self.longest)
     }
@@ -68,12 +68,12 @@ impl<K: Ord> Cooldowns<K> {
         }
     }
 
-    /// Whether the pause of `key` lasts beyond `now`.
+    /// Returns whether `key` is still blocked at `now`.
     pub fn is_blocked(&self, key: K, now: Instant) -> bool {
         self.0.get(&key).is_some_and(|it| now < it.until)
     }
 
-    /// The number of failures in a row.
+    /// Returns the number of consecutive failures of `key`.
     pub fn failures(&self, key: K) -> u32 {
         self.0.get(&key).map_or(0, |it| it.failures)
     }
@@ -96,7 +96,7 @@ impl<K: Ord> Cooldowns<K> {
     }
 }
 
-/// Further keys are never blocked.
+/// Maximum number of tracked keys. Further keys are never blocked.
 const MAX_KEYS: usize = 100_000;
 
 #[cfg(test)]

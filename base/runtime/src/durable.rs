@@ -12,9 +12,10 @@ pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     new.finish()
 }
 
-/// A file that gets its name when it is complete and durable, and is removed otherwise. One path takes one writer at a time.
+/// A temporary file that is renamed to its final path when it is complete and durable, and removed
+/// otherwise. A path must have only one writer at a time.
 pub struct NewFile {
-    /// Open for writing.
+    /// The temporary file, open for writing.
     pub file: File,
     path: PathBuf,
     staged: PathBuf,
@@ -22,7 +23,8 @@ pub struct NewFile {
 }
 
 impl NewFile {
-    /// Creates `staged`, which must be in the folder of `path`. A leftover is not reused: other users may have it open.
+    /// Creates the temporary file `staged`, which must be in the folder of `path`. A leftover file
+    /// is not reused, because other users may have it open.
     pub fn create(path: &Path, staged: PathBuf, mode: u32) -> io::Result<Self> {
         remove_if_exists(&staged)?;
         let mut options = File::options();

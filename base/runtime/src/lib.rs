@@ -1,4 +1,6 @@
-//! Shared parts of background work. Callers choose the constants, and this crate imports no other of the workspace.
+//! Building blocks for background work: backoff, durable file operations, task sets and token
+//! buckets. Callers choose the constants, and this crate depends on no other crate of the
+//! workspace.
 
 mod backoff;
 pub mod durable;

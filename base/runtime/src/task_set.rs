@@ -1,4 +1,4 @@
-//! Long tasks that run beside a worker's steps.
+//! Long-running tasks that a worker starts and supervises alongside its own steps.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -11,7 +11,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backoff;
 
-/// At most one task for each id, with the settings `S` that it was started with. Dropping the set cancels all tasks.
+/// A set with at most one task for each id, and the settings `S` that the task was started with.
+/// Dropping the set cancels all tasks.
 pub struct TaskSet<I, S, E> {
     jobs: HashMap<I, Job<S, E>>,
     backoff: Backoff,
@@ -25,7 +26,7 @@ struct Job<S, E> {
 }
 
 impl<I: Hash + Eq, S, E: From<JoinError> + Send + 'static> TaskSet<I, S, E> {
-    /// `backoff` delays the restart of a task that has failed.
+    /// Creates an empty set. `backoff` delays the restart of a task that has failed.
     pub fn new(backoff: Backoff) -> Self {
         let jobs = HashMap::new();
         Self { jobs, backoff }
@@ -53,7 +54,8 @@ impl<I: Hash + Eq, S, E: From<JoinError> + Send + 'static> TaskSet<I, S, E> {
         self.jobs.retain(|id, job| is_wanted(id, &job.settings));
     }
 
-    /// Does nothing if the task is running or has just failed.
+    /// Starts a task. Does nothing if the task is running or is waiting out its backoff after a
+    /// failure.
     pub fn start(
         &mut self,
         id: I,
@@ -72,17 +74,17 @@ impl<I: Hash + Eq, S, E: From<JoinError> + Send + 'static> TaskSet<I, S, E> {
         }
     }
 
-    /// Whether the task is started and not yet collected.
+    /// Returns whether the task was started and has not been collected yet.
     pub fn is_running(&self, id: &I) -> bool {
         self.jobs.get(id).is_some_and(|job| job.task.is_some())
     }
 
-    /// The number of running tasks.
+    /// Returns the number of running tasks.
     pub fn running(&self) -> usize {
         self.jobs.values().filter(|job| job.task.is_some()).count()
     }
 
-    /// Also forgets all failures.
+    /// Cancels all tasks and forgets all failures.
     pub fn cancel_all(&mut self) {
         self.jobs.clear();
     }

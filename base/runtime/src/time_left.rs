@@ -1,8 +1,9 @@
-//! The estimate of the time that unfinished work needs.
+//! Estimates the remaining time of unfinished work.
 
 use std::time::Duration;
 
-/// The time for `left` units of work if `done` units took `elapsed`. `None` without progress, or on overflow.
+/// Returns the time for `left` units of work if `done` units took `elapsed`. Returns `None` without
+/// progress, or on overflow.
 pub fn time_left(elapsed: Duration, done: u64, left: u64) -> Option<Duration> {
     Duration::try_from_secs_f64(elapsed.as_secs_f64() * left as f64 / done as f64).ok()
 }

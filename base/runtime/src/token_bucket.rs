@@ -1,27 +1,27 @@
-//! A token bucket, both for refusing requests and for slowing transfers down.
+//! A token bucket, both for refusing requests and for throttling transfers.
 //!
-//! The balance is exact: it is counted in billionths of a token, of which each nanosecond adds as
-//! many as there are tokens in a second. Time comes in with each call.
+//! The balance is exact. It is counted in billionths of a token, so each nanosecond adds as many
+//! units as the rate has tokens per second. The caller passes the current time with each call.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Tokens that come by the second. A balance may be overdrawn: who takes is never stopped half-way,
-/// but the next one waits.
+/// A bucket that refills at a fixed rate. The balance may be overdrawn: a caller is never stopped
+/// halfway, but the next caller waits.
 #[derive(Debug)]
 pub struct TokenBucket {
     per_second: u64,
-    /// Unused tokens are saved up for this long.
+    /// How long unused tokens accumulate.
     burst: Duration,
-    /// In billionths of a token: what is there, or (negative) what is owed.
+    /// The available tokens in billionths of a token. Negative when overdrawn.
     balance: i128,
-    /// Up to when `balance` has what came in.
+    /// The time up to which `balance` includes the refill.
     as_of: Instant,
 }
 
 impl TokenBucket {
-    /// An empty bucket that saves unused tokens for up to `burst`.
+    /// Creates an empty bucket that accumulates unused tokens for up to `burst`.
     pub const fn empty(per_second: u64, burst: Duration, now: Instant) -> Self {
         Self {
             per_second,
@@ -31,31 +31,32 @@ impl TokenBucket {
         }
     }
 
-    /// A full bucket that holds one second's tokens.
+    /// Creates a full bucket that holds one second's tokens.
     pub fn full(per_second: u64, now: Instant) -> Self {
         let mut bucket = Self::empty(per_second, Duration::from_secs(1), now);
         bucket.balance = bucket.income(bucket.burst);
         bucket
     }
 
-    /// How many come in a second.
+    /// Returns the refill rate in tokens per second.
     pub const fn per_second(&self) -> u64 {
         self.per_second
     }
 
-    /// How long until there is a whole token; `None`: there is one now.
+    /// Returns the time until a whole token is available, or `None` if one is available now.
     pub fn wait(&mut self, now: Instant) -> Option<Duration> {
         self.fill(now);
         (self.balance < ONE).then(|| self.time_until(ONE))
     }
 
-    /// Takes tokens, even missing ones. Debt beyond two minutes is forgiven.
+    /// Takes tokens, overdrawing the balance if necessary. The debt is capped at two minutes of
+    /// refill.
     pub fn take(&mut self, count: u64, now: Instant) {
         self.fill(now);
         self.balance = (self.balance - i128::from(count) * ONE).max(-self.income(MAX_DEBT));
     }
 
-    /// Takes tokens without forgiving any debt, and returns the time until they are paid for.
+    /// Takes tokens without capping the debt, and returns the time until the debt is repaid.
     pub fn reserve(&mut self, count: u64, now: Instant) -> Duration {
         self.fill(now);
         self.balance -= i128::from(count) * ONE;
@@ -69,23 +70,23 @@ impl TokenBucket {
     }
 
     fn fill(&mut self, now: Instant) {
-        // Callers may read the clock in one order and arrive in another.
+        // Concurrent callers may arrive in a different order than they read the clock.
         let income = self.income(now.saturating_duration_since(self.as_of));
         self.as_of = self.as_of.max(now);
         let most = self.income(self.burst);
         self.balance = self.balance.saturating_add(income).min(most);
     }
 
-    /// In billionths of a token.
+    /// Returns the refill during `time`, in billionths of a token.
     fn income(&self, time: Duration) -> i128 {
         i128::from(self.per_second).saturating_mul(time.as_nanos().cast_signed())
     }
 }
 
-/// A token, in what balances are counted in.
+/// One token, in the unit of the balance.
 const ONE: i128 = 1_000_000_000;
-/// The longest debt, as in Ceph's object gateway: one huge object must not shut its reader out for
-/// hours. What is owed beyond it is let off.
+/// Maximum debt, in time to repay it, as in Ceph's object gateway. One huge object must not lock
+/// its reader out for hours, so any further debt is forgiven.
 const MAX_DEBT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -112,7 +113,7 @@ mod tests {
         assert_eq!(tokens.wait(now + wait), None);
         tokens.take(1, now + wait);
         assert!(tokens.wait(now + wait).is_some());
-        // A pause fills it, and no more than that.
+        // A long pause fills the bucket only up to its burst size.
         let later = now + secs(3600);
         for _ in 0..10 {
             assert_eq!(tokens.wait(later), None);
@@ -126,7 +127,7 @@ mod tests {
         let now = Instant::now();
         let mut tokens = TokenBucket::full(1000, now);
         tokens.take(6000, now);
-        // Five seconds' worth is owed, and one byte must be there.
+        // The debt is five seconds of tokens, and one more token must be available.
         assert_eq!(tokens.wait(now).unwrap().as_millis(), 5001);
         assert!(tokens.wait(now + secs(5)).is_some());
         assert_eq!(tokens.wait(now + Duration::from_millis(5001)), None);
@@ -175,8 +176,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whenever requests come, and however many: in no stretch of time are more let in than the
-        /// rate allows in it, and the burst; and who waits as long as was said is let in.
+        /// For any arrival times, no interval admits more requests than the rate allows plus the
+        /// burst. A request that waits for the returned time is admitted.
         #[test]
         fn no_stretch_of_time_has_more_than_its_rate(
             rate in 1_u64..2000,
@@ -194,7 +195,7 @@ mod tests {
                     }
                     Some(wait) => prop_assert_eq!(tokens.wait(now + wait), None),
                 }
-                // The promise above moved the bucket's time on.
+                // The check after the wait advanced the bucket's time.
                 now = now.max(tokens.as_of);
             }
             for (first, begin) in taken.iter().enumerate() {
@@ -206,9 +207,9 @@ mod tests {
             }
         }
 
-        /// Bodies of any length at any time, admitted while anything is left: nobody waits longer
-        /// than the longest debt, and where no debt was let off the sum is what the rate allows,
-        /// with the burst and what the last one overdrew.
+        /// Bodies of any length arrive at any time, and are admitted while the balance has a token.
+        /// No body waits longer than the maximum debt. If no debt was forgiven, the total is
+        /// limited to the rate, plus the burst and the last body's overdraft.
         #[test]
         fn bytes_are_held_to_their_rate_over_time(
             rate in 1_u64..1_000_000,

@@ -1,7 +1,8 @@
 //! The secrets of access keys, encrypted under a master key.
 //!
-//! The text form is `MASTER_KEY_ID:BASE64(1 ‖ nonce (12) ‖ AES-256-GCM(secret) ‖ tag (16))`. The cipher's key is
-//! derived from the master key and the access key id, so a secret that is copied to another key's row does not open.
+//! The text form is `MASTER_KEY_ID:BASE64(1 ‖ nonce (12) ‖ AES-256-GCM(secret) ‖ tag (16))`. The
+//! cipher's key is derived from the master key and the access key id, so a secret that is copied to
+//! another key's row can't be decrypted.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,13 +15,13 @@ use crate::keyring::{Keyring, MasterKey};
 /// Why the secret of an access key can't be decrypted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// Give the process this master key.
+    /// The process lacks this master key, and the operator must supply it.
     #[error(
         "its secret is encrypted under master key {0}, which this server does not have: restore that \
          master key, or replace the access key"
     )]
     MissingMasterKey(String),
-    /// Replace the access key.
+    /// The encrypted secret is invalid, and the operator must replace the access key.
     #[error("its encrypted secret is damaged or belongs to another key: replace the access key")]
     Damaged,
 }

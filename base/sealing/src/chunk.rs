@@ -1,8 +1,8 @@
-//! One chunk, sealed and opened.
+//! Encrypts (seals) and decrypts (opens) one chunk of a blob.
 //!
-//! The nonce is the chunk's number as 11 bytes, most significant first, and one byte that is 1 for
-//! the last chunk and 0 for all others. A data key seals one blob, so no nonce is used twice; and a
-//! chunk that is moved, or is made the last one, or no longer is, does not open.
+//! The nonce is the chunk's number as 11 big-endian bytes, followed by a byte that is 1 for the
+//! last chunk and 0 for all others. A data key encrypts only one blob, so no nonce is used twice.
+//! Decryption fails for a chunk that was moved, or that became or ceased to be the last chunk.
 
 use bytes::BytesMut;
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
@@ -10,15 +10,15 @@ use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use crate::key::DataKey;
 use crate::span::{TAG_LEN, chunk_len, chunks_of};
 
-/// A chunk is not what was sealed: nothing of it was given out.
+/// A chunk failed authentication. None of its content was returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("chunk {chunk} of an encrypted blob failed authentication")]
 pub struct Tampered {
-    /// Its number, from 0.
+    /// The chunk's number, starting at 0.
     pub chunk: u64,
 }
 
-/// The chunks of one blob.
+/// The cipher for the chunks of one blob.
 pub(crate) struct Chunks {
     cipher: LessSafeKey,
     content_len: u64,
@@ -32,7 +32,7 @@ impl Chunks {
         }
     }
 
-    /// How many content bytes chunk `chunk` has; 0 behind the last.
+    /// Returns the number of content bytes in a chunk, or 0 beyond the last chunk.
     pub(crate) fn len(&self, chunk: u64) -> usize {
         // At most 64 KiB.
         chunk_len(self.content_len, chunk) as usize
@@ -45,7 +45,7 @@ impl Chunks {
         Nonce::assume_unique_for_key(nonce)
     }
 
-    /// Turns a chunk's content into the sealed chunk.
+    /// Encrypts a chunk in place and appends its tag.
     pub(crate) fn seal(&self, chunk: u64, bytes: &mut BytesMut) {
         debug_assert_eq!(bytes.len(), self.len(chunk), "a chunk is sealed whole");
         let nonce = self.nonce(chunk);
@@ -56,7 +56,7 @@ impl Chunks {
         bytes.extend_from_slice(tag.as_ref());
     }
 
-    /// Turns a sealed chunk into its content.
+    /// Authenticates and decrypts a chunk in place, and removes its tag.
     pub(crate) fn open(&self, chunk: u64, bytes: &mut BytesMut) -> Result<(), Tampered> {
         let tampered = Tampered { chunk };
         if bytes.len() != self.len(chunk) + TAG_LEN as usize {

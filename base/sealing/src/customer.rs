@@ -1,7 +1,8 @@
-//! A customer's own key (SSE-C): it comes with each request, and is kept nowhere.
+//! A customer-provided key (SSE-C). It comes with each request and is never stored.
 //!
-//! What is kept is what it wraps, and with each version a salted [`KeyVerifier`], so that a wrong
-//! key is known as such although an object may have no bytes, or its head alone is asked for.
+//! The store keeps only the data keys that it wraps, and a salted [`KeyVerifier`] with each
+//! version. The verifier detects a wrong key even if the object is empty or only its headers are
+//! requested.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,23 +10,23 @@ use ring::hmac;
 
 use crate::key::{self, DataKey, NoKey, Secret, WrappedKey, fill};
 
-/// A customer's key. Never printed, wiped when it is dropped.
+/// A customer's key. It is never printed, and is wiped when it is dropped.
 pub struct CustomerKey(Secret);
 
 impl CustomerKey {
-    /// A key of these bytes; `None` unless there are 32.
+    /// Creates a key from `bytes`. Returns `None` unless there are exactly 32.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
         Secret::of(bytes).map(Self)
     }
 
-    /// A new key, for a key service to wrap.
+    /// Generates a random key, for a key service to wrap.
     #[must_use]
     pub fn random() -> Self {
         Self(Secret::random())
     }
 
-    /// The key's bytes, for who computes what the client has to have computed.
+    /// Returns the key's bytes, for callers that must repeat a computation of the client.
     #[must_use]
     pub fn bytes(&self) -> &[u8; 32] {
         self.0.bytes()
@@ -45,8 +46,8 @@ impl CustomerKey {
         key::unwrap(&self.0, WRAPS, blob, wrapped)
     }
 
-    /// An ETag for content with this MD5, which does not show the MD5 to whoever has not the key.
-    /// `write` names the write, so that no two writes have the same.
+    /// Derives an ETag from the content's MD5, without revealing the MD5 to anyone who lacks the
+    /// key. `write` identifies the write, so that no two writes have the same ETag.
     #[must_use]
     pub fn etag(&self, write: &[u8; 16], md5: &[u8; 16]) -> [u8; 16] {
         let derived = self.0.derive(ETAG, &[write, md5]);
@@ -55,14 +56,15 @@ impl CustomerKey {
         etag
     }
 
-    /// The key for one encryption context of SSE-KMS, where this key comes from the key service.
+    /// Derives the key for one SSE-KMS encryption context from a key that came from the key
+    /// service.
     #[must_use]
     pub fn for_context(&self, context: &[u8]) -> Self {
         let derived = zeroize::Zeroizing::new(self.0.derive(CONTEXT, &[context]));
         Self::new(&*derived).expect("a derived key has 32 bytes")
     }
 
-    /// What later requests' keys are compared with.
+    /// Creates a verifier against which the keys of later requests are checked.
     #[must_use]
     pub fn verifier(&self) -> KeyVerifier {
         let mut salt = [0; 16];
@@ -73,7 +75,7 @@ impl CustomerKey {
         }
     }
 
-    /// Whether this is the key that the verifier was made with. Takes as long for every other key.
+    /// Returns whether the verifier was made with this key. The comparison takes constant time.
     #[must_use]
     pub fn is_of(&self, verifier: &KeyVerifier) -> bool {
         let (Ok(salt), Ok(code)) = (
@@ -108,16 +110,18 @@ impl std::fmt::Debug for CustomerKey {
     }
 }
 
-/// What shows that a key is the one that an object was written with, and nothing else of the key.
+/// A value that proves that a key is the one an object was written with, and reveals nothing else
+/// about the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyVerifier {
-    /// Random, Base64.
+    /// A random salt, in Base64.
     pub salt: String,
-    /// HMAC-SHA256 under the key, Base64.
+    /// The HMAC-SHA256 under the key, in Base64.
     pub code: String,
 }
 
-/// What a derived key or code is for: none is good for another purpose.
+/// The purpose labels for derived keys and codes, so that a value for one purpose is useless for
+/// another.
 const WRAPS: &str = "holdfast 1: a customer's key wraps a data key";
 const VERIFIES: &str = "holdfast 1: a customer's key is the one of this object";
 const CONTEXT: &str = "holdfast 1: a key of a key service for an encryption context";

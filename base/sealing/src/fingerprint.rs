@@ -14,19 +14,19 @@ use crate::key;
 /// Identifies an access key together with its secret.
 pub struct Fingerprint {
     fast: Zeroizing<String>,
-    /// The slow forms that were computed. Each takes 19 MiB and tens of milliseconds.
+    /// A cache of the computed slow forms. Each computation takes 19 MiB and tens of milliseconds.
     slow: Mutex<Vec<String>>,
 }
 
 impl Fingerprint {
-    /// The fingerprint of a key.
+    /// Computes the fingerprint of a key.
     #[must_use]
     pub fn of(access_key: &str, secret: &str) -> Self {
         let pair = Zeroizing::new(format!("{access_key}\n{secret}"));
         Self::from_fast(hex::encode(digest(&SHA256, pair.as_bytes())))
     }
 
-    /// The fingerprint with this fast form.
+    /// Creates a fingerprint from its fast form.
     #[must_use]
     pub fn from_fast(fast: String) -> Self {
         Self {
@@ -35,19 +35,20 @@ impl Fingerprint {
         }
     }
 
-    /// Whether a stored fingerprint has the slow form.
+    /// Returns whether a stored fingerprint has the slow form.
     #[must_use]
     pub fn is_slow(stored: &str) -> bool {
         salt_of(stored).is_some()
     }
 
-    /// The fast form.
+    /// Returns the fast form.
     #[must_use]
     pub fn fast(&self) -> String {
         self.fast.to_string()
     }
 
-    /// The slow form. It reuses a salt of the store's `others`, so that one hash can be compared with all of them.
+    /// Returns the slow form. It reuses a salt from the store's `others`, so that one hash can be
+    /// compared with all of them.
     #[must_use]
     pub fn slow<'a>(&self, others: impl IntoIterator<Item = &'a String>) -> String {
         let mut random = [0; 16];
@@ -56,7 +57,7 @@ impl Fingerprint {
         self.with_salt(reused.unwrap_or(&hex::encode(random)))
     }
 
-    /// Whether `stored` is this fingerprint, in either form.
+    /// Returns whether `stored` is this fingerprint, in either form.
     #[must_use]
     pub fn matches(&self, stored: &str) -> bool {
         match salt_of(stored) {

@@ -1,23 +1,26 @@
-//! Data keys, and how one is kept: wrapped by a key that is somewhere else.
+//! Data keys, which are stored only wrapped (encrypted) by a key that is kept elsewhere.
 //!
 //! Keys are wiped from memory when they are dropped, are never printed, and can't be compared or
-//! cloned by accident. A wrapped key is `2 ‖ nonce (12) ‖ AES-256-GCM(data key) (32) ‖ tag (16)`, bound
-//! to what wraps it and to the blob that it seals: moved to another blob's row it opens nothing. Each
-//! blob's is wrapped by a key derived for that blob, because one AES-GCM key is good for no more than
-//! 2³² random nonces (NIST SP 800-38D, 8.3). Version 1, without the first byte, had one for all.
+//! cloned by accident.
+//!
+//! A wrapped key is `2 ‖ nonce (12) ‖ AES-256-GCM(data key) (32) ‖ tag (16)`. It is bound to its
+//! wrapping key and to its blob, so it can't be unwrapped in another blob's row. Each data key is
+//! wrapped by a key derived for its blob, because one AES-GCM key is safe for at most 2³² random
+//! nonces (NIST SP 800-38D, 8.3). Format version 1 has no version byte, and uses one wrapping key
+//! for all blobs.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use zeroize::{Zeroize, Zeroizing};
 
-/// Bytes of every key.
+/// Length of every key in bytes.
 pub(crate) const KEY_LEN: usize = 32;
 
-/// Bytes of a wrapped key without its version.
+/// Length of a wrapped key in bytes, without its version byte.
 const WRAPPED_LEN: usize = NONCE_LEN + KEY_LEN + 16;
 
-/// The version that is written.
+/// The format version that is written.
 const VERSION: u8 = 2;
 
 /// A key of 256 bits that is wiped when it is dropped.
@@ -43,12 +46,13 @@ impl Secret {
         &self.0
     }
 
-    /// A copy, for who has to hold the key for longer than this one lives.
+    /// Returns a copy, for a caller that must hold the key longer than this value lives.
     pub(crate) fn copy(&self) -> Self {
         Self(self.0.clone())
     }
 
-    /// A value that only who has the key can compute, different for each `purpose`.
+    /// Derives a value with HMAC-SHA256. It can't be computed without the key, and differs for each
+    /// `purpose`.
     pub(crate) fn derive(&self, purpose: &str, about: &[&[u8]]) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.bytes());
         let mut context = hmac::Context::with_key(&key);
@@ -62,23 +66,23 @@ impl Secret {
     }
 }
 
-/// Fills bytes with chance from the operating system.
+/// Fills `bytes` with random bytes from the operating system.
 pub(crate) fn fill(bytes: &mut [u8]) {
     SystemRandom::new()
         .fill(bytes)
         .expect("the operating system gives random bytes, or nothing can be encrypted at all");
 }
 
-/// The cipher under a key.
+/// Returns the AES-256-GCM cipher for a key.
 pub(crate) fn cipher(key: &[u8; KEY_LEN]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("a key of 256 bits has 256 bits"))
 }
 
-/// The key that seals one blob.
+/// The key that encrypts one blob.
 pub struct DataKey(Secret);
 
 impl DataKey {
-    /// A new one.
+    /// Generates a random key.
     #[must_use]
     pub fn random() -> Self {
         Self(Secret::random())
@@ -105,15 +109,15 @@ impl std::fmt::Debug for DataKey {
     }
 }
 
-/// A data key as it is kept.
+/// A data key in its wrapped form, as it is stored.
 pub type WrappedKey = Vec<u8>;
 
-/// The key does not open what was wrapped: it is another key, or the row is not what was written.
+/// A data key can't be unwrapped, because another key wrapped it or its row was altered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("can't unwrap the data key: it was wrapped by a different key, or its row was altered")]
 pub struct NoKey;
 
-/// Wraps `data` for blob `blob` by `by`, which wraps for `purpose` and for nothing else.
+/// Wraps the data key of `blob` with a key derived from `by` for `purpose`.
 pub(crate) fn wrap(by: &Secret, purpose: &str, blob: &[u8; 16], data: &DataKey) -> WrappedKey {
     let mut nonce = [0; NONCE_LEN];
     fill(&mut nonce);
@@ -130,7 +134,7 @@ pub(crate) fn wrap(by: &Secret, purpose: &str, blob: &[u8; 16], data: &DataKey) 
     [&[VERSION], &nonce[..], &sealed[..], tag.as_ref()].concat()
 }
 
-/// Unwraps what [`wrap`] wrapped.
+/// Unwraps the result of [`wrap`].
 pub(crate) fn unwrap(
     by: &Secret,
     purpose: &str,
@@ -183,7 +187,7 @@ mod tests {
         assert_eq!(unwrap(&by, "a", &blob, &longer).unwrap_err(), NoKey);
     }
 
-    /// What was once wrapped must open for ever.
+    /// Keys that were wrapped in any stored format must stay readable.
     #[test]
     fn the_golden_keys_unwrap() {
         let by = Secret::of(&[1; KEY_LEN]).unwrap();

@@ -1,4 +1,5 @@
-//! Who hashes what, step by step: without a runtime, so that every order of events is the one given.
+//! Tests which task hashes which bytes, step by step. The tests use no runtime, so events happen
+//! exactly in the written order.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -14,15 +15,15 @@ use crate::kernel::MAX_LANES;
 use crate::stream::Md5Stream;
 
 const PIECE_LEN: usize = 100_000;
-/// The shortest piece that is handed over as it is.
+/// The length of the shortest piece that is queued without copying.
 const SHORTEST: usize = 16 << 10;
 
-/// With the most lanes, whatever this machine has.
+/// Returns a combiner with the maximum number of lanes, regardless of this machine's CPU.
 fn combiner() -> &'static Combiner {
     Box::leak(Box::new(Combiner::new(MAX_LANES)))
 }
 
-/// Bytes that differ from stream to stream and from place to place.
+/// Returns pseudo-random bytes that differ for each seed.
 fn piece(seed: usize, len: usize) -> Bytes {
     let mut random = seed as u32 + 1;
     let byte = |_| {
@@ -36,7 +37,7 @@ fn poll_once<F: Future>(future: F) -> Poll<F::Output> {
     pin!(future).poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// The output of a future that only yields on its way, and how often it was polled.
+/// Polls a future that only yields until it is ready. Returns its output and the number of polls.
 fn poll_until_ready<F: Future>(future: F) -> (F::Output, usize) {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
@@ -53,7 +54,7 @@ fn assert_md5_of(stream: Md5Stream, pieces: &[Bytes]) {
     assert_eq!(poll_until_ready(stream.finish()).0, expected);
 }
 
-/// A run that a stream with pieces starts, as another thread would.
+/// Starts a run for a stream with pending pieces, as another thread would.
 fn start_run(combiner: &Combiner, id: StreamId) -> Run<'_> {
     match combiner.poll_turn(id, Until::Empty, &mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Some(run)) => run,
@@ -116,7 +117,7 @@ fn pieces_wait_until_every_stream_has_one() {
     let combiner = combiner();
     let mut streams: Vec<Md5Stream> = (0..3).map(|_| Md5Stream::on(combiner)).collect();
     let pieces: Vec<Bytes> = (0..3).map(|i| piece(i, PIECE_LEN / 64 * 64)).collect();
-    // The first one is alone until the second one comes.
+    // The first stream is alone until the second joins.
     for (stream, piece) in streams.iter_mut().zip(&pieces) {
         assert!(poll_once(stream.update(piece.clone())).is_ready());
     }
@@ -137,13 +138,13 @@ fn pieces_wait_until_all_lanes_are_full() {
     let combiner = combiner();
     let mut streams: Vec<Md5Stream> = (0..20).map(|_| Md5Stream::on(combiner)).collect();
     for stream in &mut streams {
-        // Cancelled before it could hash.
+        // The future is cancelled before it can hash.
         drop(stream.update(piece(0, SHORTEST)));
     }
     assert_eq!(combiner.waiting_lens(), [SHORTEST; 20]);
     assert!(poll_once(streams[15].update(Bytes::new())).is_ready());
     let hashed = |i: &usize| combiner.waiting_lens()[*i] == 0;
-    // Those that come next by age, and then from the oldest on.
+    // The run takes the next streams by age, and then wraps around to the oldest.
     let together: Vec<usize> = (0..20).filter(hashed).collect();
     assert_eq!(together, Vec::from_iter((0..11).chain(15..20)));
     assert_eq!(together.len(), MAX_LANES);
@@ -163,7 +164,7 @@ fn no_stream_has_much_waiting() {
     assert_md5_of(idle, &[piece(0, SHORTEST)]);
 }
 
-/// Counts how often it is woken.
+/// A waker that counts its wake-ups.
 #[derive(Default)]
 struct Wakes(AtomicUsize);
 
@@ -249,11 +250,11 @@ fn a_cancelled_update_counts_once() {
     let combiner = combiner();
     let mut stream = Md5Stream::on(combiner);
     let pieces = [1, 63, 64, 65, 5 * RUN_LEN, 7].map(|len| piece(len, len));
-    // Before its first poll.
+    // Cancel each future before its first poll.
     for piece in &pieces {
         drop(stream.update(piece.clone()));
     }
-    // Between two runs.
+    // Cancel a future between two runs.
     assert!(poll_once(stream.update(pieces[4].clone())).is_pending());
     let mut pieces = pieces.to_vec();
     pieces.push(pieces[4].clone());
@@ -294,7 +295,7 @@ fn a_panic_while_hashing_loses_nothing() {
     let mut run = start_run(combiner, StreamId(2));
     let result = catch_unwind(AssertUnwindSafe(|| {
         run.advance();
-        // These come after what the run leaves.
+        // These pieces must be queued after the pieces that the run leaves unhashed.
         for (stream, pieces) in streams.iter_mut().zip(&pieces) {
             drop(stream.update(pieces[1].clone()));
         }

@@ -1,6 +1,7 @@
-//! Folding with 256-bit carry-less multiplication.
+//! CRC folding with 256-bit carry-less multiplication.
 //!
-//! Bits that are multiplied by x^n, modulo the polynomial, and added to the message n bits later leave its CRC as it was.
+//! The CRC of a message stays the same if some bits are removed, multiplied by x^n modulo the
+//! polynomial, and added to the message n bits later.
 
 #![expect(unsafe_code, reason = "the compiler does not know the processor")]
 
@@ -16,11 +17,11 @@ use super::Polynomial;
 type Vectors = [__m256i; 8];
 type Chunk = [u8; size_of::<Vectors>()];
 
-/// Below so many chunks, finishing costs more than folding saves.
+/// Minimum number of chunks. With fewer, finishing costs more than folding saves.
 const MIN_CHUNKS: usize = 8;
 
-/// A chunk and a rest whose CRC from state 0 is that of `bytes` from `state`. `None` if the processor can't fold, or
-/// the bytes are few.
+/// Returns a folded chunk and a remainder whose CRC from state 0 equals the CRC of `bytes` from
+/// `state`. Returns `None` if the processor lacks the instructions or the input is too short.
 pub(super) fn fold(state: u64, bytes: &[u8]) -> Option<(Chunk, &[u8])> {
     let (chunks, rest) = bytes.as_chunks();
     let is_possible = is_x86_feature_detected!("avx2") && is_x86_feature_detected!("vpclmulqdq");
@@ -34,7 +35,8 @@ pub(super) fn fold(state: u64, bytes: &[u8]) -> Option<(Chunk, &[u8])> {
 #[target_feature(enable = "avx2,vpclmulqdq")]
 fn fold_chunks(state: u64, chunks: &[Chunk]) -> Chunk {
     const BITS: u64 = 8 * size_of::<Chunk>() as u64;
-    // A product of reflected numbers comes out times x, hence the exponents less one.
+    // The product of bit-reflected numbers has an extra factor x, so each exponent is reduced by
+    // one.
     let (earlier, later) = const {
         (
             Polynomial::CRC64_NVME.power_of_x(BITS + 63).cast_signed(),

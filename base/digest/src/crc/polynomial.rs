@@ -1,9 +1,9 @@
-//! Arithmetic modulo a CRC's polynomial, which moves a CRC past bytes without reading them.
+//! Arithmetic modulo a CRC's polynomial, used to advance a CRC over bytes without reading them.
 
 /// The polynomial of a bit-reflected CRC that begins and ends by inverting all bits.
 #[derive(Debug, Clone, Copy)]
 pub struct Polynomial {
-    /// Without its highest term.
+    /// The bit-reflected polynomial, without its highest term.
     reflected: u64,
     /// The coefficient of x^0: the CRC's highest bit.
     one: u64,
@@ -24,9 +24,10 @@ impl Polynomial {
         }
     }
 
-    /// The CRC of two runs of bytes together, from the CRC of each.
+    /// Returns the CRC of two concatenated byte sequences, given the CRC of each.
     ///
-    /// `crc_fast::checksum_combine` squares matrices for this, about 0.3 ms for each part.
+    /// `crc_fast::checksum_combine` squares matrices for this, which takes about 0.3 ms for each
+    /// part.
     #[must_use]
     pub const fn combine(self, first: u64, second: u64, second_len_bytes: u64) -> u64 {
         self.multiply(first, self.power_of_x(8 * second_len_bytes)) ^ second

@@ -1,4 +1,5 @@
-//! Up to sixteen streams in the 32-bit lanes of AVX2 registers, with AVX-512's instructions on them where there are any.
+//! Hashes up to sixteen streams in the 32-bit lanes of AVX2 registers, using AVX-512 instructions
+//! on those registers if available.
 
 use std::arch::x86_64::{
     __m256i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_extract_epi32,
@@ -10,13 +11,15 @@ use std::arch::x86_64::{
 
 use super::{Block, SINES, State, word_of_step};
 
-/// Eight lanes take as long as one, and a little longer than two streams in the scalar units.
+/// Minimum number of streams for the vector kernel. Eight lanes take as long as one, which is a
+/// little longer than two streams take in the scalar units.
 pub(super) const MIN_LANES: usize = 3;
 
-/// Lanes of one register.
+/// Number of lanes in one register.
 const WIDTH: usize = 8;
 
-/// A step's sum as two terms: `sum` with all of the function that does not need `b`, which is known last, and the rest.
+/// Splits a step's sum into two terms: `sum` plus the part of the function that does not need `b`,
+/// and the rest. `b` is computed last.
 macro_rules! terms {
     (F, $sum:ident, $b:ident, $c:ident, $d:ident) => {{
         let differences = ordered(_mm256_xor_si256($c, $d));
@@ -43,7 +46,7 @@ macro_rules! terms {
     }};
 }
 
-/// The same in one instruction of AVX-512, which takes the function's truth table.
+/// Like `terms`, but with one AVX-512 instruction that takes the function's truth table.
 macro_rules! terms_ternary {
     (F, $($words:ident),*) => { terms_ternary!(0xca, $($words),*) };
     (G, $($words:ident),*) => { terms_ternary!(0xe4, $($words),*) };
@@ -54,7 +57,8 @@ macro_rules! terms_ternary {
     };
 }
 
-/// `b + (early + late).rotate_left(shift)`. Without an instruction that rotates, `late` is four away from the result.
+/// Computes `b + (early + late).rotate_left(shift)`. Without a rotate instruction, the result
+/// depends on `late` through a chain of four instructions.
 macro_rules! rotate_and_add {
     ($early:ident, $late:ident, $shift:literal, $b:ident) => {{
         let sum = _mm256_add_epi32($early, $late);
@@ -66,7 +70,8 @@ macro_rules! rotate_and_add {
     }};
 }
 
-/// The same with `late` three instructions away, for two more in all: a left shift distributes over the sum.
+/// Like `rotate_and_add`, but shortens the chain from `late` to three instructions, at the cost of
+/// two more in total. This works because a left shift distributes over the sum.
 macro_rules! rotate_and_add_sooner {
     ($early:ident, $late:ident, $shift:literal, $b:ident) => {{
         let right = _mm256_srli_epi32::<{ 32 - $shift }>(_mm256_add_epi32($early, $late));
@@ -76,15 +81,16 @@ macro_rules! rotate_and_add_sooner {
     }};
 }
 
-/// Defines [`super::compress`] with one stream in each lane; lanes left over repeat the first stream.
+/// Defines [`super::compress`] with one stream in each lane. Unused lanes repeat the first stream.
 ///
-/// One set of lanes waits for each result and ends its steps with `$end_of_one`. Two keep the core busy, and want the
-/// fewest instructions.
+/// A single set of lanes is limited by latency, and ends its steps with `$end_of_one`. Two sets
+/// keep the core busy, so they use the variant with the fewest instructions.
 macro_rules! kernel {
     ($name:ident, $features:literal, $terms:ident, $end_of_one:ident) => {
         #[target_feature(enable = $features)]
         pub(super) fn $name(states: &mut [State], blocks: &[&[Block]]) {
-            /// `N` sets of lanes, one step of each in turn: the second runs while the first waits for its last result.
+            /// Hashes `N` sets of lanes, one step of each in turn. The second set runs while the
+            /// first waits for its last result.
             #[target_feature(enable = $features)]
             fn interleaved<const N: usize>(states: &mut [State], blocks: &[&[Block]]) {
                 let blocks: [[&[Block]; WIDTH]; N] = std::array::from_fn(|set| {
@@ -137,7 +143,8 @@ macro_rules! kernel {
 }
 
 kernel!(compress, "avx2", terms, rotate_and_add_sooner);
-// The compiler also makes one instruction of each rotation. Registers of 512 bits would be slower for up to eight streams.
+// Here the compiler also turns each rotation into one instruction. 512-bit registers would be
+// slower for up to eight streams.
 kernel!(
     compress_ternary,
     "avx2,avx512vl",
@@ -150,14 +157,14 @@ kernel!(
 #[target_feature(enable = "avx2")]
 fn ordered(mut value: __m256i) -> __m256i {
     #[expect(unsafe_code, reason = "hides from the compiler how `value` came about")]
-    // SAFETY: it is a comment, without any instruction.
+    // SAFETY: the assembly is only a comment, without any instruction.
     unsafe {
         std::arch::asm!("/* {0} */", inout(ymm_reg) value, options(nomem, nostack, preserves_flags));
     }
     value
 }
 
-/// Vector `i` holds word `i` of every lane's state.
+/// Loads the states so that vector `i` holds word `i` of every lane's state.
 #[target_feature(enable = "avx2")]
 fn load_states(states: &[State]) -> [__m256i; 4] {
     std::array::from_fn(|word| {
@@ -189,10 +196,10 @@ fn store_states(vectors: [__m256i; 4], states: &mut [State]) {
     }
 }
 
-/// Vector `i` holds word `i` of every lane's block.
+/// Loads the blocks so that vector `i` holds word `i` of every lane's block.
 ///
-/// In loops, because a closure that is called by the standard library, which is compiled without
-/// AVX2, is not inlined: that halves the speed.
+/// This uses loops rather than closures. The standard library is compiled without AVX2, so a
+/// closure that it calls is not inlined, which halves the speed.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn load_words(blocks: [&Block; WIDTH]) -> [__m256i; 16] {
