@@ -32,6 +32,7 @@ impl Pools {
     }
 
     pub(super) fn for_path(&self, path: &str) -> Pool {
+        let (path, _query) = path.split_once('?').unwrap_or((path, ""));
         match path.ends_with("/node") {
             true => self.health.clone(),
             false => self.others.clone(),
