@@ -163,17 +163,23 @@ macro_rules! walk {
                 ),
                 "ORDER BY versions.sequence DESC, slices.start LIMIT $5"
             ),
-            first_keys: walk!(
-                $table,
-                "WHERE versions.bucket_id = $2 AND versions.key >= $3 AND versions.key < $4 \
-                 ORDER BY versions.key, versions.sequence DESC, slices.start LIMIT $5"
-            ),
-            later_keys: walk!(
-                $table,
-                "WHERE versions.bucket_id = $2 AND versions.key > $3 AND versions.key < $4 \
-                 ORDER BY versions.key, versions.sequence DESC, slices.start LIMIT $5"
-            ),
+            first_keys: walk!(keys, $table, ">="),
+            later_keys: walk!(keys, $table, ">"),
         }
+    };
+    // The versions are chosen first. Without statistics, PostgreSQL would join and sort all that are left.
+    (keys, $table:literal, $comparison:literal) => {
+        walk!(
+            concat!(
+                "(SELECT uid, key, sequence, attributes FROM ",
+                $table,
+                " AS versions WHERE bucket_id = $2 AND key ",
+                $comparison,
+                " $3 AND key < $4 AND (SELECT 1 FROM slices WHERE owner = versions.uid LIMIT 1) IS NOT NULL \
+                 ORDER BY key, sequence DESC LIMIT $5)"
+            ),
+            "ORDER BY versions.key, versions.sequence DESC, slices.start LIMIT $5"
+        )
     };
     ($from:expr, $rest:literal) => {
         concat!(

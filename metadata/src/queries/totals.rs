@@ -10,11 +10,12 @@ use crate::sql::{Tx, values};
 /// A blob that a copy still uses can be in the garbage queue. It adds no bytes, because the sweep
 /// will keep it.
 pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
+    // With `state = 'open'` and no statistics, PostgreSQL would read and sort all open uploads.
     let row = tx
         .fetch_one(
             "SELECT (SELECT COUNT(*) FROM buckets), used.versions, used.bytes, damaged.blobs, damaged.debts, \
-             deleted.blobs, deleted.bytes, (SELECT COUNT(*) FROM (SELECT 1 FROM uploads \
-             WHERE state = 'open' ORDER BY state, since_ms LIMIT $1) AS front) \
+             deleted.blobs, deleted.bytes, (SELECT COUNT(*) FROM (SELECT state FROM uploads \
+             WHERE state >= 'open' ORDER BY state, since_ms LIMIT $1) AS front WHERE state = 'open') \
              FROM (SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT) AS versions, \
              CAST(COALESCE(SUM(bytes), 0) AS BIGINT) AS bytes FROM (SELECT versions, bytes FROM usage \
              UNION ALL SELECT versions, bytes FROM usage_deltas) AS everything) AS used, \

@@ -381,11 +381,13 @@ async fn newest(
     limit: usize,
 ) -> Result<Vec<Row>> {
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
+    // Without statistics, PostgreSQL expects a plain equality to leave almost no rows either.
     tx.fetch(
         "SELECT placements.blob_id, blobs.len, placements.generation, placements.layout, \
          placements.drives FROM placements \
          JOIN blobs ON blobs.blob_id = placements.blob_id \
-         WHERE placements.blob_id > $1 AND placements.region = $2 AND blobs.state = 'live' \
+         WHERE placements.blob_id > $1 AND CASE WHEN placements.region = $2 THEN 1 END IS NOT NULL \
+         AND CASE WHEN blobs.state = 'live' THEN 1 END IS NOT NULL \
          AND NOT EXISTS (SELECT 1 FROM placements AS newer WHERE newer.blob_id = placements.blob_id \
          AND newer.region = placements.region AND newer.generation > placements.generation) \
          ORDER BY placements.blob_id LIMIT $3",

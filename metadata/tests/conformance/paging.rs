@@ -26,7 +26,12 @@ const PAGE: usize = 25;
 
 #[test]
 fn postgres_reads_no_more_for_a_page_or_a_report_than_it_needs() {
-    alone_on_postgres(|world| async move {
+    check_all(true);
+    check_all(false);
+}
+
+fn check_all(has_statistics: bool) {
+    alone_on_postgres(move |world| async move {
         let buckets = [
             world.bucket("b").await,
             world.versioned_bucket("deep").await,
@@ -41,7 +46,13 @@ fn postgres_reads_no_more_for_a_page_or_a_report_than_it_needs() {
         world.metadata.clone().close().await;
         let mut meter = Meter::new(world).await;
         let fill = include_str!("paging/fill.sql").replace("{ROWS}", &ROWS.to_string());
-        meter.sql(&format!("{fill}; ANALYZE")).await;
+        if has_statistics {
+            meter.sql(&format!("{fill}; ANALYZE")).await;
+        } else {
+            meter.sql(&fill).await;
+            // A connection plans a statement's first five runs for their values, and may then sort a whole table.
+            (meter.connections, meter.allowance) = (1, 3);
+        }
 
         queries::listings(&mut meter, &buckets).await;
         queries::maintenance(&mut meter, &buckets).await;
@@ -52,6 +63,9 @@ fn postgres_reads_no_more_for_a_page_or_a_report_than_it_needs() {
         reports::find_unreadable_copies_among_many_debts(&mut meter).await;
         queries::commands(&mut meter).await;
         assert!(meter.failures.is_empty(), "{:#?}", meter.failures);
+        meter
+            .sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+            .await;
     });
 }
 
@@ -64,6 +78,8 @@ struct Meter {
     region: Region,
     /// The size of the next handle's pool.
     connections: u32,
+    /// Multiplies the rows that an entry may cost.
+    allowance: usize,
     failures: Vec<String>,
 }
 
@@ -79,6 +95,7 @@ impl Meter {
             world,
             region: region(),
             connections: 16,
+            allowance: 1,
             failures: Vec::new(),
         }
     }
@@ -107,6 +124,7 @@ impl Meter {
     /// Checks that each entry costs at most `most` rows. `walk` pages through a table and returns
     /// the number of entries.
     async fn walk(&mut self, name: &str, most: usize, walk: impl AsyncFnOnce(&Metadata) -> usize) {
+        let most = most * self.allowance;
         let (_, blocks_before) = self.statistics().await;
         let (entries, rows) = self.measure(walk).await;
         let blocks = self.statistics().await.1 - blocks_before;

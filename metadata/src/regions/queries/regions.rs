@@ -255,7 +255,8 @@ pub(crate) async fn lost(
                  FROM lost_blobs JOIN slices ON slices.blob_id = lost_blobs.blob_id \
                  JOIN versions ON versions.uid = slices.owner \
                  JOIN buckets ON buckets.bucket_id = versions.bucket_id \
-                 WHERE lost_blobs.blob_id >= $1 AND (lost_blobs.blob_id > $1 OR versions.uid > $2) AND ",
+                 WHERE lost_blobs.blob_id >= $1 AND slices.blob_id >= $1 \
+                 AND (lost_blobs.blob_id > $1 OR versions.uid > $2) AND ",
                 is_first_slice!("EXISTS (SELECT 1 FROM lost_blobs AS too WHERE too.blob_id = other.blob_id)"),
                 " ORDER BY lost_blobs.blob_id, versions.uid LIMIT $3"
             ),
