@@ -108,6 +108,25 @@ async fn of_codec(store: &Store) -> Counts {
     .await
 }
 
+/// An object whose parts share the bytes of one. A seek reads the first piece of an open-ended range, as a player does.
+async fn of_parts(store: &Store, parts: usize) -> [(String, Counts); 3] {
+    let target = format!("/costs/parts-{parts}");
+    store.concatenate(&target, "/costs/16MiB-0", parts).await;
+    let read = async |method, range: &str| {
+        let mut request = signed(method, &target, &Bytes::new());
+        let range = range.parse().unwrap();
+        request.headers_mut().insert("range", range);
+        store.first_piece(request).await;
+    };
+    let head = cost(store, |_| read("HEAD", "bytes=0-")).await;
+    let range = of_repeated_get(store, || read("GET", "bytes=900000000-900004095"));
+    let range = with_stopped_clock(range).await;
+    let seek = of_repeated_get(store, || read("GET", "bytes=900000000-"));
+    let seek = with_stopped_clock(seek).await;
+    [("HEAD", head), ("range", range), ("seek", seek)]
+        .map(|(work, counts)| (format!("{work}-{parts}p"), counts))
+}
+
 async fn measure(store: &Store) -> Vec<(String, Counts)> {
     let mut costs = vec![("codec".to_owned(), of_codec(store).await)];
     // A sole upload is hashed on another thread, with a number of handoffs that depends on timing.
@@ -130,6 +149,9 @@ async fn measure(store: &Store) -> Vec<(String, Counts)> {
     futures::future::join_all((0..1000).map(put)).await;
     let list = |_| store.send(signed("GET", "/costs?list-type=2", &nothing));
     costs.push(("list-1000".to_owned(), cost(store, list).await));
+    for parts in [100, 1000] {
+        costs.extend(of_parts(store, parts).await);
+    }
     costs
 }
 
@@ -156,6 +178,15 @@ async fn no_count_grows_by_more_than_a_tenth() {
         .unwrap();
     }
     println!("{table}");
+    // The last six rows: ten times the parts cost the same.
+    let (few, many) = costs[costs.len() - 6..].split_at(3);
+    for ((_, few), (work, many)) in few.iter().zip(many) {
+        let is_flat = few
+            .iter()
+            .zip(many)
+            .all(|(few, many)| many * 10 <= few * 11);
+        assert!(is_flat, "{work}: {many:?}, up from {few:?}");
+    }
     let mut recorded = include_str!("recorded.txt")
         .split_whitespace()
         .skip(1 + COUNTS.len());

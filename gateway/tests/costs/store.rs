@@ -95,6 +95,38 @@ impl Store {
         }
     }
 
+    /// Sends a request with a range, and leaves after the first piece of its response.
+    pub(crate) async fn first_piece(&self, request: Request<BoxBody<Bytes, BodyError>>) {
+        let response = self.pipeline.serve(request).await;
+        assert_eq!(response.status(), 206);
+        let mut body = std::pin::pin!(response.into_body());
+        body.frame().await.transpose().unwrap();
+    }
+
+    /// Creates an object of `parts` copies of `source`.
+    pub(crate) async fn concatenate(&self, target: &str, source: &str, parts: usize) {
+        let element = async |request: Request<BoxBody<Bytes, BodyError>>, name: &str| {
+            let body = self.pipeline.serve(request).await.into_body();
+            let body = body.collect().await.unwrap().to_bytes();
+            let text = str::from_utf8(&body).unwrap();
+            let (_, rest) = text.split_once(&format!("<{name}>")).expect(text);
+            rest.split_once('<').unwrap().0.to_owned()
+        };
+        let nothing = Bytes::new();
+        let create = signed("POST", &format!("{target}?uploads"), &nothing);
+        let upload = format!("{target}?uploadId={}", element(create, "UploadId").await);
+        let mut document = "<CompleteMultipartUpload>".to_owned();
+        for number in 1..=parts {
+            // The query is signed, and stands for the header.
+            let part = format!("{upload}&partNumber={number}&x-amz-copy-source={source}");
+            let etag = element(signed("PUT", &part, &nothing), "ETag").await;
+            document +=
+                &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+        }
+        let document = Bytes::from(document + "</CompleteMultipartUpload>");
+        element(signed("POST", &upload, &document), "ETag").await;
+    }
+
     /// Warms the caches before a round. After a stall, up to 200 lookups run on other threads, and
     /// the settings cache is emptied every second.
     pub(crate) async fn warm_up(&self) {
