@@ -440,3 +440,35 @@ def test_requests_continue_while_a_migration_waits_for_a_vacuum_against_wraparou
         sql(database, "ALTER TABLE layout_checks DROP COLUMN owner, DROP COLUMN is_underprotected", "ALTER TABLE heads DROP COLUMN last_arrived_ms")
         wait("the migration", lambda: sql(database, statement, "SELECT value FROM meta WHERE name = 'schema_version'").endswith("22"))
         cluster.await_port("new", port, "/readyz?writes")
+
+
+def test_a_half_dropped_database_is_not_old():
+    with serving(0, "autovacuum = off") as (store, database):
+        sql(database, "CREATE DATABASE half", "UPDATE pg_database SET datfrozenxid = '2300000000', datconnlimit = -2 WHERE datname = 'half'")
+        assert not findings(store, "database-wraparound")
+        sql(database, "UPDATE pg_database SET datconnlimit = -1, datallowconn = false WHERE datname = 'half'")
+        wait("the same age counts otherwise", lambda: findings(store, "database-wraparound", "half"))
+
+
+def test_a_server_without_log_positions_serves_unless_standbys_are_promoted():
+    """The role finds these stand-ins for Aurora's functions before PostgreSQL's own."""
+    refusal = "LANGUAGE plpgsql AS $$BEGIN RAISE 'wal_level must be set to logical' USING ERRCODE = '55000'; END$$"
+    functions = ["pg_current_wal_lsn", "pg_current_wal_insert_lsn", "pg_current_wal_flush_lsn", "pg_last_wal_replay_lsn", "pg_last_wal_receive_lsn"]
+    with serving(0) as (store, database):
+        store.stop()
+        sql(database, "CREATE SCHEMA aurora AUTHORIZATION plain", *(f"CREATE FUNCTION aurora.{it}() RETURNS pg_lsn {refusal}" for it in functions),
+            "CREATE VIEW aurora.pg_stat_wal_receiver AS SELECT * FROM aurora.pg_current_wal_lsn()",
+            "GRANT SELECT ON aurora.pg_stat_wal_receiver TO plain", "ALTER ROLE plain SET search_path = public, aurora, pg_catalog")
+        store.config += '\n[metadata]\nfailover = "shared-storage"'
+        store.start()
+        store.wait_until_ready()
+        store.s3 = store.client("s3", retries=ONCE)
+        store.s3.put_object(Bucket="films", Key="k", Body=b"x")
+        assert store.read("films", "k") == b"x"
+        assert not [it for it in json.loads(store.admin("status --json || true"))["findings"] if it["code"].startswith("database-")]
+        log = (store.folder / "serve.log").read_text()
+        assert [log.count(f"skipping the check of {it}") for it in ["the timeline", "log positions"]] == [1, 1]
+        store.stop()
+        message = store.shell("sed -i s/shared-storage/standbys/ serve.toml; timeout 20 holdfast serve --data data --config serve.toml "
+                              "--listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 2>&1; test $? = 1")
+        assert "does not report its timeline" in message and 'failover = "shared-storage"' in message

@@ -29,6 +29,7 @@ mod progress;
 mod queues;
 mod read_lease;
 mod read_sets;
+mod refused_checks;
 mod replica;
 mod sessions;
 mod sets;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::no_leader::NoLeader;
 use super::settings::Look;
 use super::standby_rule::StandbyRule;
-use super::{isolation, probe};
+use super::{isolation, probe, refused_checks};
 use crate::config::Failover;
 use crate::engine::DEADLINE;
 use crate::error::OpenError;
@@ -275,7 +275,7 @@ impl Hosts {
                     .iter()
                     .any(|class| code.starts_with(class))
             }),
-            NoLeader::Certificate(_) | NoLeader::Pooler => true,
+            NoLeader::Certificate(_) | NoLeader::Pooler | NoLeader::NoTimeline(_) => true,
             _ => false,
         };
         is_refusal && !self.are_several()
@@ -352,11 +352,17 @@ impl Hosts {
         let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
         let mut connection = connecting.map_err(|_| NoLeader::Silent)??;
         let leads = match who(&mut connection, true).await {
-            // A server with its own storage layer may have no WAL positions, and a managed server
-            // may hide them.
-            Err(NoLeader::Failed(sqlx::Error::Database(error)))
-                if !self.needs_standby()
-                    && matches!(error.code().as_deref(), Some("0A000" | "42501" | "42883")) =>
+            // Following a standby's promotion safely needs the timeline.
+            Err(NoLeader::Failed(error))
+                if self.needs_standby() && refused_checks::is_refusal(&error) =>
+            {
+                return Err(NoLeader::NoTimeline(error));
+            }
+            Err(NoLeader::Failed(error))
+                if refused_checks::skip(
+                    "the timeline, which reveals a restored database",
+                    &error,
+                ) =>
             {
                 who(&mut connection, false).await?
             }

@@ -19,6 +19,13 @@ pub(crate) enum NoLeader {
     /// The address leads to a connection pooler, and must be corrected.
     #[error("{}", pooler::UNSUPPORTED)]
     Pooler,
+    /// Allow the functions, or correct `failover`.
+    #[error(
+        "PostgreSQL does not report its timeline ({0}), so Holdfast can't follow a failover to a standby safely. \
+         If the service fails over on shared storage, as Aurora does, name one host and set [metadata] \
+         failover = \"shared-storage\""
+    )]
+    NoTimeline(sqlx::Error),
     /// The server lacks what was committed on a later timeline.
     #[error(
         "PostgreSQL's leader is on timeline {found}, but this process has used timeline {used}, \

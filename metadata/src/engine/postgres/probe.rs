@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{Connection as _, Row as _};
+use sqlx::{Connection as _, PgConnection, Row as _};
 use tokio::time::timeout;
 
 use super::warnings::backup_programs;
-use super::{standby_rule, vitals};
+use super::{refused_checks, standby_rule, vitals};
 use crate::postgres_url;
 use crate::servers::{
     ConnectFailure, DatabaseProbe, DatabaseServer, ServerProbe, ServerState, address_of,
@@ -22,8 +22,7 @@ use crate::servers::{
 /// be promoted, so neither counts as a standby. A server with `holdfast.monitored` must have a
 /// monitor, which needs some seconds to connect after a start.
 const ROLE: &str = concat!(
-    "SELECT pg_is_in_recovery(), EXISTS (SELECT 1 FROM pg_stat_wal_receiver), \
-     current_setting('synchronous_standby_names'), \
+    "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'), \
      ARRAY(SELECT CAST(r.application_name AS TEXT) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) \
      WHERE a.datid IS NULL AND r.application_name NOT IN ",
     backup_programs!(),
@@ -38,14 +37,9 @@ const ROLE: &str = concat!(
 );
 
 /// The columns of [`ROLE`].
-type Role = (
-    bool,
-    bool,
-    String,
-    Vec<String>,
-    Option<String>,
-    Option<String>,
-);
+type Role = (bool, String, Vec<String>, Option<String>, Option<String>);
+
+const IS_STREAMING: &str = "SELECT EXISTS (SELECT 1 FROM pg_stat_wal_receiver)";
 
 const POSITION: &str = "SELECT CAST(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
      ELSE pg_current_wal_flush_lsn() END - '0/0'::pg_lsn AS BIGINT)";
@@ -100,18 +94,19 @@ pub(super) async fn probe(
 /// Fills in what the server reports.
 async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<(), sqlx::Error> {
     let mut connection = postgres_url::connect(options).await?;
-    let (is_standby, is_streaming, setting, standbys, single_site, monitor_report): Role =
+    let (is_standby, setting, standbys, single_site, monitor_report): Role =
         sqlx::query_as(ROLE).fetch_one(&mut connection).await?;
-    // A server with its own storage layer may have no WAL positions, and a managed server may hide
-    // them.
     let position = sqlx::raw_sql(POSITION).fetch_one(&mut connection).await;
     let position = position.and_then(|it| it.try_get::<i64, _>(0));
+    let position = position.inspect_err(|error| {
+        refused_checks::skip("log positions, which reveal a standby's lag", error);
+    });
     let position = position.ok().map(i64::cast_unsigned);
     (probe.single_site, probe.monitor_report) = (single_site, monitor_report);
     probe.state = match is_standby {
         true => ServerState::Standby {
             position,
-            is_streaming,
+            is_streaming: is_streaming(&mut connection).await?,
         },
         false => ServerState::Leader {
             position,
@@ -123,9 +118,20 @@ async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<()
     if !is_standby {
         match vitals::read(&mut connection).await {
             Ok(vitals) => probe.vitals = Some(vitals),
+            Err(error) if refused_checks::skip("vacuum, slots and locks", &error) => {}
             Err(error) => tracing::debug!(%error, "can't read PostgreSQL's vitals"),
         }
     }
     let _already_answered = connection.close().await;
     Ok(())
+}
+
+/// A standby that refuses the query reads the leader's storage, and has no stream that could break.
+async fn is_streaming(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
+    match sqlx::query_scalar(IS_STREAMING).fetch_one(connection).await {
+        Err(error) if refused_checks::skip("a standby's connection to its leader", &error) => {
+            Ok(true)
+        }
+        result => result,
+    }
 }

@@ -66,7 +66,8 @@ SELECT json_build_object(
         AND EXISTS (SELECT FROM pg_stat_archiver WHERE last_failed_time > COALESCE(last_archived_time, '-infinity')),
     'oldest', (SELECT to_json(it) FROM (
         SELECT datname AS name, GREATEST(age(datfrozenxid), mxid_age(datminmxid), 0) AS age, datallowconn AS allows_connections
-        FROM pg_database ORDER BY 2 DESC, 3 DESC, datname = current_database() DESC LIMIT 1) AS it),
+        -- An interrupted DROP DATABASE leaves this limit. PostgreSQL neither vacuums nor counts such a database.
+        FROM pg_database WHERE datconnlimit <> -2 ORDER BY 2 DESC, 3 DESC, datname = current_database() DESC LIMIT 1) AS it),
     'freeze_age', current_setting('autovacuum_freeze_max_age')::bigint,
     'vacuum_blocker', (SELECT to_json(it) FROM vacuum_blockers AS it WHERE age > 0 ORDER BY age DESC, rank LIMIT 1),
     'lock', (SELECT to_json(it) FROM blocking_locks AS it ORDER BY rank, it.table <> ALL ('{REQUEST_TABLES}'::name[]), it.table LIMIT 1),

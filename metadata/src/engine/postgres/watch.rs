@@ -425,7 +425,7 @@ async fn confirm(
         pin(&mut connection, hosts.needs_standby())
             .await
             .map_err(said)?;
-        if hosts.has_servers() {
+        if hosts.has_servers() && leads.timeline != 0 {
             let recording = sqlx::query(RECORD_TIMELINE).execute(&mut connection);
             recording.await.map_err(said)?;
         }
