@@ -125,7 +125,7 @@ fn amz_headers(
 ) -> Result<BTreeMap<String, Vec<HeaderValue>>, AuthError> {
     let mut headers: BTreeMap<String, Vec<HeaderValue>> = BTreeMap::new();
     for (name, value) in &head.headers {
-        if name.as_str().starts_with(AMZ) {
+        if name.as_str().starts_with(AMZ) && name != crate::sigv4::hops::ADDED_BY_CDN {
             headers
                 .entry(name.to_string())
                 .or_default()

@@ -16,6 +16,7 @@ mod claimed;
 mod credential;
 mod error;
 mod header;
+pub(crate) mod hops;
 mod key;
 mod key_cache;
 mod payload;

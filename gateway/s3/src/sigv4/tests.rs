@@ -2,6 +2,7 @@
 //! be refused.
 
 mod client;
+mod hops;
 mod oracle;
 mod presigned;
 mod refusals;

@@ -15,6 +15,7 @@ use super::canonical::{Tabs, canonical_request, decode_query};
 use super::credential::{Credential, CredentialStore};
 use super::error::AuthError;
 use super::header::{self, Claim};
+use super::hops::{self, ADDED_BY_CDN};
 use super::key::{SigningContext, sha256_hex, string_to_sign};
 use super::key_cache::signing_key;
 use super::payload::{PayloadMode, declared_hash};
@@ -407,24 +408,30 @@ impl Unverified {
             return Err(AuthError::UnknownAccessKey { access_key });
         };
         let key = signing_key(&access_key, &credential.secret, &scope);
-        let canonical_with = |tabs| {
+        let canonical_with = |headers: &HeaderMap, tabs| {
             canonical_request(
                 &head.method,
                 head.uri.path(),
                 parameters,
-                &head.headers,
+                headers,
                 &signed_headers,
                 &self.payload_hash,
                 tabs,
             )
         };
-        let canonical = canonical_with(Tabs::Kept);
+        let canonical = canonical_with(&head.headers, Tabs::Kept);
         let text = string_to_sign(date, &scope, &canonical);
-        let is_signed_with_folded_tabs = || {
-            let text = || string_to_sign(date, &scope, &canonical_with(Tabs::Folded));
-            canonical.contains(&b'\t') && key.verify(&text(), &signature)
+        let is_signed_otherwise = || {
+            let is_signed = |headers: &HeaderMap, tabs| {
+                let text = string_to_sign(date, &scope, &canonical_with(headers, tabs));
+                key.verify(&text, &signature)
+            };
+            let has_tabs = canonical.contains(&b'\t');
+            hops::as_sent(&head.headers, &signed_headers)
+                .iter()
+                .any(|it| is_signed(it, Tabs::Kept) || has_tabs && is_signed(it, Tabs::Folded))
         };
-        if !key.verify(&text, &signature) && !is_signed_with_folded_tabs() {
+        if !key.verify(&text, &signature) && !is_signed_otherwise() {
             let signed = vec![
                 ("StringToSign", text),
                 ("CanonicalRequest", redact::canonical_request(&canonical)),
@@ -474,6 +481,7 @@ fn check_signed_headers(
         .filter(|name| {
             name.starts_with("x-amz-") || matches!(*name, "x-holdfast-as-of" | "x-holdfast-group")
         })
+        .filter(|name| *name != ADDED_BY_CDN)
         .filter(|name| method == AuthMethod::Header || !UNSIGNED_WHEN_PRESIGNED.contains(name))
         .chain(["host"])
         .filter(|name| !signed.iter().any(|signed| signed == name))
