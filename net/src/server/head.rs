@@ -5,12 +5,12 @@
 //! then closes the connection, as RFC 9112 (6.1) requires. This module refuses valid HTTP that an
 //! object store has no use for, or in which the host or the target's form is ambiguous.
 
-use http::header::{HOST, TRANSFER_ENCODING};
+use http::header::{COOKIE, HOST, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderValue, Method, Version};
 
-use super::limits::{MAX_HEAD_BYTES, MAX_HEAD_LINE_BYTES, MAX_HEADERS};
+use super::limits::{MAX_COOKIE_BYTES, MAX_HEAD_BYTES, MAX_HEAD_LINE_BYTES, MAX_HEADERS};
 use super::service::Refusal;
 
 /// Validates a head, and ensures that it has a `Host` header.
@@ -34,14 +34,19 @@ fn check_size(head: &Parts) -> Result<(), Refusal> {
     let request_line = head.method.as_str().len() + target + " HTTP/1.1  \r\n".len();
     let mut total = request_line;
     let mut longest = request_line;
+    let (mut lines, mut cookie_bytes) = (0, 0);
     for (name, value) in &head.headers {
         let line = name.as_str().len() + value.len() + ": \r\n".len();
-        total += line;
-        longest = longest.max(line);
+        if name == COOKIE {
+            cookie_bytes += line;
+        } else {
+            (total, longest, lines) = (total + line, longest.max(line), lines + 1);
+        }
     }
     let fits = total <= MAX_HEAD_BYTES
         && longest <= MAX_HEAD_LINE_BYTES
-        && head.headers.len() <= MAX_HEADERS;
+        && lines <= MAX_HEADERS
+        && cookie_bytes <= MAX_COOKIE_BYTES;
     if fits {
         Ok(())
     } else {

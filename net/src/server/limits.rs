@@ -155,6 +155,8 @@ pub(super) const MAX_HEAD_BYTES: usize = 16 << 10;
 /// Maximum size of one line of the head. A fully percent-encoded key of 1024 bytes and a presigned
 /// query fit easily.
 pub(super) const MAX_HEAD_LINE_BYTES: usize = 8 << 10;
+/// Cookies are counted apart from the other headers: a browser also sends those of all other applications on the host.
+pub(super) const MAX_COOKIE_BYTES: usize = 32 << 10;
 /// Size at which an incomplete head is abandoned without parsing. It exceeds [`MAX_HEAD_BYTES`], so
 /// that a client whose head is only slightly too large gets an error response.
 pub(super) const MAX_UNPARSED_HEAD_BYTES: u64 = 64 << 10;
@@ -204,7 +206,7 @@ pub(super) const STOP_GRACE: Duration = Duration::from_secs(1);
 pub(super) const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
 const _: () = assert!(MAX_HEAD_LINE_BYTES < MAX_HEAD_BYTES);
-const _: () = assert!(MAX_HEAD_BYTES < MAX_UNPARSED_HEAD_BYTES as usize);
+const _: () = assert!(MAX_HEAD_BYTES + MAX_COOKIE_BYTES < MAX_UNPARSED_HEAD_BYTES as usize);
 const _: () = assert!((MAX_UNPARSED_HEAD_BYTES as usize) < MIN_BUFFER_BYTES);
 const _: () = assert!(UNSENT_BYTES as u64 / 2 <= 60 * MIN_ANSWER_BYTES_PER_SEC);
 const _: () = assert!(H2_PIECE_BYTES as u64 <= 32 * MIN_ANSWER_BYTES_PER_SEC);

@@ -225,6 +225,7 @@ async fn a_head_is_bounded_in_all_its_dimensions() {
     let server = Server::start().await;
     let close = "Host: h\r\nConnection: close\r\n";
     let header = |len: usize| format!("X-Long: {}\r\n", "v".repeat(len));
+    let cookie = |len: usize| format!("Cookie: a={}\r\n", "v".repeat(len));
     for (name, request, expected) in [
         (
             "7 KiB line",
@@ -244,6 +245,16 @@ async fn a_head_is_bounded_in_all_its_dimensions() {
         (
             "17 KiB",
             format!("GET / HTTP/1.1\r\n{close}{}\r\n", header(5800).repeat(3)),
+            400,
+        ),
+        (
+            "30 KiB of cookies",
+            format!("GET / HTTP/1.1\r\n{close}{}\r\n", cookie(30 << 10)),
+            200,
+        ),
+        (
+            "33 KiB of cookies",
+            format!("GET / HTTP/1.1\r\n{close}{}\r\n", cookie(33 << 10)),
             400,
         ),
         (
