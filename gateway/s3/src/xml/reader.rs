@@ -12,6 +12,7 @@
 //! Every error names its element by a path such as `LifecycleConfiguration/Rule[2]/Status`.
 
 use quick_xml::Reader;
+use quick_xml::escape::{EscapeError, ParseCharRefError};
 use quick_xml::events::{BytesRef, BytesStart, Event};
 
 use super::writer::XmlWriter;
@@ -271,7 +272,14 @@ fn build(document: &str, root: &str) -> Result<Element, S3Error> {
 
 /// Resolves a numeric character reference or one of XML's five entities.
 fn resolve(reference: &BytesRef<'_>) -> Result<String, SyntaxError> {
-    match (reference.resolve_char_ref()?, &**reference) {
+    let character = match reference.resolve_char_ref() {
+        // XML forbids U+FFFE and U+FFFF, but keys may contain them.
+        Err(quick_xml::Error::Escape(EscapeError::InvalidCharRef(
+            ParseCharRefError::IllegalCharacter(code @ 1..),
+        ))) => char::from_u32(code),
+        character => character?,
+    };
+    match (character, &**reference) {
         (Some(character), _) => Ok(character.to_string()),
         (None, "lt") => Ok("<".to_owned()),
         (None, "gt") => Ok(">".to_owned()),
@@ -380,6 +388,12 @@ const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_character_of_a_key_can_be_a_reference() {
+        let mut root = Element::parse(b"<A><B>&#1;&#xFFFE;&#65535;</B></A>", "A").unwrap();
+        assert_eq!(root.require_text("B").unwrap(), "\u{1}\u{FFFE}\u{FFFF}");
+    }
     use crate::error::ErrorCode;
 
     fn text_of(document: &str) -> Result<String, ErrorCode> {
