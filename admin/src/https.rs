@@ -63,6 +63,13 @@ impl Https {
         data.join("https.pem")
     }
 
+    /// Also serves these pairs, for the host names that the configured pair lacks.
+    #[must_use]
+    pub fn with_more(mut self, pairs: Vec<TlsFiles>) -> Self {
+        self.tls = self.tls.map(|it| it.with_more(pairs));
+        self
+    }
+
     /// Adds the peer identity of a process in a cluster.
     #[must_use]
     pub fn with_peers(mut self, peers: PeerIdentity) -> Self {

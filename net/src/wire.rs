@@ -131,7 +131,8 @@ impl Wire {
             Self::Plain => stream,
             Self::Tls(connector, name) => {
                 let socket = Buffered::new(stream);
-                let mut stream = connector.connect(name.clone(), socket).await?;
+                let connected = connector.connect(name.clone(), socket).await;
+                let mut stream = connected.map_err(explain_handshake)?;
                 stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BYTES));
                 Box::new(stream)
             }
@@ -160,7 +161,32 @@ impl std::fmt::Debug for Wire {
     reason = "ring has no post-quantum key exchange, but encrypts about twice as fast as aws-lc-rs: see ADR 32"
 )]
 pub(crate) fn crypto_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    let mut provider = rustls::crypto::ring::default_provider();
+    // A client sends a key share for its first group, and P-384 is the slowest.
+    let groups = &mut provider.kx_groups;
+    groups.sort_by_key(|it| it.name() == rustls::NamedGroup::secp384r1);
+    provider
+}
+
+/// Explains an error of rustls, if it is about a kind of certificate that rustls does not support.
+pub(crate) fn unsupported_certificate(error: &str) -> Option<&'static str> {
+    if error.contains("UnsupportedCertVersion") {
+        Some(
+            "it has X.509 version 1, and version 3 is required (`openssl x509 -req` needs -extfile for that)",
+        )
+    } else if error.contains("UnsupportedSignatureAlgorithm") {
+        Some("it is signed with an unsupported algorithm, such as SHA-1 or ECDSA with P-521")
+    } else {
+        None
+    }
+}
+
+fn explain_handshake(error: io::Error) -> io::Error {
+    let Some(cause) = unsupported_certificate(&error.to_string()) else {
+        return error;
+    };
+    let text = format!("the server needs a new certificate: {cause}");
+    io::Error::new(error.kind(), text)
 }
 
 #[cfg(test)]

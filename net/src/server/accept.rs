@@ -1,13 +1,14 @@
 //! Accepts connections until told to stop, then lets them finish.
 
 use std::future::Future;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -66,7 +67,8 @@ pub async fn serve<S: HttpService>(
         abort: CancellationToken::new(),
     });
     let connections = TaskTracker::new();
-    let start = |(stream, peer), socket: OwnedSemaphorePermit| {
+    let start = |(stream, mut peer): (TcpStream, SocketAddr), socket: OwnedSemaphorePermit| {
+        peer.set_ip(peer.ip().to_canonical());
         // Tasks start in any order, so the connection's time begins here.
         let (shared, activity) = (Arc::clone(&shared), Arc::new(Activity::new()));
         connections.spawn(async move {
@@ -119,6 +121,23 @@ pub async fn serve<S: HttpService>(
     }
     info!(cut_connections, "stopped");
     Stopped { cut_connections }
+}
+
+/// Opens a listener. `[::]` means all addresses of IPv6 and IPv4, and only the latter on a machine without IPv6.
+///
+/// # Errors
+/// If the address is in use, or is not this machine's.
+pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    if address.ip() != Ipv6Addr::UNSPECIFIED {
+        return TcpListener::bind(address).await;
+    }
+    let Ok(socket) = TcpSocket::new_v6() else {
+        return TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
+    };
+    SockRef::from(&socket).set_only_v6(false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(ACCEPT_QUEUE.unsigned_abs())
 }
 
 async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {

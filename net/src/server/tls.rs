@@ -24,16 +24,16 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{CipherSuite, InconsistentKeys, ServerConfig};
+use rustls::{CipherSuite, InconsistentKeys, NamedGroup, ServerConfig};
 use sha2::{Digest, Sha256};
 use tokio::time::{MissedTickBehavior, interval};
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 use tracing::{info, warn};
 
 pub use self::pair::{Replacement, TlsPair};
 use crate::peers::{AuthorityError, PEER_SERVER_NAME, PeerIdentity};
-use crate::wire::Stream;
+use crate::wire::{Stream, unsupported_certificate};
 
 /// Where a certificate and its key are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +85,10 @@ pub enum TlsError {
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ServerConfig>,
+    /// For clients that prefer P-384 to the groups of `config`.
+    with_p384: Option<Arc<ServerConfig>>,
+    /// Further certificates, for clients that request a name which the main one does not cover.
+    by_name: Arc<[Self]>,
     /// For clients that request [`PEER_SERVER_NAME`].
     for_peers: Option<Arc<ServerConfig>>,
     /// `None` if `config` has its own certificate resolver.
@@ -108,7 +112,6 @@ impl Tls {
     /// # Errors
     /// If the files can't be read, or the key does not match the certificate.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
-        let provider = Arc::new(provider());
         let contents = Contents::read(&files)?;
         let (digest, pair) = (contents.digest(), TlsPair::new(&contents, &files)?);
         let kept = Arc::new(Kept {
@@ -118,25 +121,44 @@ impl Tls {
             looked_at: Mutex::new(digest),
         });
         kept.renew();
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::<Kept>::clone(&kept));
-        // OpenSSL's clients put AES-256 first.
-        config.ignore_client_order = has_aes_instructions();
-        config.alpn_protocols = ALPN.iter().map(|name| name.to_vec()).collect();
+        let config = |provider| {
+            let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
+                .with_safe_default_protocol_versions()?
+                .with_no_client_auth()
+                .with_cert_resolver(Arc::<Kept>::clone(&kept));
+            // OpenSSL's clients put AES-256 first.
+            config.ignore_client_order = has_aes_instructions();
+            config.alpn_protocols = ALPN.iter().map(|name| name.to_vec()).collect();
+            Ok::<_, TlsError>(config)
+        };
+        let with_p384 = CryptoProvider {
+            kx_groups: crate::wire::crypto_provider().kx_groups,
+            ..provider()
+        };
+        let (config, with_p384) = (config(provider())?, config(with_p384)?);
         Ok(Self {
-            config: Arc::new(config),
-            for_peers: None,
+            with_p384: Some(Arc::new(with_p384)),
             kept: Some(kept),
-            is_optional: false,
+            ..Self::of_config(config)
         })
+    }
+
+    /// Also serves these pairs, each for its own host names. An unusable one causes a warning.
+    #[must_use]
+    pub fn with_more(mut self, pairs: Vec<TlsFiles>) -> Self {
+        let loaded = pairs.into_iter().flat_map(|files| {
+            Self::load(files).inspect_err(|error| warn!("ignoring a TLS certificate: {error}"))
+        });
+        self.by_name = loaded.collect();
+        self
     }
 
     /// Wraps a configuration that resolves its own certificates.
     pub(crate) fn of_config(config: ServerConfig) -> Self {
         Self {
             config: Arc::new(config),
+            with_p384: None,
+            by_name: Arc::default(),
             for_peers: None,
             kept: None,
             is_optional: false,
@@ -159,6 +181,13 @@ impl Tls {
     /// If the new pair can't be used. The old pair stays in use, and the same contents are reported
     /// only once.
     pub fn reload(&self) -> Result<Reloaded, TlsError> {
+        for other in self.by_name.iter() {
+            match other.reload() {
+                // This error is repeated every few seconds.
+                Ok(_) | Err(TlsError::Unreadable { .. }) => {}
+                Err(error) => warn!(%error, "keeping the previous TLS certificate"),
+            }
+        }
         let kept = self.kept.as_ref();
         let reloaded = kept.map_or(Ok(Reloaded::Unchanged), |kept| kept.reload());
         kept.inspect(|kept| kept.renew());
@@ -224,19 +253,31 @@ impl Tls {
     }
 
     pub(super) async fn accept<S: Stream>(&self, socket: S) -> io::Result<TlsStream<S>> {
-        let Some(for_peers) = &self.for_peers else {
-            return TlsAcceptor::from(Arc::clone(&self.config))
-                .accept(socket)
-                .await;
-        };
-        // Boxed, so that the connections of other listeners don't pay for its size.
+        // Boxed, so that plain connections don't pay for its size.
         Box::pin(async move {
             let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
-            let is_peer = start.client_hello().server_name() == Some(PEER_SERVER_NAME);
-            let config = if is_peer { for_peers } else { &self.config };
-            start.into_stream(Arc::clone(config)).await
+            let config = Arc::clone(self.config_for(&start.client_hello()));
+            start.into_stream(config).await
         })
         .await
+    }
+
+    fn config_for(&self, hello: &ClientHello<'_>) -> &Arc<ServerConfig> {
+        let name = hello.server_name();
+        if let (Some(PEER_SERVER_NAME), Some(for_peers)) = (name, &self.for_peers) {
+            return for_peers;
+        }
+        let covers =
+            |tls: &Self| (tls.served().zip(name)).is_some_and(|(it, name)| it.covers(name));
+        let other = self.by_name.iter().find(|it| covers(it) && !covers(self));
+        let tls = other.unwrap_or(self);
+        // A client sends a key share for its first group. Any other choice costs a second hello.
+        let mut offered = hello.named_groups().unwrap_or_default().iter();
+        let first = offered.find(|it| FAST_GROUPS.contains(it) || **it == NamedGroup::secp384r1);
+        match (first, &tls.with_p384) {
+            (Some(NamedGroup::secp384r1), Some(with_p384)) => with_p384,
+            _ => &tls.config,
+        }
     }
 }
 
@@ -328,6 +369,9 @@ pub(crate) fn provider() -> CryptoProvider {
     let mut provider = crate::wire::crypto_provider();
     let suites = &mut provider.cipher_suites;
     suites.sort_by_key(|it| !PREFERRED.contains(&it.suite()));
+    // rustls chooses P-384 whenever both sides have it, whatever their order.
+    let groups = &mut provider.kx_groups;
+    groups.retain(|it| FAST_GROUPS.contains(&it.name()));
     provider
 }
 
@@ -383,11 +427,11 @@ impl Contents {
             return Err(unusable(&files.cert, "certificate", reason));
         }
         let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| {
-            unusable(
-                &files.key,
-                "key",
-                format!("{error} (it must be PEM, without a password)"),
-            )
+            let reason = format!(
+                "{error} (it must be PEM, without a password). Convert it with `openssl pkey -in {} -out new.key`",
+                files.key.display()
+            );
+            unusable(&files.key, "key", reason)
         })?;
         CertifiedKey::from_der(certs, key, provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => TlsError::Mismatch {
@@ -395,12 +439,22 @@ impl Contents {
                 key: files.key.clone(),
             },
             rustls::Error::InvalidCertificate(error) => {
-                unusable(&files.cert, "certificate", format!("{error:?}"))
+                let cause = format!("{error:?}");
+                let cause = unsupported_certificate(&cause).unwrap_or(&cause);
+                let reason = format!("{cause}. {NEW_PAIR}");
+                unusable(&files.cert, "certificate", reason)
             }
-            error => unusable(&files.key, "key", error.to_string()),
+            _ => {
+                let reason = format!("it is damaged, or is not {SUPPORTED_KEYS}. {NEW_PAIR}");
+                unusable(&files.key, "key", reason)
+            }
         })
     }
 }
+
+const SUPPORTED_KEYS: &str = "RSA of 2048 to 4096 bits, ECDSA of P-256 or P-384, or Ed25519";
+const NEW_PAIR: &str = "Have a new certificate issued, or create a self-signed one with `openssl req -x509 -newkey rsa:2048 \
+     -nodes -days 365 -subj /CN=HOST -addext subjectAltName=DNS:HOST -keyout new.key -out new.crt`";
 
 fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
     let content = std::fs::read(path).map_err(|source| TlsError::Unreadable {
@@ -417,6 +471,9 @@ fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
 /// has its own connection and TCP window. Over HTTP/2 the stream window is the limit: at a latency
 /// of 100 ms, an upload is six times slower.
 const ALPN: [&[u8]; 2] = [b"http/1.1", b"h2"];
+
+/// A key exchange in these groups takes half the time of one in P-384.
+const FAST_GROUPS: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
 
 /// Interval between checks for a new certificate. Each check reads two small files.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);

@@ -175,6 +175,37 @@ async fn a_client_that_prefers_aes_256_gets_aes_128() {
 }
 
 #[tokio::test]
+async fn one_hello_is_enough_whichever_group_the_client_prefers() {
+    use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
+    let (pair, cert) = Pair::new();
+    let (server, _) = server(pair.files(), Limits::default()).await;
+    for groups in [
+        &[X25519, secp256r1, secp384r1][..],
+        &[secp256r1, secp384r1, X25519],
+        &[secp384r1, X25519],
+        &[secp384r1],
+    ] {
+        let mut provider = crate::wire::crypto_provider();
+        let all = std::mem::take(&mut provider.kx_groups);
+        let named = |name| all.iter().copied().find(|it| it.name() == name).unwrap();
+        provider.kx_groups = groups.iter().copied().map(named).collect();
+        let mut roots = RootCertStore::empty();
+        roots.add(cert.clone()).unwrap();
+        let config = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let stream = TcpStream::connect(server.address).await.unwrap();
+        let name = ServerName::try_from(NAME).unwrap();
+        let connector = TlsConnector::from(Arc::new(config));
+        let client = connector.connect(name, stream).await.unwrap();
+        let kind = client.get_ref().1.handshake_kind();
+        assert_eq!(kind, Some(rustls::HandshakeKind::Full), "{groups:?}");
+    }
+}
+
+#[tokio::test]
 async fn plain_http_on_an_https_listener_is_nothing() {
     let (pair, cert) = Pair::new();
     let (server, _) = server(pair.files(), Limits::default()).await;
