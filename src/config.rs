@@ -14,6 +14,7 @@ mod peers;
 mod storage_node;
 mod units;
 mod usage;
+mod variables;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -39,6 +40,7 @@ pub(crate) use self::outbound::OutboundConfig;
 pub(crate) use self::peers::{MACHINE_GATEWAY_SECRET, PeersConfig, machine_gateway_files};
 pub(crate) use self::storage_node::StorageNodeConfig;
 pub(crate) use self::usage::{Role, settings_in};
+pub(crate) use self::variables::check_expanded;
 
 /// The default data folder.
 pub(crate) const DEFAULT_DATA: &str = "./holdfast-data";

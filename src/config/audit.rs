@@ -137,6 +137,19 @@ pub(super) fn webhook_poster(
 }
 
 fn parse(target: &str) -> Result<Option<Destination>, String> {
+    let is_no_file = |words: &[&str]| {
+        words.iter().any(|it| it.eq_ignore_ascii_case(target)) && !Path::new(target).exists()
+    };
+    if is_no_file(&["-", "stdout", "stderr", "console", "journald", "syslog"]) {
+        return Err(format!(
+            "`{target}` would be the name of a file: for the process's output, write /dev/stdout"
+        ));
+    }
+    if is_no_file(&["none", "off", "false"]) {
+        return Err(format!(
+            "`{target}` would be the name of a file: for no audit log, leave the setting empty"
+        ));
+    }
     let Some((scheme, rest)) = target.split_once("://") else {
         return Ok((!target.is_empty()).then(|| Destination::File(with_home(target.into()))));
     };
@@ -212,6 +225,8 @@ mod tests {
         for (text, expected) in [
             ("strict = true", "audit.strict: needs audit.target"),
             ("target = 'syslog://x'", "audit.target: give a file's path"),
+            ("target = 'stdout'", "write /dev/stdout"),
+            ("target = 'off'", "leave the setting empty"),
             ("target = 's3://A'", "`A` is not a valid bucket name"),
             (
                 "target = 'a'\ntoken_file = 't'",

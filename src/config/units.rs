@@ -8,7 +8,7 @@ use holdfast_admin_cli::units;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// The text with every such string replaced by its number.
+/// The text with every such string replaced by its number. Also refuses shell variables in any string.
 pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
     // Syntax errors are reported later, by deserialization.
     let Ok(document) = DeTable::parse(text) else {
@@ -19,15 +19,17 @@ pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
         for (name, value) in settings.get_ref().as_table().into_iter().flatten() {
             let setting = format!("{}.{}", section.get_ref(), name.get_ref());
             for (span, written) in strings(value) {
+                let invalid = |reason| Invalid {
+                    at: Some(position(text, span.start)),
+                    reason: format!("{setting}: {reason}"),
+                };
+                super::check_expanded(written.as_ref()).map_err(invalid)?;
                 let number = match setting.rsplit_once('_') {
                     Some((_, "bytes")) => units::size(written),
                     Some((_, "seconds")) => units::seconds(written),
                     _ => continue,
                 };
-                let number = number.map_err(|reason| Invalid {
-                    at: Some(position(text, span.start)),
-                    reason: format!("{setting}: {reason}"),
-                })?;
+                let number = number.map_err(invalid)?;
                 numbers.push((span, number));
             }
         }
