@@ -21,18 +21,17 @@ mod storage_node;
 mod waiting;
 mod worker;
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use holdfast_types::Layout;
-use tokio::net::TcpListener;
 
 pub(crate) use self::saved_certificate::SavedCertificate;
 use crate::block_on;
 use crate::cli::{GatewayArgs, RoleArgs, ServeArgs};
 use crate::config::Role;
+use crate::serve::listen;
 use crate::start::{Settings, process};
 
 #[derive(Debug, Subcommand)]
@@ -110,12 +109,6 @@ fn run(role: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     // Blocked I/O on a hung drive must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_secs(5));
     served
-}
-
-async fn listen(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address)
-        .await
-        .with_context(|| format!("can't serve {what} on {address}"))
 }
 
 /// Prints a startup line to standard output, for an operator who starts the process by hand.

@@ -12,7 +12,7 @@ mod takeover;
 pub(crate) mod variables;
 mod wide_policies;
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
@@ -101,6 +101,8 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         .as_ref()
         .map(|it| stored_settings::of_volume(&it.volume));
     let of_volume = of_volume.transpose()?.unwrap_or_default();
+    let more_certs = certs.iter().filter(|_| uses_certs);
+    let more_certs = more_certs.flat_map(certificates_in_subfolders).collect();
     let unused_certs = certs.filter(|_| tls.is_none());
     if !folders.is_older {
         used = used.over(of_volume);
@@ -140,6 +142,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         takeover,
         variables: given,
         unused_certs,
+        more_certs,
         findings,
         subfolders: subfolders.into_iter().collect(),
     };
@@ -183,7 +186,7 @@ impl ServerArgs {
             .or(of_variables("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")?);
         let listen = listen
             .or(self.serve.listen)
-            .unwrap_or(SocketAddr::from(([0, 0, 0, 0], 9000)));
+            .unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, 9000)));
         let console = self.console_address.or(of_variables(
             "MINIO_CONSOLE_ADDRESS",
             "MINIO_CONSOLE_PORT_NUMBER",
@@ -225,10 +228,7 @@ fn certificates(flag: Option<&Path>, variables: &Variables) -> Option<TlsFiles> 
     let named = named.or(needs_https.then(|| "/certs".into()));
     let is_named = named.is_some();
     let folder = named.or_else(|| Some(std::env::home_dir()?.join(".minio/certs")));
-    let files = folder.map(|it| TlsFiles {
-        cert: it.join("public.crt"),
-        key: it.join("private.key"),
-    });
+    let files = folder.as_deref().map(pair_in);
     let exists = |it: &TlsFiles| {
         needs_https
             || [&it.cert, &it.key]
@@ -236,6 +236,26 @@ fn certificates(flag: Option<&Path>, variables: &Variables) -> Option<TlsFiles> 
                 .any(|it| it.try_exists().unwrap_or(is_named))
     };
     files.filter(exists)
+}
+
+fn pair_in(folder: &Path) -> TlsFiles {
+    TlsFiles {
+        cert: folder.join("public.crt"),
+        key: folder.join("private.key"),
+    }
+}
+
+/// MinIO serves these by host name. Kubernetes keeps copies of a mounted secret in folders that begin with `..`.
+fn certificates_in_subfolders(main: &TlsFiles) -> Vec<TlsFiles> {
+    let entries = main.cert.parent().into_iter().flat_map(std::fs::read_dir);
+    let folders = entries.flatten().flatten().filter(|it| {
+        let name = it.file_name();
+        name != "CAs" && !name.as_encoded_bytes().starts_with(b"..") && it.path().is_dir()
+    });
+    let mut pairs = Vec::from_iter(folders.map(|it| pair_in(&it.path())));
+    pairs.retain(|it| it.cert.try_exists().unwrap_or(true));
+    pairs.sort_by(|one, other| one.cert.cmp(&other.cert));
+    pairs
 }
 
 fn find_volume(
@@ -278,7 +298,11 @@ fn settings(
         serve.shared_disk.get_or_insert(true);
     }
     serve.s3.minio_compat.get_or_insert(true);
-    serve.s3.domain.extend(variables.list(variables::DOMAIN));
+    for domain in variables.list(variables::DOMAIN) {
+        // MinIO reserves this host for path-style requests, and a domain is never read as a bucket.
+        let reserved = format!("minio.{domain}");
+        serve.s3.domain.extend([domain, reserved]);
+    }
     serve.s3.public_url = serve.s3.public_url.or(variables.get("MINIO_SERVER_URL"));
     let region = variables::REGION
         .iter()
@@ -322,10 +346,10 @@ fn settings(
     Ok(settings)
 }
 
-/// Parses a listener address. An empty host means all addresses.
+/// Without a host, or with `0.0.0.0`, MinIO listens on all addresses of IPv4 and IPv6.
 fn address(text: &str) -> Result<SocketAddr, String> {
-    match text.strip_prefix(':') {
-        Some(port) => listener(&format!("0.0.0.0:{port}")),
+    match text.strip_prefix(':').or(text.strip_prefix("0.0.0.0:")) {
+        Some(port) => listener(&format!("[::]:{port}")),
         None => listener(text),
     }
 }

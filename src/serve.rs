@@ -64,6 +64,8 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         root_key::check_place(&settings)?;
     }
     let https = Https::load(settings.tls.clone(), &settings.data).context("can't serve HTTPS")?;
+    let more_certs = server.iter().flat_map(|it| it.more_certs.clone());
+    let https = https.with_more(more_certs.collect());
     let tls = https.tls();
     // Bind first, so that a port conflict does not leave a partly created store behind.
     let s3_listener = listen(settings.listen, "S3").await?;
@@ -164,8 +166,8 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
     Ok(())
 }
 
-async fn listen(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address)
+pub(crate) async fn listen(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {
+    holdfast_net::server::bind(address)
         .await
         .with_context(|| format!("can't serve {what} on {address}"))
 }

@@ -167,10 +167,25 @@ pub(crate) const ALSO_DENIED: [(&str, &str); 3] = [
 /// The calls that issue a temporary key without an Allow. MinIO has only the first.
 pub(crate) const OWN_SESSION_ACTIONS: [&str; 2] = ["sts:AssumeRole", "sts:GetSessionToken"];
 
-/// Rewrites a MinIO lifecycle document. MinIO accepts "keep the N newest noncurrent versions"
-/// without a number of days. Here the older versions then expire after one day.
+/// Completes the lifecycle rules that MinIO accepts and AWS does not.
 #[must_use]
 pub fn translate_lifecycle(document: &str) -> String {
+    with_filters(&with_noncurrent_days(document))
+}
+
+/// At MinIO a rule without a filter applies to all objects.
+fn with_filters(document: &str) -> String {
+    let complete = |piece: &str| match piece.strip_suffix("</Rule>") {
+        Some(rule) if !rule.contains("<Filter") && !rule.contains("<Prefix") => {
+            format!("{rule}<Filter/></Rule>")
+        }
+        _ => piece.to_owned(),
+    };
+    document.split_inclusive("</Rule>").map(complete).collect()
+}
+
+/// MinIO accepts "keep the N newest noncurrent versions" without a number of days. Here the others expire after one.
+fn with_noncurrent_days(document: &str) -> String {
     const START: &str = "<NoncurrentVersionExpiration>";
     let document = document.replace("MaxNoncurrentVersions>", "NewerNoncurrentVersions>");
     let mut pieces = document.split(START);
@@ -209,10 +224,21 @@ mod tests {
     }
 
     #[test]
+    fn only_a_rule_without_a_filter_gets_one() {
+        let filtered = "<Rule><Prefix>a</Prefix></Rule><Rule><Filter><Tag/></Filter></Rule>";
+        assert_eq!(
+            translate_lifecycle(&format!(
+                "<A><Rule><ID>&lt;Filter</ID></Rule>{filtered}</A>"
+            )),
+            format!("<A><Rule><ID>&lt;Filter</ID><Filter/></Rule>{filtered}</A>")
+        );
+    }
+
+    #[test]
     fn only_a_rule_without_days_gets_one() {
         let rule = |inner: &str| {
             format!(
-                "<Rule><NoncurrentVersionExpiration>{inner}</NoncurrentVersionExpiration></Rule>"
+                "<Rule><Filter/><NoncurrentVersionExpiration>{inner}</NoncurrentVersionExpiration></Rule>"
             )
         };
         let (newer, day) = (

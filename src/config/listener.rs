@@ -1,6 +1,6 @@
 //! Parses listener addresses, and converts them to addresses that a local client can connect to.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use serde::{Deserialize, Deserializer};
 
@@ -41,12 +41,11 @@ pub(super) fn read_some<'de, D: Deserializer<'de>>(
 /// Returns an address that a local client can connect to. A wildcard address becomes the loopback
 /// address.
 pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
-    let ip = match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
-    SocketAddr::new(ip, address.port())
+    // A listener on `[::]` also accepts IPv4, and many containers have no `::1`.
+    match address.ip().is_unspecified() {
+        true => (Ipv4Addr::LOCALHOST, address.port()).into(),
+        false => address,
+    }
 }
 
 #[cfg(test)]

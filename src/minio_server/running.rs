@@ -30,6 +30,8 @@ pub(crate) struct MinioServer {
     pub(super) variables: Variables,
     /// MinIO's certificate, if an older store ignores it.
     pub(super) unused_certs: Option<TlsFiles>,
+    /// The certificates in subfolders of MinIO's folder of certificates.
+    pub(crate) more_certs: Vec<TlsFiles>,
     pub(super) findings: Vec<Finding>,
     /// The subfolders at the start.
     pub(super) subfolders: BTreeSet<std::path::PathBuf>,

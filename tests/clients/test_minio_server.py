@@ -4,8 +4,10 @@ import contextlib
 import io
 import json
 import os
+import pathlib
 import re
 import shutil
+import socket
 import ssl
 import subprocess
 import threading
@@ -449,3 +451,47 @@ def test_a_cluster_file_switches_running_and_new_gateways():
         apply("gateway.minio_compat = false")
         wait("g1 to switch off", lambda: not is_on(cluster.s3_url))
         assert "LocationConstraint" in error_of(cluster.s3.create_bucket, Bucket="other", **abroad)
+
+
+def test_the_host_minio_names_no_bucket_and_a_rule_needs_no_filter(server):
+    server.s3.put_object(Bucket="site", Key="page", Body=b"x")
+    assert fetch(f"{server.s3_url}/site/page", headers={"Host": "minio.s3.example"})[2] == b"x"
+    rule = {"ID": "all", "Status": "Enabled", "Expiration": {"Days": 900}}
+    server.s3.put_bucket_lifecycle_configuration(Bucket="drop", LifecycleConfiguration={"Rules": [rule]})
+    assert server.s3.get_bucket_lifecycle_configuration(Bucket="drop")["Rules"] == [rule | {"Filter": {}}]
+
+
+def new_certificate(store, folder, name, key="ec -pkeyopt ec_paramgen_curve:P-256"):
+    store.shell(f"mkdir -p {folder} && openssl req -x509 -newkey {key} -nodes -subj /CN={name} -addext subjectAltName=DNS:{name} "
+                f"-keyout {folder}/private.key -out {folder}/public.crt")
+    return ssl.PEM_cert_to_DER_cert((store.folder / folder / "public.crt").read_text())
+
+
+def test_a_port_alone_listens_on_ipv6_too_and_subfolders_have_certificates():
+    store, port = Server("data"), free_port()
+    with contextlib.closing(store):
+        main, other = new_certificate(store, "certs", "main.example"), new_certificate(store, "certs/other", "*.other.example")
+        store.shell("mkdir certs/CAs certs/broken && echo x >certs/broken/public.crt")
+        store.run("server", store.binary, "server", "data", "--address", f":{port}", "--console-address", f"127.0.0.1:{free_port()}", "-S", "certs")
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        wait("the server", lambda: fetch(f"https://127.0.0.1:{port}/minio/health/live", tls=tls)[0] == 200)
+        for name, expected in [("main.example", main), ("a.other.example", other), ("unknown.example", main), (None, main)]:
+            with tls.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname=name) as connection:
+                assert connection.getpeercert(binary_form=True) == expected, name
+        assert "ignoring a TLS certificate: can't read certs/broken/private.key" in (store.folder / "server.log").read_text()
+        if "lo\n" not in pathlib.Path("/proc/net/if_inet6").read_text():
+            pytest.skip("this machine has no IPv6")
+        assert fetch(f"https://[::1]:{port}/minio/health/live", tls=tls)[0] == 200
+
+
+def test_an_unsupported_certificate_is_explained():
+    store = Server()
+    with contextlib.closing(store):
+        new_certificate(store, "p521", "a.example", "ec -pkeyopt ec_paramgen_curve:P-521")
+        new_certificate(store, "v1", "a.example")
+        # OpenSSL 3.2 and newer create version 3 unless they are told otherwise.
+        store.shell("cd v1 && new='openssl req -x509 -config /dev/null -key private.key -subj /CN=a -out public.crt' && { $new -x509v1 || $new; }")
+        for folder, file, cause in [("p521", "private.key", "ECDSA of P-256 or P-384"), ("v1", "public.crt", "X.509 version 1")]:
+            message = store.shell(f"timeout 20 holdfast server data -S {folder} --address 127.0.0.1:0 2>&1; test $? = 1")
+            assert f"{folder}/{file}" in message and cause in message and "openssl req -x509" in message

@@ -109,7 +109,7 @@ fn the_endpoint_is_the_packages_unless_another_server_is_meant() {
         "etc/environment",
         "HOLDFAST_ADMIN_LISTEN=[::]:7002\nHOLDFAST_TLS_CERT=/c",
     );
-    assert_eq!(url("", false), "https://[::1]:7002");
+    assert_eq!(url("", false), "https://127.0.0.1:7002");
     machine.add_store("here", "DEFAULTKEY");
     assert_eq!(url("", false), "http://127.0.0.1:9001");
 }
