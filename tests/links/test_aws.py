@@ -305,3 +305,12 @@ def test_a_damaged_object_is_not_taken_from_the_destination(store, aws, name, li
     store.admin(f"link resolve {name} --key k --keep there")
     wait("the refusal", lambda: listing(store, name) or "BadDigest" in store.admin(f"link status {name}"))
     assert listing(store, name) == []
+
+
+def test_the_tags_of_cloudformation_are_left_out_and_reported(store, aws, name):
+    new_bucket(aws, name)
+    own = {"Key": "team", "Value": "web"}
+    aws.s3.put_bucket_tagging(Bucket=name, Tagging={"TagSet": [{"Key": "aws:cloudformation:stack-name", "Value": "site"}, own]})
+    assert 'tag "aws:cloudformation:stack-name" is left out' in start(store, aws, name, "2>&1")
+    finish(store, name)
+    assert store.s3.get_bucket_tagging(Bucket=name)["TagSet"] == [own]

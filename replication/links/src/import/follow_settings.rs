@@ -129,7 +129,7 @@ impl SettingSync<'_> {
             base,
             is_after_return,
         } = *self;
-        let there = match source.document(setting).await {
+        let there = match source.document(setting, &mut Vec::new()).await {
             Err(error) if !error.is_transient() => {
                 let reason = format!("it can't be read from the source: {error}");
                 return Ok(

@@ -19,6 +19,7 @@ mod copy;
 mod deleted;
 mod emptied;
 mod follow_settings;
+mod foreign_tags;
 mod identity;
 mod labels;
 mod late_writes;

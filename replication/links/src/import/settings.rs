@@ -7,6 +7,7 @@ use holdfast_metadata::model::BucketId;
 use holdfast_s3_client::xml;
 use http::Method;
 
+use super::foreign_tags;
 use super::setting::{SETTINGS, Setting};
 use super::source::Source;
 use crate::Engine;
@@ -142,8 +143,12 @@ impl Source {
         Ok(setting.meaning(self, rewrite.as_deref()) == setting.meaning(self, recorded))
     }
 
-    /// The source's document, rewritten so that it means the same here.
-    pub(super) async fn document(&self, setting: Setting) -> Result<Option<String>> {
+    /// The source's document, rewritten so that it means the same here. `notes` gets what is left out.
+    pub(super) async fn document(
+        &self,
+        setting: Setting,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<String>> {
         let Some(mut document) = self.original(setting).await? else {
             return Ok(None);
         };
@@ -184,7 +189,7 @@ impl Source {
                 document = format!("{before}{after}");
             }
         }
-        Ok(Some(document))
+        foreign_tags::leave_out(setting.name, document, notes)
     }
 
     /// Whether the start would replace a setting of the bucket here, or keep one that can delete or publish objects.
@@ -248,7 +253,8 @@ impl Source {
         let is_unlike_source = !engine.gateway.is_like_minio() && self.is_minio().await?;
         for setting in self.imported_settings() {
             let name = setting.name;
-            let checked = self.document(setting).await.and_then(|document| {
+            let document = self.document(setting, &mut settings.notes).await;
+            let checked = document.and_then(|document| {
                 document
                     .as_ref()
                     .map(|it| setting.parse(self, it))
