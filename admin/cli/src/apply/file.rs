@@ -35,7 +35,7 @@ pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
 pub(super) use self::roles::{ProviderEntry, RoleEntry};
 use crate::iam::document::decode;
-use crate::iam::publish::star_warning;
+use crate::iam::publish::prefix_warning;
 use crate::invalid::{Invalid, position};
 use crate::snapshots::OrOff;
 
@@ -113,6 +113,18 @@ pub(super) struct PolicyEntry {
     pub(super) objective: Option<u64>,
     #[serde(default, deserialize_with = "values::copies_on_demand")]
     pub(super) copies_on_demand: Option<Vec<DemandRuleView>>,
+}
+
+impl PolicyEntry {
+    fn prefix_warnings(&self) -> impl Iterator<Item = String> {
+        let rules = self.rules.iter().flatten().map(|it| ("rules", &it.prefix));
+        let filters = self.copy_filters.iter().flatten();
+        let prefixes = rules.chain(filters.map(|it| ("copy_filters", &it.prefix)));
+        prefixes.filter_map(|(setting, prefix)| {
+            let (name, warning) = (self.name.get_ref(), prefix_warning(prefix)?);
+            Some(format!("`{setting}` of policy {name}: {warning}"))
+        })
+    }
 }
 
 /// `[[worker]]`.
@@ -210,8 +222,8 @@ impl BucketEntry {
         self.name.get_ref()
     }
 
-    /// Returns a warning for each prefix that looks like a wildcard pattern.
-    fn literal_stars(&self) -> impl Iterator<Item = String> {
+    /// A warning for each prefix that is unlikely to match.
+    fn prefix_warnings(&self) -> impl Iterator<Item = String> {
         let published = self.public.iter().flatten().map(|it| ("public", it));
         let expiring = self
             .lifecycle
@@ -222,7 +234,7 @@ impl BucketEntry {
             Some(format!(
                 "`{setting}` of bucket {}: {}",
                 self.name(),
-                star_warning(prefix)?
+                prefix_warning(prefix)?
             ))
         })
     }
@@ -276,11 +288,9 @@ impl ClusterFile {
             });
         }
         file.check(text)?;
-        file.warnings = file
-            .bucket
-            .iter()
-            .flat_map(BucketEntry::literal_stars)
-            .collect();
+        let of_buckets = file.bucket.iter().flat_map(BucketEntry::prefix_warnings);
+        let of_policies = file.policy.iter().flat_map(PolicyEntry::prefix_warnings);
+        file.warnings = of_buckets.chain(of_policies).collect();
         Ok(file)
     }
 
@@ -461,6 +471,19 @@ mod tests {
         };
         assert!(public.starts_with("`public` of bucket films: the * in \"a/*\" is no wildcard"));
         assert!(lifecycle.starts_with("`lifecycle` of bucket films: the * in \"*.tmp\""));
+    }
+
+    #[test]
+    fn a_path_or_url_as_a_prefix_causes_a_warning() {
+        let text = "[[bucket]]\nname = \"films\"\npublic = [\"s3://films/img/\"]\n\
+                    [[policy]]\nname = \"p\"\nlayout = \"4+2\"\n\
+                    rules = [{ prefix = \"/logs/\", layout = \"copies:3\" }]";
+        let file = ClusterFile::parse(text).unwrap();
+        let [public, rules] = &file.warnings[..] else {
+            panic!("{:?}", file.warnings);
+        };
+        assert!(public.contains("\"s3://films/img/\" names a bucket"));
+        assert!(rules.starts_with("`rules` of policy p: \"/logs/\" begins like a path"));
     }
 
     #[test]

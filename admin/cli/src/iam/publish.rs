@@ -22,7 +22,7 @@ pub struct PublishArgs {
 impl Admin {
     pub(crate) async fn publish(&self, args: PublishArgs) -> anyhow::Result<()> {
         let mut publish = args.prefix;
-        for warning in publish.iter().filter_map(|it| star_warning(it)) {
+        for warning in publish.iter().filter_map(|it| prefix_warning(it)) {
             eprintln!("warning: {warning}");
         }
         if publish.is_empty() {
@@ -54,14 +54,20 @@ impl Admin {
     }
 }
 
-/// Returns a warning if `prefix` contains `*`. Object keys may contain a star, so the prefix is
-/// accepted and matched literally.
-pub(crate) fn star_warning(prefix: &str) -> Option<String> {
-    prefix.contains('*').then(|| {
-        format!(
-            "the * in {prefix:?} is no wildcard, and matches only a * in a key. A prefix such as \"a/\" covers all keys that begin with it"
-        )
-    })
+/// Names the likely mistake in a prefix. Keys may contain any text, so the prefix is neither refused nor changed.
+pub(crate) fn prefix_warning(prefix: &str) -> Option<String> {
+    let mistake = if prefix.contains('*') {
+        format!("the * in {prefix:?} is no wildcard, and matches only a * in a key")
+    } else if prefix.contains("://") || prefix.starts_with("arn:") {
+        format!("{prefix:?} names a bucket, but a prefix is only the beginning of a key")
+    } else if prefix.starts_with('/') || prefix.starts_with("./") {
+        format!("{prefix:?} begins like a path, but most keys have no slash in front")
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{mistake}. A prefix such as \"a/\" covers all keys that begin with it"
+    ))
 }
 
 /// Refuses an empty prefix, so that an unset shell variable can't publish the whole bucket.
