@@ -89,7 +89,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<Done
     };
     catalog.metadata.make_bucket(create).await?;
     let done = format!("created bucket {name} with policy {policy}");
-    Ok(DoneView { done })
+    crate::route::done(done)
 }
 
 async fn delete(catalog: &Catalog, call: &Call<api::DeleteBucket>) -> Reply<DeletedView> {

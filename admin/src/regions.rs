@@ -160,6 +160,7 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
                     "added region {name}: set `[cluster] region` on its gateways and workers and \
                      `[storage_node] region` on its nodes, then add the nodes through an endpoint there"
                 ),
+                warnings: Vec::new(),
             })
         }
     }

@@ -24,7 +24,7 @@ use crate::buckets::parse_name;
 use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::iam::bucket_access::{authorize, context};
-use crate::route::{Call, Reply, done, handlers};
+use crate::route::{Call, Reply, handlers};
 
 handlers!(Catalog: show, change);
 
@@ -96,6 +96,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
             .await
             .map_err(refusal)?;
     }
+    let mut warnings = Vec::new();
     match lifecycle {
         Some(Some(configuration)) => {
             let input = PutBucketLifecycleInput {
@@ -105,7 +106,8 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
             // The rules record whether their author may change the audit log.
             let mut as_caller = Request::clone(&request);
             as_caller.principal = Principal::Signed(Arc::clone(call.identity()?));
-            s3.put_bucket_lifecycle(&Arc::new(as_caller), input).await
+            let stored = s3.put_bucket_lifecycle(&Arc::new(as_caller), input).await;
+            stored.map(|it| warnings = it.0)
         }
         Some(None) => {
             s3.delete_bucket_lifecycle(&request, BucketInput { bucket })
@@ -114,7 +116,8 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
         None => Ok(()),
     }
     .map_err(refusal)?;
-    done(format!("changed the retention of bucket {name}"))
+    let done = format!("changed the retention of bucket {name}");
+    Ok(DoneView { done, warnings })
 }
 
 fn internal_request(catalog: &Catalog) -> Arc<Request> {
@@ -152,7 +155,9 @@ fn lock_view(lock: ObjectLockConfiguration) -> ObjectLockView {
 fn rule_view(rule: &LifecycleRule) -> Option<LifecycleRuleView> {
     let filter = rule.filter();
     let has_sizes = filter.larger_than.or(filter.smaller_than).is_some();
-    if has_sizes || rule.status != LifecycleStatus::Enabled {
+    let deletes = rule.expiration.is_some() || rule.noncurrent.is_some();
+    let has_action = deletes || rule.abort_days.is_some() || !rule.transitions.is_empty();
+    if has_sizes || !has_action || rule.status != LifecycleStatus::Enabled {
         return None;
     }
     let transitions = rule.transitions.iter().map(|it| match it.time {

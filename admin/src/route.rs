@@ -46,8 +46,8 @@ macro_rules! handlers {
 pub(crate) use handlers;
 
 pub(crate) fn done(message: impl Into<String>) -> Reply<DoneView> {
-    let done = message.into();
-    Ok(DoneView { done })
+    let (done, warnings) = (message.into(), Vec::new());
+    Ok(DoneView { done, warnings })
 }
 
 pub(crate) fn deleted(name: &str) -> Reply<DeletedView> {

@@ -12,6 +12,7 @@ import subprocess
 
 import pytest
 from conftest import ACCESS_KEY, ROOT, SECRET_KEY, error_of, fetch, own_server
+from test_notifications import admin
 
 PREFIX = pathlib.Path(os.environ.get("HOLDFAST_TEST_OPENTOFU", ROOT / "target/opentofu")).resolve()
 
@@ -45,6 +46,7 @@ def tofu(holdfast, tmp_path):
 
 
 def test_apply_plan_and_destroy(holdfast, tofu):
+    admin(holdfast, "webhook", "create", "hook", "--url", holdfast.endpoint, "--allow-loopback", "--allow-private")
     tofu("init")
     tofu("apply", "-auto-approve")
     # Exits with 2 if the plan is not empty.

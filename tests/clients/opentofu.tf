@@ -1,4 +1,4 @@
-# A user with a key and a policy, and a public bucket with a website. opentofu.py applies this.
+# A user with a key and a policy, a public bucket with a website, and buckets with every other kind of setting. opentofu.py applies this.
 
 terraform {
   required_providers {
@@ -78,6 +78,154 @@ resource "aws_s3_object" "index" {
   key          = "index.html"
   content      = "<h1>Hello</h1>"
   content_type = "text/html"
+}
+
+resource "aws_s3_bucket_cors_configuration" "site" {
+  bucket = aws_s3_bucket.site.id
+  cors_rule {
+    allowed_methods = ["GET", "HEAD"]
+    allowed_origins = ["*"]
+  }
+  cors_rule {
+    id              = "uploads"
+    allowed_headers = ["*"]
+    allowed_methods = ["PUT", "POST"]
+    allowed_origins = ["https://app.example"]
+    expose_headers  = ["ETag"]
+    max_age_seconds = 3000
+  }
+}
+
+resource "aws_s3_bucket_notification" "site" {
+  bucket = aws_s3_bucket.site.id
+  queue {
+    queue_arn     = "arn:aws:sqs:us-east-1:100000000001:hook"
+    events        = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]
+    filter_prefix = "uploads/"
+    filter_suffix = ".jpg"
+  }
+}
+
+resource "aws_s3_bucket" "data" {
+  for_each            = toset(["data", "copy"])
+  bucket              = each.key
+  object_lock_enabled = each.key == "copy"
+}
+
+resource "aws_s3_bucket_versioning" "data" {
+  for_each = aws_s3_bucket.data
+  bucket   = each.value.id
+  versioning_configuration {
+    status     = "Enabled"
+    mfa_delete = each.key == "data" ? "Disabled" : null
+  }
+}
+
+resource "aws_s3_bucket_server_side_encryption_configuration" "data" {
+  for_each = aws_s3_bucket.data
+  bucket   = each.value.id
+  rule {
+    bucket_key_enabled = each.key == "data" ? true : null
+    apply_server_side_encryption_by_default { sse_algorithm = "AES256" }
+  }
+}
+
+resource "aws_s3_bucket_object_lock_configuration" "copy" {
+  bucket = aws_s3_bucket_versioning.data["copy"].bucket
+  rule {
+    default_retention {
+      mode = "GOVERNANCE"
+      days = 5
+    }
+  }
+}
+
+resource "aws_s3_bucket_replication_configuration" "data" {
+  bucket = aws_s3_bucket_versioning.data["data"].bucket
+  role   = "arn:aws:iam::100000000001:role/replication"
+  rule {
+    priority = 1
+    status   = "Enabled"
+    filter {}
+    delete_marker_replication { status = "Enabled" }
+    destination {
+      bucket        = "arn:aws:s3:::${aws_s3_bucket_versioning.data["copy"].bucket}"
+      storage_class = "STANDARD"
+    }
+  }
+}
+
+resource "aws_s3_bucket_lifecycle_configuration" "data" {
+  bucket = aws_s3_bucket_versioning.data["data"].bucket
+  rule {
+    id     = "days"
+    status = "Enabled"
+    filter { prefix = "logs/" }
+    expiration { days = 90 }
+    transition {
+      days          = 30
+      storage_class = "STANDARD_IA"
+    }
+    transition {
+      days          = 60
+      storage_class = "GLACIER"
+    }
+  }
+  rule {
+    id     = "markers-kept"
+    status = "Enabled"
+    filter {}
+    expiration { expired_object_delete_marker = false }
+    noncurrent_version_expiration {
+      noncurrent_days           = 30
+      newer_noncurrent_versions = 3
+    }
+  }
+  rule {
+    id     = "markers-removed"
+    status = "Enabled"
+    filter { prefix = "" }
+    expiration { expired_object_delete_marker = true }
+    abort_incomplete_multipart_upload { days_after_initiation = 7 }
+  }
+  rule {
+    id     = "empty-expiration"
+    status = "Disabled"
+    filter {}
+    expiration {}
+  }
+  rule {
+    id     = "date"
+    status = "Enabled"
+    filter {
+      and {
+        prefix = "tmp/"
+        tags   = { keep = "no", team = "web" }
+      }
+    }
+    expiration { date = "2040-01-01T00:00:00Z" }
+  }
+  rule {
+    id     = "size"
+    status = "Enabled"
+    filter { object_size_greater_than = 1000 }
+    transition { storage_class = "GLACIER_IR" }
+    noncurrent_version_transition {
+      noncurrent_days = 0
+      storage_class   = "GLACIER"
+    }
+  }
+  rule {
+    id     = "tag"
+    status = "Enabled"
+    filter {
+      tag {
+        key   = "keep"
+        value = "never"
+      }
+    }
+    expiration { days = 1 }
+  }
 }
 
 resource "aws_iam_user" "deploy" {

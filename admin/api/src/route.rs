@@ -76,6 +76,9 @@ impl Route {
 pub struct DoneView {
     /// What was done, as a message for an operator.
     pub done: String,
+    /// The parts of the change that have no effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The response to a DELETE.

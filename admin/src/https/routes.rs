@@ -103,5 +103,5 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHttpsCertificate>) -> Reply<
         .adopt(Replacement { pair, set_ms })
         .await
         .map_err(AdminError::internal)?;
-    Ok(DoneView { done })
+    crate::route::done(done)
 }

@@ -272,7 +272,7 @@ macro_rules! operations {
             }
 
             /// Replaces a bucket's lifecycle rules.
-            write PutBucketLifecycleConfiguration(PutBucketLifecycleInput) {
+            write PutBucketLifecycleConfiguration(PutBucketLifecycleInput) -> PolicyWarnings {
                 method: put_bucket_lifecycle,
             }
 

@@ -19,7 +19,7 @@ use holdfast_s3::name::BucketName;
 use holdfast_s3::op;
 use holdfast_s3::op::{
     BucketInput, LifecycleConfiguration, LifecycleExpiration, LifecycleNotice, LifecycleStatus,
-    PutBucketLifecycleInput, StorageClass, TransitionMinimum,
+    PolicyWarnings, PutBucketLifecycleInput, StorageClass, TransitionMinimum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -77,31 +77,42 @@ impl Handler {
     pub(super) async fn put_bucket_lifecycle(
         &self,
         input: PutBucketLifecycleInput,
-    ) -> Result<(), S3Error> {
-        self.check_transition_classes(&input).await?;
+    ) -> Result<PolicyWarnings, S3Error> {
+        let warnings = self.check_transition_classes(&input).await?;
         let bucket = self.bucket_context(&input.bucket).await?;
         let document = Document {
             configuration: input.configuration,
             may_change_audit_log: access::may_change_audit_log(&self.request, &bucket),
         };
-        self.set_lifecycle(&input.bucket, Some(document.change()?))
-            .await
+        let change = Some(document.change()?);
+        self.set_lifecycle(&input.bucket, change).await?;
+        // Few clients show the response's headers.
+        for warning in &warnings {
+            tracing::warn!(bucket = %input.bucket, "{warning}");
+        }
+        Ok(PolicyWarnings(warnings))
     }
 
+    /// Refuses unknown classes. Returns a warning for each of AWS's classes that has no policy.
     async fn check_transition_classes(
         &self,
         input: &PutBucketLifecycleInput,
-    ) -> Result<(), S3Error> {
+    ) -> Result<Vec<String>, S3Error> {
         let rules = input.configuration.rules().iter();
         let transitions = rules.flat_map(|rule| &rule.transitions);
         let classes: BTreeSet<&str> = transitions.map(|it| it.storage_class.as_str()).collect();
-        for class in classes.into_iter().filter(|class| !is_aws_class(class)) {
+        let mut warnings = Vec::new();
+        for class in classes {
             let name = storage_class::policy_name(class);
-            if self.policy_called(&input.bucket, &name).await?.is_none() {
-                return Err(StorageClass::invalid(class));
+            match self.policy_called(&input.bucket, &name).await? {
+                Some(_) => {}
+                None if is_aws_class(class) => warnings.push(format!(
+                    "a transition to {class} saves no space, because there is no policy {name}: create it with `holdfast admin policy create {name}`"
+                )),
+                None => return Err(StorageClass::invalid(class)),
             }
         }
-        Ok(())
+        Ok(warnings)
     }
 
     pub(super) async fn delete_bucket_lifecycle(&self, input: BucketInput) -> Result<(), S3Error> {

@@ -171,11 +171,11 @@ async fn complete_multipart_upload(
 
 async fn put_bucket_lifecycle(asked: Asked<'_>, input: PutBucketLifecycleInput) -> Answer {
     let minimum = input.configuration.transition_minimum;
-    asked
-        .service
-        .put_bucket_lifecycle(asked.context, input)
-        .await?;
-    Ok(response::put_lifecycle(minimum))
+    let stored = asked.service.put_bucket_lifecycle(asked.context, input);
+    let warnings = stored.await?;
+    let mut response = response::put_lifecycle(minimum);
+    response::add_warning_headers(response.headers_mut(), &warnings.0);
+    Ok(response)
 }
 
 async fn put_object_tagging(asked: Asked<'_>, input: PutObjectTaggingInput) -> Answer {

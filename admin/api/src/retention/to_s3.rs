@@ -74,6 +74,7 @@ fn rule_of(view: &LifecycleRuleView) -> LifecycleRule {
             _ => LifecycleScope::And(filter),
         },
         expiration: view.expire_days.map(LifecycleExpiration::Days).or(markers),
+        has_marker_false: false,
         noncurrent: view
             .noncurrent_days
             .map(|days| NoncurrentVersionExpiration { days, newer }),

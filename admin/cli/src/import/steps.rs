@@ -201,6 +201,7 @@ impl Admin {
         self.print_value(
             &DoneView {
                 done: format!("no longer importing or mirroring {}", buckets.join(", ")),
+                warnings: Vec::new(),
             },
             done,
         )
@@ -323,7 +324,13 @@ impl Admin {
             "the source has received all writes to {}: point all clients at it now. Buckets that were created here were not sent",
             buckets.join(", ")
         );
-        self.print_value(&DoneView { done: text }, done)
+        self.print_value(
+            &DoneView {
+                done: text,
+                warnings: Vec::new(),
+            },
+            done,
+        )
     }
 
     pub(super) async fn order_imports(

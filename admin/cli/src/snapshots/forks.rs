@@ -165,7 +165,13 @@ impl Admin {
             progress.set(Position::new(job.step, fork.objects_done, job.total));
         }
         progress.stop();
-        self.print_value(&DoneView { done: job.result }, done)
+        self.print_value(
+            &DoneView {
+                done: job.result,
+                warnings: Vec::new(),
+            },
+            done,
+        )
     }
 }
 

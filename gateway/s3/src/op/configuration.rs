@@ -24,7 +24,7 @@ pub struct PutBucketPolicyInput {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketPolicyText(pub String);
 
-/// Warnings about the parts of a stored policy or notification configuration that can never match.
+/// The parts of a stored policy, notification configuration or lifecycle rule that have no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyWarnings(pub Vec<String>);
 

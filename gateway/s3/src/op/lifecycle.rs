@@ -33,6 +33,9 @@ pub struct LifecycleRule {
     /// The expiration of current versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration: Option<LifecycleExpiration>,
+    /// The client sent `ExpiredObjectDeleteMarker=false`. That has no effect, but Terraform waits until it reads it back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_marker_false: bool,
     /// The expiration of noncurrent versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub noncurrent: Option<NoncurrentVersionExpiration>,
@@ -293,7 +296,7 @@ fn check(rule: &LifecycleRule) -> Result<(), S3Error> {
             return cannot("Object Size");
         }
     }
-    let expires = rule.expiration.is_some() || rule.noncurrent.is_some();
+    let expires = rule.expiration.is_some() || rule.has_marker_false || rule.noncurrent.is_some();
     if !expires && rule.abort_days.is_none() && rule.transitions.is_empty() {
         return Err(S3Error::invalid_request(
             "At least one action needs to be specified in a rule.",
@@ -409,6 +412,7 @@ mod tests {
             status: LifecycleStatus::Enabled,
             scope: LifecycleScope::All,
             expiration: Some(LifecycleExpiration::Days(1)),
+            has_marker_false: false,
             noncurrent: None,
             abort_days: None,
             transitions: Vec::new(),

@@ -65,14 +65,14 @@ fn rule(mut element: Element) -> Result<LifecycleRule, S3Error> {
     let current = element.take_all("Transition").into_iter().map(transition);
     let old = element.take_all("NoncurrentVersionTransition").into_iter();
     let transitions = current.chain(old.map(noncurrent_transition));
+    let expiration = element.take("Expiration")?.map(expires).transpose()?;
+    let (expiration, has_marker_false) = expiration.unwrap_or_default();
     let rule = LifecycleRule {
         id: element.take_text("ID")?.unwrap_or_default(),
         status,
         scope,
-        expiration: match element.take("Expiration")? {
-            Some(expiration) => expires(expiration)?,
-            None => None,
-        },
+        expiration,
+        has_marker_false,
         noncurrent: element
             .take("NoncurrentVersionExpiration")?
             .map(noncurrent)
@@ -140,24 +140,25 @@ fn size(element: &mut Element, name: &str, least: u64) -> Result<Option<u64>, S3
     Ok(Some(size))
 }
 
-/// Reads an Expiration. Returns `None` if it expires nothing.
-fn expires(mut element: Element) -> Result<Option<LifecycleExpiration>, S3Error> {
+/// The expiration, if anything expires, and whether `ExpiredObjectDeleteMarker` is `false`.
+fn expires(mut element: Element) -> Result<(Option<LifecycleExpiration>, bool), S3Error> {
     let days = days(&mut element, "Days", "Expiration")?;
     let date = date(&mut element)?;
     let marker = element.take_parsed("ExpiredObjectDeleteMarker", "true or false", |text| {
         text.parse::<bool>().ok()
     })?;
     element.finish()?;
-    match (days, date, marker) {
-        (Some(days), None, None | Some(false)) => Ok(Some(LifecycleExpiration::Days(days))),
-        (None, Some(ms), None | Some(false)) => Ok(Some(LifecycleExpiration::Date(ms))),
-        (None, None, Some(true)) => Ok(Some(LifecycleExpiration::ExpiredObjectDeleteMarker)),
-        (None, None, Some(false)) => Ok(None),
+    let expiration = match (days, date, marker) {
+        (Some(days), None, None | Some(false)) => Some(LifecycleExpiration::Days(days)),
+        (None, Some(ms), None | Some(false)) => Some(LifecycleExpiration::Date(ms)),
+        (None, None, Some(true)) => Some(LifecycleExpiration::ExpiredObjectDeleteMarker),
+        (None, None, Some(false)) => None,
         _ => {
-            Err(element
-                .invalid("must have exactly one of Days, Date and ExpiredObjectDeleteMarker"))
+            let problem = "must have exactly one of Days, Date and ExpiredObjectDeleteMarker";
+            return Err(element.invalid(problem));
         }
-    }
+    };
+    Ok((expiration, marker == Some(false)))
 }
 
 fn date(element: &mut Element) -> Result<Option<u64>, S3Error> {
@@ -313,16 +314,8 @@ fn write_rule(xml: &mut XmlWriter, rule: &LifecycleRule) {
         LifecycleStatus::Disabled => "Disabled",
     };
     xml.leaf("Status", status);
-    if let Some(expiration) = rule.expiration {
-        xml.element("Expiration", |xml| match expiration {
-            LifecycleExpiration::Days(days) => xml.number("Days", days.into()),
-            LifecycleExpiration::Date(ms) => {
-                xml.leaf("Date", &Timestamp::from_ms(ms).iso8601());
-            }
-            LifecycleExpiration::ExpiredObjectDeleteMarker => {
-                xml.boolean("ExpiredObjectDeleteMarker", true);
-            }
-        });
+    if rule.expiration.is_some() || rule.has_marker_false {
+        xml.element("Expiration", |xml| write_expiration(xml, rule));
     }
     if let Some(noncurrent) = rule.noncurrent {
         xml.element("NoncurrentVersionExpiration", |xml| {
@@ -341,6 +334,20 @@ fn write_rule(xml: &mut XmlWriter, rule: &LifecycleRule) {
         xml.element(transition.element(), |xml| {
             write_transition(xml, transition)
         });
+    }
+}
+
+fn write_expiration(xml: &mut XmlWriter, rule: &LifecycleRule) {
+    match rule.expiration {
+        Some(LifecycleExpiration::Days(days)) => xml.number("Days", days.into()),
+        Some(LifecycleExpiration::Date(ms)) => xml.leaf("Date", &Timestamp::from_ms(ms).iso8601()),
+        Some(LifecycleExpiration::ExpiredObjectDeleteMarker) => {
+            xml.boolean("ExpiredObjectDeleteMarker", true);
+        }
+        None => {}
+    }
+    if rule.has_marker_false {
+        xml.boolean("ExpiredObjectDeleteMarker", false);
     }
 }
 

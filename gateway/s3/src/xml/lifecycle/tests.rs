@@ -84,7 +84,8 @@ fn a_day_is_a_date_and_white_space_is_nothing() {
         expiration(&format!("<Days>3</Days>{never}")),
         LifecycleExpiration::Days(3)
     );
-    assert_eq!(rule(never).unwrap_err().code(), ErrorCode::InvalidRequest);
+    let without_effect = rule(never).unwrap();
+    assert!(without_effect.has_marker_false && without_effect.expiration.is_none());
     assert_eq!(rule("<Days>1</Days>").unwrap().id, "rule-1");
 }
 

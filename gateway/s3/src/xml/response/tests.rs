@@ -105,7 +105,7 @@ fn versioning_that_was_never_on_has_no_status() {
     assert_eq!(
         document(Some(VersioningStatus::Suspended)),
         expected(
-            "<VersioningConfiguration xmlns><Status>Suspended</Status></VersioningConfiguration>"
+            "<VersioningConfiguration xmlns><Status>Suspended</Status><MfaDelete>Disabled</MfaDelete></VersioningConfiguration>"
         )
     );
 }

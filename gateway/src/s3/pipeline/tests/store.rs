@@ -327,9 +327,9 @@ impl S3Service for RecordingStore {
         &self,
         _: &RequestContext,
         input: PutBucketLifecycleInput,
-    ) -> Result<(), S3Error> {
+    ) -> Result<holdfast_s3::op::PolicyWarnings, S3Error> {
         self.record(Operation::PutBucketLifecycleConfiguration(input));
-        Ok(())
+        Ok(holdfast_s3::op::PolicyWarnings(Vec::new()))
     }
 
     async fn get_bucket_lifecycle(
