@@ -38,7 +38,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends python3-venv
 FROM base AS database
 # No server of the package's own: Patroni makes it.
 RUN mkdir -p /etc/postgresql-common && echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf \
-    && apt-get update && apt-get install --yes --no-install-recommends postgresql-15 python3 \
+    && apt-get update && apt-get install --yes --no-install-recommends libnss-wrapper postgresql-15 python3 \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=patroni /opt/patroni /opt/patroni
 # A dependency of PostgreSQL generates this unused certificate, and adds it to the trusted ones.

@@ -15,6 +15,11 @@ if [ -s $data/PG_VERSION ] && [ "$(cat $data/PG_VERSION)" != "$version" ]; then
         'image, and see "A new major version of PostgreSQL" in docs/kubernetes.md.' >&2
     exit 1
 fi
+# initdb needs a name for its user, and the image has none for another runAsUser.
+if ! getent passwd "$(id -u)" >/dev/null; then
+    echo "cluster:x:$(id -u):$(id -g)::/data:/usr/sbin/nologin" >/tmp/passwd
+    export LD_PRELOAD=libnss_wrapper.so NSS_WRAPPER_PASSWD=/tmp/passwd NSS_WRAPPER_GROUP=/etc/group
+fi
 # The kubelet may have made it writable for fsGroup, which PostgreSQL refuses.
 [ ! -d $data ] || chmod 0700 $data
 # PostgreSQL also refuses a key with the mode of a Secret's files.
