@@ -12,7 +12,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - name: The tag names the version of Cargo.toml and of the chart
         run: |
@@ -26,7 +26,7 @@ jobs:
       # The list of licences comes from the toolchain.
       - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: packaging/build all database --binary "$RUNNER_TEMP/holdfast"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: "packages-${{ runner.arch }}", path: target/packages, if-no-files-found: error}
   labs:
     # CONTRIBUTING.md says what this machine needs.
@@ -35,13 +35,13 @@ jobs:
     runs-on: [self-hosted, debian-12]
     timeout-minutes: 480
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: packages-X64, path: target/packages}
       - run: tests/run release --packages target/packages
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: {name: logs-labs, path: target/test-logs}
   publish:
     needs: [ci, build, labs]
@@ -52,17 +52,19 @@ jobs:
     timeout-minutes: 60
     permissions: {contents: write, packages: write, id-token: write, attestations: write}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {pattern: "packages-*", path: built}
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
         env:
           TOKEN: ${{ github.token }}
       - run: packaging/publish "ghcr.io/$GITHUB_REPOSITORY" files built/* >notes.md
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
+        if: ${{ !github.event.repository.private || vars.RELEASE_ATTESTATIONS == 'true' }}
         with: {subject-checksums: files/SHA256SUMS}
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
+        if: ${{ !github.event.repository.private || vars.RELEASE_ATTESTATIONS == 'true' }}
         with: {subject-checksums: files/DIGESTS}
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md files/*
         env:

@@ -15,10 +15,10 @@ jobs:
       # Tests mount loop devices and create network namespaces.
       options: --privileged --init --volume /dev:/dev
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         # Tests read earlier releases from the history.
         with: {fetch-depth: 0, persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
       - run: |
           git config --global --add safe.directory "$PWD"
@@ -28,7 +28,7 @@ jobs:
         env:
           COMMAND: ${{ inputs.command }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs-${{ inputs.name }}
           path: target/test-logs
