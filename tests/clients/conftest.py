@@ -2,7 +2,8 @@
 
 HOLDFAST_TEST_ENDPOINT is the S3 endpoint of one that runs, such as http://127.0.0.1:9000. Its admin API is then at
 HOLDFAST_ADMIN_ENDPOINT, and its root key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. HOLDFAST_TEST_ADDRESS is
-this machine's address as the store sees it, if that is not 127.0.0.1.
+this machine's address as the store sees it, if that is not 127.0.0.1. HOLDFAST_TEST_PROXY puts a proxy of that kind
+in front of the shared server.
 """
 
 import contextlib
@@ -21,6 +22,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 from lab import BINARY, ROOT, BareServe
+from lab.proxies import start_proxy
 
 RUNNING = os.environ.get("HOLDFAST_TEST_ENDPOINT")
 ACCESS_KEY = os.environ["AWS_ACCESS_KEY_ID"] if RUNNING else "HOLDFASTTESTKEY"
@@ -64,11 +66,12 @@ class Store:
 class Holdfast(Store):
     """A server that the tests start and stop."""
 
-    def __init__(self, folder, *arguments):
+    def __init__(self, folder, *arguments, proxy=None):
         server = BareServe(binary=BINARY, key=ROOT_KEY, parent=folder, environment=os.environ)
         server.start(*arguments)
-        super().__init__(folder, *(url.partition("//")[2] for url in [server.s3_url, server.admin_url]))
         self.process, self.log = server.process, server.folder / "serve.log"
+        s3_url = start_proxy(server, proxy, server.s3_url) if proxy else server.s3_url
+        super().__init__(folder, *(url.partition("//")[2] for url in [s3_url, server.admin_url]))
         self.wait_until_ready, self.stop = server.wait_until_ready, server.stop
 
     def log_text(self):
@@ -92,7 +95,7 @@ def holdfast():
     if RUNNING:
         yield Store(folder, without_scheme(RUNNING), without_scheme(os.environ["HOLDFAST_ADMIN_ENDPOINT"]))
     else:
-        server = Holdfast(folder)
+        server = Holdfast(folder, proxy=os.environ.get("HOLDFAST_TEST_PROXY"))
         server.wait_until_ready()
         yield server
         assert server.stop() == 0, server.log_text()

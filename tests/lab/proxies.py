@@ -9,7 +9,7 @@ from .store import Store
 
 NGINX = """daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
 http {{
-  access_log off;
+  access_log off; ignore_invalid_headers off;
   client_body_temp_path nginx; proxy_temp_path nginx; fastcgi_temp_path nginx; uwsgi_temp_path nginx; scgi_temp_path nginx;
   server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://{target}; proxy_set_header Host $http_host; {options}; }} }}
 }}
@@ -26,6 +26,7 @@ listen front
 """
 KINDS = {
     "nginx": "proxy_set_header X-Real-IP $remote_addr; proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for",
+    "nginx-s3": "client_max_body_size 0",
     "nginx-real-ip": "proxy_set_header X-Real-IP $remote_addr",
     "nginx-forwarded": "proxy_set_header Forwarded for=$remote_addr",
     "haproxy": "mode http\n  option forwardfor",

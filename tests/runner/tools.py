@@ -55,6 +55,7 @@ DEBIAN = {
 # Installing these packages would start a server.
 UNPACKED = {"nginx": "nginx", "docker-registry": "docker-registry", "etcd": "etcd-server", "mariadb-s3": "mariadb-plugin-s3", "prometheus": "prometheus"}
 CONDA = {
+    "caddy": "caddy=2.11.2",
     "kubelets": "kubernetes-node=1.34.3 coredns=1.8.4",
     "kubernetes": "etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0",
     "linters": "actionlint=1.7.12 cargo-deny=0.19.0",
@@ -62,6 +63,7 @@ CONDA = {
     "minio-2023": "minio-server=2023.08.23.10.07.06",
     "opentofu": "opentofu=1.11.5 terraform-provider-aws=6.46.0",
     "postgres-newest": "postgresql=18.6",
+    "traefik": "traefik=3.7.1",
     "vault": "vault=2.0.1",
 }
 PYTHON = {
