@@ -21,17 +21,17 @@ use holdfast_metadata::Metadata;
 use holdfast_net::server::Pressure;
 use holdfast_replication::{ClockWatch, MarkError, Marker, Marks, RunningMarker};
 use holdfast_storage_node::LocalMarks;
-use holdfast_storage_node::{ShelfFiles, ShelfFolder};
+use holdfast_storage_node::{AsyncFileStore, FileStoreFolder};
 use holdfast_types::{Clock, ClusterId, Layout, Region};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::admin::Administered;
+use self::admin::AdminParts;
 use self::console::Addresses;
 use self::gateway::Gateway;
 use self::reads::ReadsReporter;
 use self::storage_node::StorageNode;
-use self::worker::{Ground, Worker, this_process};
+use self::worker::{Worker, WorkerContext, this_process};
 use crate::start::{DataFolder, Prepared, RunRecord, Settings, journal};
 
 /// The context that all roles share.
@@ -109,14 +109,14 @@ impl Roles {
             Watched::All,
         )
         .await?;
-        let ground = Ground {
+        let ground = WorkerContext {
             cluster: &cluster,
             blobs: &gateway.blobs,
             links: &gateway.links,
             fragments: node.fragments(),
-            journal_files: Arc::new(ShelfFiles::Open(
+            journal_files: Arc::new(AsyncFileStore::Open(
                 Arc::clone(&node.store),
-                ShelfFolder::Journal,
+                FileStoreFolder::Journal,
             )),
             journal_shelves: journal::kept_on(&node.store, &cluster.metadata),
             data_folder: data.root(),
@@ -125,7 +125,7 @@ impl Roles {
             marks: marker.as_ref().map(RunningMarker::marks),
         };
         let worker = Worker::start(ground, &settings.worker).await?;
-        let admin = Administered {
+        let admin = AdminParts {
             cluster: &cluster,
             fragments: node.fragments(),
             journal: journal::kept_on(&node.store, &cluster.metadata),
@@ -221,7 +221,7 @@ async fn start_marker(
     }
     let store = Arc::new(LocalMarks::new(Arc::clone(&node.store)));
     let marks = Marks::new(cluster.metadata.clone(), node.fragments(), store);
-    let files = ShelfFiles::Open(Arc::clone(&node.store), ShelfFolder::Journal);
+    let files = AsyncFileStore::Open(Arc::clone(&node.store), FileStoreFolder::Journal);
     let marks = marks.with_journal(Arc::new(files));
     Marker::of_own_drives(marks).start().await.map(Some)
 }

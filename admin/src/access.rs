@@ -10,7 +10,7 @@ use holdfast_identity::{Conditions, Identity, Lookup, builtin, covers, evaluate_
 use holdfast_net::server::UnknownClient;
 
 use crate::error::AdminError;
-use crate::open::Openness;
+use crate::open::UnsignedAccess;
 use crate::origin::Origin;
 
 /// Admin actions apply to the whole store.
@@ -56,8 +56,10 @@ impl Conditions for Caller {
 pub(crate) fn authorize(route: &Route, request: &Checked) -> Result<(), AdminError> {
     let caller = match (&request.caller, request.openness) {
         (Some(caller), _) => caller,
-        (None, Openness::Whole | Openness::Word) => return Ok(()),
-        (None, Openness::Signed) => return Err(AdminError::denied("the request is not signed")),
+        (None, UnsignedAccess::Whole | UnsignedAccess::Word) => return Ok(()),
+        (None, UnsignedAccess::Signed) => {
+            return Err(AdminError::denied("the request is not signed"));
+        }
     };
     authorize_caller(route, caller)
 }
@@ -125,7 +127,7 @@ pub(crate) fn has_all_rights(identity: &Identity) -> bool {
 #[derive(Clone)]
 pub(crate) struct Checked {
     pub(crate) body: Bytes,
-    pub(crate) openness: Openness,
+    pub(crate) openness: UnsignedAccess,
     /// `None` only for a probe that needs no signature.
     pub(crate) caller: Option<Caller>,
 }

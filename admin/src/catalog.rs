@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime};
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
 use holdfast_gateway::ops::Gateway;
-use holdfast_gateway::rate::RateLimitKeeper;
+use holdfast_gateway::rate::RateLimitReloader;
 use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::Metadata;
 use holdfast_s3::sigv4::Verifier;
@@ -30,7 +30,7 @@ pub struct Catalog {
     /// The S3 operations.
     pub operations: Gateway,
     /// The manager that enforces rate limits.
-    pub rate_limits: Arc<RateLimitKeeper>,
+    pub rate_limits: Arc<RateLimitReloader>,
     /// The verifier of signatures for [`crate::ADMIN_SERVICE`].
     pub verifier: Verifier,
     /// The recent S3 traffic of this process.

@@ -21,7 +21,7 @@ pub use self::on_nodes::NodeDrives;
 pub use self::retire::RetireDrives;
 pub use self::set::DriveSet;
 use crate::error::AdminError;
-use crate::orders::Leaving;
+use crate::orders::RemovalMode;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
@@ -43,9 +43,9 @@ async fn add(admin: &Admin, call: &Call<api::AddDrive>) -> Reply<AddedView> {
 /// `?lost=tell` only reports the effect of the loss, and `?lost=accept` accepts the loss.
 async fn remove(admin: &Admin, call: &Call<api::RemoveDrive>) -> Reply<RemovedView> {
     let how = match call.params.lost.as_deref() {
-        None => Leaving::Drained,
-        Some("tell") => Leaving::TellLoss,
-        Some("accept") => Leaving::Lost,
+        None => RemovalMode::Drained,
+        Some("tell") => RemovalMode::TellLoss,
+        Some("accept") => RemovalMode::Lost,
         Some(_) => return Err(AdminError::invalid("`lost` must be `tell` or `accept`")),
     };
     let drive = drive(&call.params.id)?;

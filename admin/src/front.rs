@@ -49,7 +49,7 @@ use crate::findings::facts::Observer;
 use crate::https::Https;
 use crate::listener::AdminService;
 use crate::master_keys::keeper::MasterKeys;
-use crate::open::{Openness, has_parameter};
+use crate::open::{UnsignedAccess, has_parameter};
 use crate::origin::{FORWARDED, Origin, name_client};
 use crate::outcomes::clocks::{REFUSING_MS, clock_ms};
 use crate::peer::{LIVES_MS, Unanswered, ask_over};
@@ -103,7 +103,7 @@ impl GatewayFront {
         if let Some(local) = &self.worker {
             // The worker's metrics include the gateway's. Readiness is the gateway's, because balancers route S3 by it.
             let path = head.uri.path();
-            let is_signed_probe = path == GetReadiness::PATH && openness == Openness::Signed;
+            let is_signed_probe = path == GetReadiness::PATH && openness == UnsignedAccess::Signed;
             // A backup's file belongs on the machine that the operator sent the request to.
             let is_local = [GetMetrics::PATH, TakeBackup::PATH].contains(&path);
             if head.headers.contains_key(FORWARDED) || is_local || is_signed_probe {
@@ -122,15 +122,15 @@ impl GatewayFront {
             return Ok(self.catalog.handle(Request::from_parts(head, body)).await);
         }
         let own = match (head.uri.path(), openness) {
-            (GetHealth::PATH, Openness::Whole) if head.uri.query() == Some(REPORT_QUERY) => {
+            (GetHealth::PATH, UnsignedAccess::Whole) if head.uri.query() == Some(REPORT_QUERY) => {
                 let (id, service) = (self.id, self.facts.requests.public_report());
                 routine(json(StatusCode::OK, &PeerReport { id, service }))
             }
-            (GetHealth::PATH, Openness::Whole) => match has_parameter(&head, "balancer") {
+            (GetHealth::PATH, UnsignedAccess::Whole) => match has_parameter(&head, "balancer") {
                 true => health_answer(&self.balancer.view(&head)),
                 false => health_answer(&HealthView::RUNNING),
             },
-            (GetReadiness::PATH, Openness::Whole | Openness::Word) => {
+            (GetReadiness::PATH, UnsignedAccess::Whole | UnsignedAccess::Word) => {
                 let has = |name| has_parameter(&head, name);
                 let observer = has("findings").then(|| self.observer());
                 let (readiness, _) = self.readiness_and_layout(self.metadata.can_commit()).await;
@@ -138,7 +138,7 @@ impl GatewayFront {
                 let readiness = observed(readiness, sources, has("writes")).await;
                 ready_answer(readiness, openness, has("writes"), observer).await
             }
-            (GetMetrics::PATH, Openness::Whole) => metrics_answer(metrics::gateway_page(
+            (GetMetrics::PATH, UnsignedAccess::Whole) => metrics_answer(metrics::gateway_page(
                 &self.facts,
                 &self.metrics,
                 &self.blobs,

@@ -23,9 +23,9 @@ use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_sealing::MasterKeyId;
 
-use self::error::KeeperError;
+use self::error::KeyChangeError;
 pub use self::error::MasterKeysError;
-pub use self::keeper::{KeyPlaces, MasterKeys};
+pub use self::keeper::{KeyLocations, MasterKeys};
 pub use self::offline::StoredKeys;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, deleted, handlers};
@@ -148,13 +148,13 @@ fn master_key(
     }
 }
 
-impl From<KeeperError> for AdminError {
-    fn from(error: KeeperError) -> Self {
+impl From<KeyChangeError> for AdminError {
+    fn from(error: KeyChangeError) -> Self {
         let message = error.to_string();
         match error {
-            KeeperError::Refused(_) => Self::exists(message),
-            KeeperError::NoSuchKey(_) => Self::not_found(message),
-            KeeperError::Failed(_) => Self::internal(message),
+            KeyChangeError::Refused(_) => Self::exists(message),
+            KeyChangeError::NoSuchKey(_) => Self::not_found(message),
+            KeyChangeError::Failed(_) => Self::internal(message),
         }
     }
 }

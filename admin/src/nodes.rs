@@ -17,7 +17,7 @@ pub use self::readiness::NodeReadiness;
 pub use self::set::NodeSet;
 use self::set::described;
 use crate::error::AdminError;
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 use crate::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
@@ -90,9 +90,9 @@ async fn check_stop(admin: &Admin, call: &Call<api::CheckNodeStop>) -> Reply<Nod
     })
 }
 
-fn nodes(admin: &Admin) -> Result<&NodeSet, NotDone> {
+fn nodes(admin: &Admin) -> Result<&NodeSet, CommandError> {
     admin.nodes.as_deref().ok_or_else(|| {
-        NotDone::Conflict(
+        CommandError::Conflict(
             "`holdfast serve` has no storage nodes: they exist only in a cluster. To add a disk, use \
              `holdfast admin drive add`"
                 .to_owned(),

@@ -35,7 +35,7 @@ pub struct MetricsReaders {
 
 /// How much of a response a request may get without a signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Openness {
+pub(crate) enum UnsignedAccess {
     /// The full response.
     Whole,
     /// Only the verdict, without the reasons.
@@ -46,21 +46,21 @@ pub(crate) enum Openness {
 
 impl MetricsReaders {
     /// Returns how much of the response a request may get before its signature is checked.
-    pub(crate) async fn openness(&self, head: &Parts, origin: Option<Origin>) -> Openness {
+    pub(crate) async fn openness(&self, head: &Parts, origin: Option<Origin>) -> UnsignedAccess {
         if ![Method::GET, Method::HEAD].contains(&head.method) {
-            return Openness::Signed;
+            return UnsignedAccess::Signed;
         }
         let peer = origin.and_then(Origin::client);
         let is_here = peer.is_some_and(|peer| peer.is_loopback());
         match head.uri.path() {
-            GetHealth::PATH => Openness::Whole,
-            GetReadiness::PATH if is_here => Openness::Whole,
+            GetHealth::PATH => UnsignedAccess::Whole,
+            GetReadiness::PATH if is_here => UnsignedAccess::Whole,
             GetReadiness::PATH if has_parameter(head, "findings") && self.lists(peer) => {
-                Openness::Whole
+                UnsignedAccess::Whole
             }
-            GetReadiness::PATH if !head.headers.contains_key(AUTHORIZATION) => Openness::Word,
-            GetMetrics::PATH if is_here || self.admit(peer, head).await => Openness::Whole,
-            _ => Openness::Signed,
+            GetReadiness::PATH if !head.headers.contains_key(AUTHORIZATION) => UnsignedAccess::Word,
+            GetMetrics::PATH if is_here || self.admit(peer, head).await => UnsignedAccess::Whole,
+            _ => UnsignedAccess::Signed,
         }
     }
 

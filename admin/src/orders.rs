@@ -23,7 +23,7 @@ pub(crate) enum WorkerOrder {
 
 /// The way in which a drive is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Leaving {
+pub(crate) enum RemovalMode {
     /// The drive was drained.
     Drained,
     /// The drive is dead. Only report the effect of its loss.
@@ -34,7 +34,7 @@ pub(crate) enum Leaving {
 
 /// The error of an operator's command, classified by what the operator does next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotDone {
+pub enum CommandError {
     /// The named resource does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -49,13 +49,13 @@ pub enum NotDone {
     Failed(String),
 }
 
-impl From<NotDone> for AdminError {
-    fn from(error: NotDone) -> Self {
+impl From<CommandError> for AdminError {
+    fn from(error: CommandError) -> Self {
         match error {
-            NotDone::NotFound(why) => Self::not_found(why),
-            NotDone::Invalid(why) => Self::invalid(why),
-            NotDone::Conflict(why) => Self::exists(why),
-            NotDone::Failed(why) => Self::unavailable(why),
+            CommandError::NotFound(why) => Self::not_found(why),
+            CommandError::Invalid(why) => Self::invalid(why),
+            CommandError::Conflict(why) => Self::exists(why),
+            CommandError::Failed(why) => Self::unavailable(why),
         }
     }
 }

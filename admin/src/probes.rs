@@ -14,7 +14,7 @@ use crate::findings::causes::grouped;
 use crate::findings::evaluate;
 use crate::findings::facts::Observer;
 use crate::findings::write_stop::{sampled_write_stop, with_write_stop};
-use crate::open::Openness;
+use crate::open::UnsignedAccess;
 use crate::outcomes::RequestHealth;
 use crate::readiness::{readiness, with_audit, with_hold};
 use crate::response::{FullResponse, json};
@@ -50,12 +50,12 @@ pub(crate) async fn observed(
 /// for writes. `observer` is given if findings were requested.
 pub(crate) async fn ready_answer(
     mut readiness: Readiness,
-    openness: Openness,
+    openness: UnsignedAccess,
     asked_for_writes: bool,
     observer: Option<Observer<'_>>,
 ) -> FullResponse {
     let mut findings = None;
-    if openness == Openness::Word {
+    if openness == UnsignedAccess::Word {
         readiness.reasons.clear();
     } else if let Some(observer) = observer {
         let facts = observer.gather().await;

@@ -19,7 +19,7 @@ use crate::auth::{authenticate, verified_body};
 use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::listener::AdminService;
-use crate::open::{Openness, is_probe};
+use crate::open::{UnsignedAccess, is_probe};
 use crate::origin::Origin;
 use crate::response::with_common_headers;
 use crate::state::Admin;
@@ -114,7 +114,7 @@ impl Api {
             trail.client(origin.address, origin.is_tls);
         }
         let openness = catalog.facts.metrics_readers.openness(&head, origin).await;
-        let (caller, body) = if openness == Openness::Signed {
+        let (caller, body) = if openness == UnsignedAccess::Signed {
             let unknown = origin.and_then(Origin::unknown_client);
             let authenticated = authenticate(&catalog.verifier, &head).await;
             let (identity, payload) = authenticated.map_err(|mut error| {

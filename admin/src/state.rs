@@ -12,7 +12,7 @@ use crate::forecast;
 use crate::lag_history::LagHistory;
 use crate::master_keys::keeper::MasterKeys;
 use crate::nodes::set::NodeSet;
-use crate::upkeep::Upkeep;
+use crate::upkeep::Maintenance;
 use crate::verification::live::LiveVerification;
 use crate::writability::PolicyCache;
 
@@ -27,7 +27,7 @@ pub struct Admin {
     /// The drives' marks, which detect a rollback. `None` with the embedded database.
     pub marks: Option<holdfast_replication::Marks>,
     /// Background work and the set of drives.
-    pub upkeep: Arc<Upkeep>,
+    pub upkeep: Arc<Maintenance>,
     /// The storage nodes. `None` if this process has all drives itself.
     pub nodes: Option<Arc<NodeSet>>,
     /// The manager of metadata backups.

@@ -18,10 +18,10 @@ use holdfast_replication::{
 use holdfast_types::{Clock, DriveId};
 
 use crate::drives::set::DriveSet;
-use crate::orders::{Leaving, NotDone, REPAIR, SCRUB, WorkerOrder};
+use crate::orders::{CommandError, REPAIR, RemovalMode, SCRUB, WorkerOrder};
 
 /// The background workers and the set of drives of this process.
-pub struct Upkeep {
+pub struct Maintenance {
     /// The metadata, which persists the operator's commands across restarts.
     pub metadata: Metadata,
     /// The background workers.
@@ -111,7 +111,7 @@ fn drain_view(one: Draining, eta: Option<Duration>) -> DrainView {
     }
 }
 
-impl Upkeep {
+impl Maintenance {
     /// Returns the current status of the workers.
     pub(crate) fn workers(&self) -> Vec<WorkerView> {
         self.workers.list().into_iter().map(worker_view).collect()
@@ -119,14 +119,15 @@ impl Upkeep {
 
     /// Sends a command to all workers with one name. Pace and pause settings persist across
     /// restarts.
-    pub(crate) async fn order(&self, worker: &str, order: WorkerOrder) -> Result<(), NotDone> {
-        let unknown = || NotDone::NotFound(format!("there is no worker {worker}"));
+    pub(crate) async fn order(&self, worker: &str, order: WorkerOrder) -> Result<(), CommandError> {
+        let unknown = || CommandError::NotFound(format!("there is no worker {worker}"));
         let (pace, paused) = match order {
             WorkerOrder::Run if worker == SCRUB => return self.drives.host.request_scrub().await,
             WorkerOrder::Run if worker == DRILL => {
                 let saved = self.metadata.request_drill().await;
-                saved
-                    .map_err(|error| NotDone::Failed(format!("can't request a drill: {error}")))?;
+                saved.map_err(|error| {
+                    CommandError::Failed(format!("can't request a drill: {error}"))
+                })?;
                 return self.workers.wake(worker).then_some(()).ok_or_else(unknown);
             }
             WorkerOrder::Run => return self.workers.wake(worker).then_some(()).ok_or_else(unknown),
@@ -149,7 +150,7 @@ impl Upkeep {
             .put_worker_orders(orders)
             .await
             .map_err(|error| {
-                NotDone::Failed(format!(
+                CommandError::Failed(format!(
                     "the change could not be saved and may not last, so repeat it: {error}"
                 ))
             })
@@ -237,7 +238,7 @@ impl Upkeep {
     }
 
     /// Formats an empty folder as a drive and starts to use it.
-    pub(crate) async fn add_drive(&self, new: AddDrive) -> Result<AddedView, NotDone> {
+    pub(crate) async fn add_drive(&self, new: AddDrive) -> Result<AddedView, CommandError> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.add(&new).await }).await
     }
@@ -247,7 +248,7 @@ impl Upkeep {
         &self,
         drive: DriveId,
         change: holdfast_admin_api::drives::SetDriveClass,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), CommandError> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.set_class(drive, change).await }).await
     }
@@ -257,7 +258,7 @@ impl Upkeep {
         &self,
         ids: Vec<DriveId>,
         is_wanted: bool,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), CommandError> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.drain(&ids, is_wanted).await }).await
     }
@@ -267,7 +268,7 @@ impl Upkeep {
         &self,
         old: DriveId,
         new: AddDrive,
-    ) -> Result<AddedView, NotDone> {
+    ) -> Result<AddedView, CommandError> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.replace(old, &new).await }).await
     }
@@ -276,8 +277,8 @@ impl Upkeep {
     pub(crate) async fn remove_drive(
         &self,
         drive: DriveId,
-        how: Leaving,
-    ) -> Result<RemovedView, NotDone> {
+        how: RemovalMode,
+    ) -> Result<RemovedView, CommandError> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.remove(drive, how).await }).await
     }
@@ -286,11 +287,11 @@ impl Upkeep {
 /// Runs a change of the drives in its own task, so that it is not interrupted if the client
 /// disconnects.
 async fn finish<T: Send + 'static>(
-    change: impl Future<Output = Result<T, NotDone>> + Send + 'static,
-) -> Result<T, NotDone> {
+    change: impl Future<Output = Result<T, CommandError>> + Send + 'static,
+) -> Result<T, CommandError> {
     let done = tokio::spawn(change).await;
     done.unwrap_or_else(|_| {
-        Err(NotDone::Failed(
+        Err(CommandError::Failed(
             "the operation was aborted before it finished".to_owned(),
         ))
     })

@@ -37,7 +37,7 @@ struct BucketView {
 
 /// The part of a resource pattern before its first wildcard.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Named {
+enum ResourcePrefix {
     /// A bucket, and a folder in it or the empty prefix.
     Folder(String, String),
     /// The buckets whose names begin with this prefix.
@@ -142,8 +142,8 @@ impl Console {
         let mut candidates = BTreeSet::new();
         for named in named_by(identity) {
             match named {
-                Named::Folder(bucket, prefix) => drop(candidates.insert((bucket, prefix))),
-                Named::Buckets(start) => {
+                ResourcePrefix::Folder(bucket, prefix) => drop(candidates.insert((bucket, prefix))),
+                ResourcePrefix::Buckets(start) => {
                     let start = if wanted.starts_with(&start) {
                         wanted
                     } else {
@@ -167,27 +167,31 @@ impl Console {
     }
 }
 
-fn named_by(identity: &Identity) -> BTreeSet<Named> {
+fn named_by(identity: &Identity) -> BTreeSet<ResourcePrefix> {
     let user = identity.user.as_ref().map_or("", |it| it.name.as_str());
     let named = |resource| named(resource, user);
     let granted = identity
         .policies
         .iter()
         .flat_map(|it| it.document.allowed_resources());
-    let mut all: BTreeSet<Named> = granted.filter_map(named).collect();
+    let mut all: BTreeSet<ResourcePrefix> = granted.filter_map(named).collect();
     if let Some(KeyLimit::Policy(limit)) = &identity.key_limit {
-        let of_limit: BTreeSet<Named> = limit.allowed_resources().filter_map(named).collect();
+        let of_limit: BTreeSet<ResourcePrefix> =
+            limit.allowed_resources().filter_map(named).collect();
         // The key can't exceed its limiting policy. If that policy names only exact buckets, the
         // user's wildcard patterns are redundant.
-        if of_limit.iter().all(|it| matches!(it, Named::Folder(..))) {
-            all.retain(|it| matches!(it, Named::Folder(..)));
+        if of_limit
+            .iter()
+            .all(|it| matches!(it, ResourcePrefix::Folder(..)))
+        {
+            all.retain(|it| matches!(it, ResourcePrefix::Folder(..)));
         }
         all.extend(of_limit);
     }
     all
 }
 
-fn named(resource: &str, user: &str) -> Option<Named> {
+fn named(resource: &str, user: &str) -> Option<ResourcePrefix> {
     let path = if resource == "*" {
         resource
     } else {
@@ -198,10 +202,10 @@ fn named(resource: &str, user: &str) -> Option<Named> {
     Some(match fixed.split_once('/') {
         Some((bucket, key)) => {
             let folder = key.rfind('/').map_or("", |end| &key[..=end]);
-            Named::Folder(bucket.to_owned(), folder.to_owned())
+            ResourcePrefix::Folder(bucket.to_owned(), folder.to_owned())
         }
-        None if fixed == path => Named::Folder(path, String::new()),
-        None => Named::Buckets(fixed.to_owned()),
+        None if fixed == path => ResourcePrefix::Folder(path, String::new()),
+        None => ResourcePrefix::Buckets(fixed.to_owned()),
     })
 }
 
@@ -211,9 +215,10 @@ mod tests {
 
     #[test]
     fn a_resource_names_a_folder_or_some_buckets() {
-        let folder =
-            |bucket: &str, prefix: &str| Some(Named::Folder(bucket.to_owned(), prefix.to_owned()));
-        let buckets = |start: &str| Some(Named::Buckets(start.to_owned()));
+        let folder = |bucket: &str, prefix: &str| {
+            Some(ResourcePrefix::Folder(bucket.to_owned(), prefix.to_owned()))
+        };
+        let buckets = |start: &str| Some(ResourcePrefix::Buckets(start.to_owned()));
         for (resource, expected) in [
             ("arn:aws:s3:::films", folder("films", "")),
             ("arn:aws:s3:::films/*.mp4", folder("films", "")),

@@ -25,7 +25,7 @@ use holdfast_types::{BlobLocation, Drive, DriveId};
 
 use self::pool::{PoolPlan, PoolUsage};
 use crate::pools::Pools;
-use crate::spread::BetterPlace;
+use crate::spread::FragmentMove;
 
 /// The bytes that placements occupy on each drive.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ impl BalancePlan {
 
     /// Returns the moves for the next blob. Moves are distributed evenly over the pass, so that a
     /// new drive does not receive only the oldest blobs.
-    pub fn moves(&mut self, location: &BlobLocation) -> Vec<BetterPlace> {
+    pub fn moves(&mut self, location: &BlobLocation) -> Vec<FragmentMove> {
         let bytes = location.placement.layout.fragment_len(location.len);
         self.moves_of_bytes(location, bytes)
     }
@@ -108,7 +108,7 @@ impl BalancePlan {
     /// Returns the moves for a set of blobs that share the drives of `location` and together have
     /// `bytes` on each drive. The blobs move together, and only to a drive that is at least `bytes`
     /// below its share.
-    pub fn moves_of_bytes(&mut self, location: &BlobLocation, bytes: u64) -> Vec<BetterPlace> {
+    pub fn moves_of_bytes(&mut self, location: &BlobLocation, bytes: u64) -> Vec<FragmentMove> {
         match self.0.of_mut(&location.placement) {
             Some(pool) => pool.moves_of_bytes(location, bytes),
             None => Vec::new(),

@@ -19,9 +19,9 @@ use crate::counters::{Counters, Counting};
 use crate::failure::DebtObserver;
 use crate::get::{Client, DownloadLimits, Prefetcher, SpoolReader};
 use crate::health::Health;
-use crate::placement::KeptIndex;
-use crate::put::Others;
+use crate::placement::DriveIndexCache;
 use crate::put::SLOW_STRIPES_AT_ONCE;
+use crate::put::SpareDrives;
 use crate::readers::Readers;
 use crate::route::Routes;
 use crate::slow_drives::SlowDrives;
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
     pub(crate) health: Health,
     pub(crate) routes: Routes,
     pub(crate) slow_drives: SlowDrives,
-    pub(crate) drive_index: KeptIndex,
+    pub(crate) drive_index: DriveIndexCache,
     pub(crate) counting: Counting,
     pub(crate) observer: Arc<dyn DebtObserver>,
     pub(crate) rng: Mutex<StdRng>,
@@ -144,7 +144,7 @@ impl Blobs {
             health: Health::default(),
             routes: Routes::default(),
             slow_drives: SlowDrives::default(),
-            drive_index: KeptIndex::default(),
+            drive_index: DriveIndexCache::default(),
             counting: Counting::default(),
             observer,
             rng: Mutex::new(rng),
@@ -216,9 +216,9 @@ impl Blobs {
 
     /// Returns the store for a put. Uploads and region copies use the variant that tolerates long
     /// pauses, because at 1 KiB/s a stripe takes eight minutes.
-    pub(crate) fn store_for_puts(&self, others: Others) -> Arc<dyn FragmentStore> {
+    pub(crate) fn store_for_puts(&self, others: SpareDrives) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
-        let is_upload = others == Others::Allowed;
+        let is_upload = others == SpareDrives::Allowed;
         let slow = (is_upload || self.copies_regions).then(|| store.for_slow_writes());
         slow.flatten().unwrap_or_else(|| Arc::clone(store))
     }

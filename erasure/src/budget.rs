@@ -272,7 +272,7 @@ impl Shared {
         sharer: Sharer,
         units: u64,
         stage: Stage,
-    ) -> Option<(Place, oneshot::Receiver<()>)> {
+    ) -> Option<(QueueEntry, oneshot::Receiver<()>)> {
         let mut queue = self.queue.lock();
         if stage == Stage::New && queue.waiting >= MAX_WAITING && !queue.make_room_for(sharer) {
             return None;
@@ -291,7 +291,7 @@ impl Shared {
         account.waiting.push_back(waiter);
         queue.waiting += 1;
         self.serve(&mut queue);
-        let place = Place {
+        let place = QueueEntry {
             shared: Arc::clone(self),
             sharer,
             units,
@@ -314,7 +314,7 @@ impl Shared {
             queue.used += waiter.units;
             queue.waiting -= 1;
             queue.unclaimed.insert(waiter.number);
-            // If the request was cancelled meanwhile, dropping its `Place` releases the share.
+            // If the request was cancelled meanwhile, dropping its `QueueEntry` releases the share.
             let _gone = waiter.given.send(());
         }
         queue.waited_since = queue.oldest_wait();
@@ -385,14 +385,14 @@ impl Queue {
 
 /// A request's entry in the queue. Dropping it leaves the queue, so that the request can be
 /// cancelled.
-struct Place {
+struct QueueEntry {
     shared: Arc<Shared>,
     sharer: Sharer,
     units: u64,
     number: u64,
 }
 
-impl Place {
+impl QueueEntry {
     fn claim(self) -> Share {
         self.shared.queue.lock().unclaimed.remove(&self.number);
         Share {
@@ -403,7 +403,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         let mut queue = self.shared.queue.lock();
         if queue.unclaimed.remove(&self.number) {

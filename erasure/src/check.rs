@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::placement::{Group, Order, pick, room_for, weighted};
 
 /// Timeout for reading one run of blocks from a drive.

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::blobs::Blobs;
 use crate::health::Use;
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::route::{Flow, Permit, is_far};
 
 /// Base timeout of a call. Each fragment adds [`TIMEOUT_PER_FRAGMENT`].

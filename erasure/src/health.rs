@@ -58,7 +58,7 @@ pub(crate) enum Use {
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    drives: Mutex<HashMap<(DriveId, Use), Standing>>,
+    drives: Mutex<HashMap<(DriveId, Use), DriveHealth>>,
     reads: Mutex<Recent>,
     /// Durations of the prefetches that had to wait for a disk.
     prefetches: Mutex<Recent>,
@@ -66,7 +66,7 @@ pub(crate) struct Health {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Standing {
+struct DriveHealth {
     late: u32,
     last_late: Option<Instant>,
     suspect_until: Option<Instant>,
@@ -86,7 +86,7 @@ impl Health {
 
     /// Records a failure, which makes the drive suspect immediately.
     pub(crate) fn failed(&self, drive: DriveId, what: Use) {
-        self.change(drive, what, Standing::condemn);
+        self.change(drive, what, DriveHealth::condemn);
     }
 
     /// Records a late response.
@@ -156,9 +156,9 @@ impl Health {
         (usual * LATE_FACTOR).clamp(HEDGE_INITIAL, HEDGE_FAR_MAX)
     }
 
-    fn change(&self, drive: DriveId, what: Use, change: impl FnOnce(&mut Standing)) {
+    fn change(&self, drive: DriveId, what: Use, change: impl FnOnce(&mut DriveHealth)) {
         let mut drives = self.drives.lock().expect(NO_PANIC);
-        let unknown = Standing {
+        let unknown = DriveHealth {
             late: 0,
             last_late: None,
             suspect_until: None,
@@ -170,7 +170,7 @@ impl Health {
 
 const NO_PANIC: &str = "nothing that holds the lock can panic";
 
-impl Standing {
+impl DriveHealth {
     fn condemn(&mut self) {
         let now = Instant::now();
         if self.suspect_until.is_some_and(|until| now < until) {

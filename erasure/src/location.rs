@@ -3,7 +3,7 @@
 use holdfast_types::{BlobLocation, FragmentHeader, FragmentIndex, LayoutError};
 
 /// Methods of `BlobLocation` that only the data path needs.
-pub(crate) trait Located {
+pub(crate) trait BlobLocationExt {
     /// Returns the header that fragment `index` should have.
     fn header(&self, index: usize) -> FragmentHeader;
 
@@ -11,7 +11,7 @@ pub(crate) trait Located {
     fn check(&self) -> Result<(), MalformedPlacement>;
 }
 
-impl Located for BlobLocation {
+impl BlobLocationExt for BlobLocation {
     fn header(&self, index: usize) -> FragmentHeader {
         FragmentHeader {
             id: self.fragment_id(fragment_index(index)),

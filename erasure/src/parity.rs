@@ -13,7 +13,7 @@ use holdfast_types::{BlobLocation, FragmentIndex};
 use crate::blobs::Blobs;
 use crate::check::FragmentCheck;
 use crate::get::{memory_needed, run_stripes};
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 
 /// The result of a parity check.
 #[derive(Debug, Clone, PartialEq, Eq)]

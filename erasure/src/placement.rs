@@ -26,7 +26,7 @@ mod index;
 mod substitute;
 
 pub(crate) use groups::Group;
-pub(crate) use index::KeptIndex;
+pub(crate) use index::DriveIndexCache;
 
 /// Number of extra drives that a plan reserves to replace drives that fail.
 const MAX_SPARES: usize = 4;
@@ -38,7 +38,7 @@ pub(crate) const fn room_for(fragment_len: u64) -> u64 {
 
 /// The requirements of a blob that is to be placed.
 #[derive(Debug, Clone)]
-pub(crate) struct Want<'a> {
+pub(crate) struct PlacementRequest<'a> {
     pub(crate) layout: Layout,
     pub(crate) blob_len: u64,
     pub(crate) pool: &'a Pool,
@@ -111,7 +111,7 @@ impl fmt::Display for TooFewDrives {
 /// `TooFewDrives` if the write rule would not be met even with all chosen fragments durable.
 pub(crate) fn place(
     drives: &[Drive],
-    want: &Want<'_>,
+    want: &PlacementRequest<'_>,
     avoid: impl Fn(DriveId) -> bool,
     rng: &mut impl Rng,
 ) -> Result<Plan, TooFewDrives> {
@@ -124,7 +124,7 @@ pub(crate) fn place(
 /// candidate positions, and returns one of those positions.
 pub(crate) fn place_by(
     drives: &[Drive],
-    want: &Want<'_>,
+    want: &PlacementRequest<'_>,
     avoid: impl Fn(DriveId) -> bool,
     choose: &mut impl FnMut(&[&Drive], &[usize]) -> usize,
 ) -> Result<Plan, TooFewDrives> {
@@ -189,7 +189,7 @@ pub(crate) fn place_by(
     })
 }
 
-fn why_not(drive: &Drive, want: &Want<'_>) -> Option<String> {
+fn why_not(drive: &Drive, want: &PlacementRequest<'_>) -> Option<String> {
     let room = room_for(want.layout.fragment_len(want.blob_len));
     if drive.state != DriveState::Online {
         let why = if drive.reason.is_empty() { "" } else { ": " };
@@ -201,7 +201,7 @@ fn why_not(drive: &Drive, want: &Want<'_>) -> Option<String> {
     }
 }
 
-fn meets(plan: &Plan, want: &Want<'_>) -> bool {
+fn meets(plan: &Plan, want: &PlacementRequest<'_>) -> bool {
     let chosen = plan
         .chosen
         .iter()
@@ -222,7 +222,7 @@ pub(crate) enum Order {
 
 fn plan(
     candidates: &[&Drive],
-    want: &Want<'_>,
+    want: &PlacementRequest<'_>,
     order: Order,
     choose: &mut impl FnMut(&[&Drive], &[usize]) -> usize,
 ) -> Plan {

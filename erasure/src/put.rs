@@ -37,14 +37,14 @@ use crate::blobs::Blobs;
 use crate::budget::{Busy, Share};
 use crate::failure::{FragmentFailure, Reasons};
 use crate::health::Use;
-use crate::placement::{Plan, TooFewDrives, Want};
+use crate::placement::{PlacementRequest, Plan, TooFewDrives};
 use crate::quorum::write_quorum;
 use crate::stripe::{BodyError, StripeReader};
 
 mod together;
 mod writing;
 
-pub use together::NotTogether;
+pub use together::MultiRegionPutError;
 use writing::Writing;
 
 /// Stripes that a put holds: one being filled, one queued, and one being written. A fragment that
@@ -207,7 +207,7 @@ pub struct QuorumLost {
 
 /// Whether fragments may go to drives that were not planned for the put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Others {
+pub(crate) enum SpareDrives {
     Allowed,
     /// The caller relies on nothing being written to other drives.
     Forbidden,
@@ -269,7 +269,8 @@ impl Blobs {
             return Err(PutError::Empty);
         }
         let plan = self.plan_patiently(&spec).await?;
-        self.put_as_planned(spec, plan, Others::Allowed, body).await
+        self.put_as_planned(spec, plan, SpareDrives::Allowed, body)
+            .await
     }
 
     /// Plans a put. On failure, refreshes the drive states, which may be stale, and tries once
@@ -286,7 +287,7 @@ impl Blobs {
 
     fn plan(&self, spec: &PutSpec, layout: Layout) -> Result<Plan, TooFewDrives> {
         let shared = &self.shared;
-        let want = Want {
+        let want = PlacementRequest {
             layout,
             blob_len: spec.len,
             pool: &spec.pool,
@@ -345,7 +346,7 @@ impl Blobs {
             chosen,
             spares: Vec::new(),
         };
-        self.put_as_planned(spec, plan, Others::Forbidden, body)
+        self.put_as_planned(spec, plan, SpareDrives::Forbidden, body)
             .await
     }
 
@@ -353,7 +354,7 @@ impl Blobs {
         &self,
         spec: PutSpec,
         plan: Plan,
-        others: Others,
+        others: SpareDrives,
         body: S,
     ) -> Result<Receipt, PutError<E>>
     where
@@ -370,7 +371,7 @@ impl Blobs {
         &self,
         spec: PutSpec,
         plan: Plan,
-        others: Others,
+        others: SpareDrives,
         body: S,
     ) -> Result<Receipt, PutError<E>>
     where

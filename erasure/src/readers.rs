@@ -8,10 +8,10 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// The registry of a process's running reads. Cheap to clone; clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct Readers(Arc<Mutex<Begun>>);
+pub struct Readers(Arc<Mutex<ReadRegistry>>);
 
 #[derive(Debug, Default)]
-struct Begun {
+struct ReadRegistry {
     next: u64,
     last: Option<tokio::time::Instant>,
     /// Keyed by sequence number, so the oldest read comes first.
@@ -89,7 +89,7 @@ impl Readers {
         open
     }
 
-    fn lock(&self) -> MutexGuard<'_, Begun> {
+    fn lock(&self) -> MutexGuard<'_, ReadRegistry> {
         self.0.lock()
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct Reading {
     /// Set by a run that waited for a disk, and cleared when its prefetch window is requested
     /// again. See `get/prefetch.rs`.
     pub(crate) has_missed_cache: AtomicBool,
-    found: Mutex<Found>,
+    found: Mutex<FragmentFindings>,
 }
 
 /// The fragments of a blob that are on far (high-latency) drives.
@@ -87,7 +87,7 @@ fn needed_distance(shared: &Shared, location: &BlobLocation, but: &[usize]) -> O
 }
 
 #[derive(Default)]
-struct Found {
+struct FragmentFindings {
     /// Fragments that are not read, because they were never written or are being rebuilt.
     left_out: BTreeSet<usize>,
     /// Fragments that their drives do not have.
@@ -116,7 +116,7 @@ pub(crate) struct Wanted {
 impl Reading {
     /// Creates the state of a new read. The fragments in `but` are being rebuilt and are not read.
     pub(crate) fn new(shared: Arc<Shared>, location: BlobLocation, but: &[usize]) -> Self {
-        let mut found = Found::default();
+        let mut found = FragmentFindings::default();
         for (index, drive) in location.placement.drives.iter().enumerate() {
             if drive.is_none() {
                 found.left_out.insert(index);
@@ -180,7 +180,7 @@ impl Reading {
         far.flow.route.observe(nodes);
     }
 
-    fn found(&self) -> std::sync::MutexGuard<'_, Found> {
+    fn found(&self) -> std::sync::MutexGuard<'_, FragmentFindings> {
         self.found
             .lock()
             .expect("nothing that holds the lock can panic")

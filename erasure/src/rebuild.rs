@@ -18,7 +18,7 @@ use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
 use crate::budget::Busy;
 use crate::failure::{FragmentFailure, Reasons};
-use crate::location::{Located as _, MalformedPlacement};
+use crate::location::{BlobLocationExt as _, MalformedPlacement};
 use crate::reading::{Reading, Unavailable, Wanted};
 use crate::run::{Begun, Run};
 

@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::failure::Damage;
 use crate::health::Use;
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::quorum::FragmentSet;
 use crate::reading::{Reading, Unavailable, Wanted};
 

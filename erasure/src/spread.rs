@@ -30,7 +30,7 @@ use crate::what_if::as_if_well;
 
 /// A proposed move of one fragment to a better drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BetterPlace {
+pub struct FragmentMove {
     /// The fragment's index in its blob.
     pub index: FragmentIndex,
     /// The fragment's current drive.
@@ -95,7 +95,7 @@ impl Spread {
     /// Returns the moves for a blob, most urgent first. Empty if no writable drive would be an
     /// improvement.
     #[must_use]
-    pub fn moves(&self, location: &BlobLocation) -> Vec<BetterPlace> {
+    pub fn moves(&self, location: &BlobLocation) -> Vec<FragmentMove> {
         let pool = self.pools.of(&location.placement);
         pool.map_or_else(Vec::new, |pool| pool.moves(location, &self.readable))
     }
@@ -131,8 +131,8 @@ impl Sites {
         }
     }
 
-    fn moves(&self, location: &BlobLocation, readable: &HashSet<DriveId>) -> Vec<BetterPlace> {
-        let mut lie = Lie::of(self, location, readable);
+    fn moves(&self, location: &BlobLocation, readable: &HashSet<DriveId>) -> Vec<FragmentMove> {
+        let mut lie = BlobDistribution::of(self, location, readable);
         if lie.foreign.is_empty() && (self.nodes < 2 || lie.is_even()) {
             return Vec::new();
         }
@@ -166,7 +166,7 @@ impl Sites {
 }
 
 /// The distribution of one blob, including the moves chosen so far.
-struct Lie<'a> {
+struct BlobDistribution<'a> {
     over: &'a Sites,
     /// In a large pool, chooses among equally good drives, so that blobs on the same drives get the
     /// same moves.
@@ -182,7 +182,7 @@ struct Lie<'a> {
     of_node: Vec<usize>,
 }
 
-impl<'a> Lie<'a> {
+impl<'a> BlobDistribution<'a> {
     fn of(over: &'a Sites, location: &BlobLocation, readable: &HashSet<DriveId>) -> Self {
         let placement = &location.placement;
         let room = room_for(placement.layout.fragment_len(location.len));
@@ -272,14 +272,14 @@ impl<'a> Lie<'a> {
 
     /// Chooses the next move off a drive of another class. The target is in the zone and node with
     /// the fewest fragments.
-    fn next_foreign_move(&mut self, rng: &mut StdRng) -> Option<BetterPlace> {
+    fn next_foreign_move(&mut self, rng: &mut StdRng) -> Option<FragmentMove> {
         let (index, from) = self.foreign.pop()?;
         let least = self.free.iter().map(|&to| self.load(to)).min()?;
         let as_good: Vec<usize> = (0..self.free.len())
             .filter(|&at| self.load(self.free[at]) == least)
             .collect();
         let to = self.take(&as_good, rng);
-        Some(BetterPlace { index, from, to })
+        Some(FragmentMove { index, from, to })
     }
 
     /// Assigns a fragment to one of the drives at the positions `among` in `free`.
@@ -297,7 +297,7 @@ impl<'a> Lie<'a> {
     }
 
     /// Chooses the next move.
-    fn next_move(&mut self, node_limit: usize, rng: &mut StdRng) -> Option<BetterPlace> {
+    fn next_move(&mut self, node_limit: usize, rng: &mut StdRng) -> Option<FragmentMove> {
         // Move from the most loaded location to the least loaded, so that no fragment moves twice.
         // Break ties randomly, so that evenly filled drives stay even.
         let places: Vec<(usize, _, _)> = (0..self.fragments.len())
@@ -330,7 +330,7 @@ impl<'a> Lie<'a> {
         self.of_zone[site.zone] -= 1;
         self.of_node[site.node] -= 1;
         let from = site.drive.id;
-        Some(BetterPlace { index, from, to })
+        Some(FragmentMove { index, from, to })
     }
 }
 

@@ -15,7 +15,7 @@ use std::fmt;
 
 use holdfast_types::{Drive, DriveId, DriveState, FailureDomain, Layout, Pool, Scheme};
 
-use crate::placement::{Want, place_by};
+use crate::placement::{PlacementRequest, place_by};
 use crate::quorum::{domain_of, write_quorum};
 
 /// The drives and the storage scheme to analyse.
@@ -123,7 +123,7 @@ impl<'a> WhatIf<'a> {
     /// if it would be refused.
     #[must_use]
     pub fn spares_of_write(&self, blob_len: u64) -> Option<usize> {
-        let want = Want {
+        let want = PlacementRequest {
             blob_len,
             ..self.want()
         };
@@ -269,8 +269,8 @@ impl<'a> WhatIf<'a> {
         units
     }
 
-    fn want(&self) -> Want<'_> {
-        Want {
+    fn want(&self) -> PlacementRequest<'_> {
+        PlacementRequest {
             layout: self.layout,
             blob_len: 1,
             pool: self.pool,

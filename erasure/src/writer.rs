@@ -19,7 +19,7 @@ use holdfast_types::{DriveId, FragmentHeader, FragmentStore, FragmentWriter, Sto
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use self::step::{Step, Unstoppable};
+use self::step::{DetachOnDrop, Step};
 
 /// The pauses between attempts to create the fragment on a drive that failed before, 3.75 s in
 /// total. A returning drive is reopened at its next check, about once a second.
@@ -53,7 +53,7 @@ pub(crate) struct FragmentWrite {
 enum Stage {
     /// The latest step, whose result passes the open fragment to the next step.
     Open(Step<Box<Open>>),
-    Committing(Unstoppable),
+    Committing(DetachOnDrop),
 }
 
 /// A fragment that accepts blocks.
@@ -112,7 +112,7 @@ impl FragmentWrite {
         self.stage = match message {
             Message::Block(block) => self.queue(last, Some(block)),
             Message::Marker => self.queue(last, None),
-            Message::Commit => Stage::Committing(Unstoppable::new(async move {
+            Message::Commit => Stage::Committing(DetachOnDrop::new(async move {
                 let open = last.outcome().await?;
                 open.commit().await.map_err(|error| error.to_string())
             })),

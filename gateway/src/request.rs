@@ -14,7 +14,7 @@ use holdfast_model::timestamp::Timestamp;
 use holdfast_net::server::ClientKey;
 use holdfast_s3::name::BucketName;
 use holdfast_s3::op::{GroupId, OperationKind};
-use holdfast_s3::own_headers::CommitWish;
+use holdfast_s3::own_headers::RequestedCommitMode;
 use holdfast_types::caller::Caller;
 
 use crate::access::{Facts, action_of};
@@ -38,7 +38,7 @@ pub struct Request {
     /// When the request head was read.
     pub received: Timestamp,
     /// Which other regions must have a write before it is acknowledged.
-    pub commit: CommitWish,
+    pub commit: RequestedCommitMode,
     /// The atomic group in which the write is staged.
     pub group: Option<GroupId>,
     pub(crate) facts: Facts,
@@ -73,7 +73,7 @@ impl Request {
             source_bucket: None,
             client: Ipv4Addr::LOCALHOST.into(),
             received,
-            commit: CommitWish::Policy,
+            commit: RequestedCommitMode::Policy,
             group: None,
             facts: Facts::bare(OperationKind::GetObject),
             trail: Trail::default(),

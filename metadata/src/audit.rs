@@ -171,7 +171,7 @@ pub struct BlobPage {
 
 /// The metadata's records about a fragment that was found on a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundAudit {
+pub struct FragmentAudit {
     /// The state of the fragment's blob, or `None` if the blob has no row.
     pub state: Option<String>,
     /// The drive that the placement of its generation assigns it to, or `None` if there is no such

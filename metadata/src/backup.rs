@@ -11,7 +11,7 @@ mod slip;
 
 pub use access::{AccessPlan, NewerState, Revocations, plan_access};
 pub use restore::{Restore, RestoreError, RestoreInto, Restored, restore};
-pub use slip::{Slip, SlipPiece, SlipSeal, Slips};
+pub use slip::{Manifest, ManifestPiece, ManifestSeal, Manifests};
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

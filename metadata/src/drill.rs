@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
-use holdfast_types::{DriveId, JournalStore, Shelf};
+use holdfast_types::{DriveId, FileStore, JournalStore};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +39,7 @@ const FREE_SPACE_DIVISOR: u64 = 16;
 /// The journal that a drill replays.
 pub enum DrillJournal {
     /// SQLite's, on these drives.
-    Sqlite(Vec<Arc<dyn Shelf>>),
+    Sqlite(Vec<Arc<dyn FileStore>>),
     /// PostgreSQL's, on all drives of the handle's region.
     Postgres(Arc<dyn JournalStore>, Vec<DriveId>),
 }

@@ -5,7 +5,7 @@
 //! and synced *before* the database commits them, so no reader sees data that the drives lack. The
 //! database can be rebuilt from an *image* on a drive and the records after it (`recover`).
 //!
-//! - [`Shelf`] is a drive's file store for the journal, which does not interpret the files.
+//! - [`FileStore`] is a drive's file store for the journal, which does not interpret the files.
 //!   `storage-node` implements it.
 //! - `record`, `segment` and `notice` are the formats. `docs/internals/formats.md` describes every
 //!   byte.
@@ -42,7 +42,7 @@ mod survey;
 mod terms;
 
 use holdfast_types::ClusterId;
-pub use holdfast_types::{Shelf, ShelfFile, ShelfRead};
+pub use holdfast_types::{FileReader, FileStore, FileWriter};
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, SqliteConnection};
 use std::sync::Arc;
@@ -55,13 +55,13 @@ use crate::sql::embedded::Embedded;
 pub(crate) use capture::{Capture, Savepoint};
 pub use check::{CheckGuard, CheckPace, JournalCheck, check};
 pub use end::end;
-pub(crate) use keeper::Keeper;
+pub(crate) use keeper::JournalManager;
 pub use quorum::JournalSize;
 pub(crate) use record::Record;
 pub use recover::{Permission, RecoverError, Recovered, Recovery, recover, set_aside, setting_of};
 pub(crate) use recover::{create_unsynced, put_in_place, remove_database};
 pub(crate) use redo::redo;
-pub(crate) use status::JournalBoard;
+pub(crate) use status::SharedJournalState;
 pub use status::{JournalState, JournalStatus};
 
 /// The configuration of a journal.
@@ -73,7 +73,7 @@ pub struct JournalConfig {
     pub size: JournalSize,
     /// Returns the file store of each drive in the cluster, whatever the drive's state. It is
     /// called repeatedly, because drives are added and removed.
-    pub shelves: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
+    pub shelves: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
     /// Minimum number of record bytes before a new image is started.
     pub rebase_bytes: u64,
     /// The interval between checking one holder's files for damage and checking the next holder's.
@@ -91,7 +91,7 @@ impl JournalConfig {
 /// Returns the number of drives that must record the journal's end, so that it cannot be restored
 /// from the others. Blocks on the disks.
 #[must_use]
-pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn Shelf>]) -> usize {
+pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn FileStore>]) -> usize {
     let (survey, drives) = (survey::Survey::take(shelves), shelves.iter());
     let notice = survey.newest_notice().filter(|it| !it.is_end());
     let drives = drives.map(|shelf| shelf.drive()).collect();
@@ -100,7 +100,7 @@ pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn Shelf>]) -> usize {
 
 /// Returns the newest epoch recorded on any drive, or 0 if there is none. Blocks on the disks.
 #[must_use]
-pub fn newest_epoch(shelves: &[Arc<dyn Shelf>]) -> u64 {
+pub fn newest_epoch(shelves: &[Arc<dyn FileStore>]) -> u64 {
     survey::Survey::take(shelves).newest().0
 }
 

@@ -476,7 +476,7 @@ pub enum LifecycleSubject {
 
 /// The result of a lifecycle check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum LifecycleTurn {
+pub enum LifecycleOutcome {
     /// Nothing was done: the entry was deleted, is not due yet, or no rule applies to it any more.
     Nothing,
     /// The object was removed from an unversioned bucket.

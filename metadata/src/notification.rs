@@ -132,7 +132,7 @@ pub struct DeadLetter {
 
 /// A dead letter that is scheduled for a retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AskedLetter {
+pub struct DeadLetterRetry {
     /// The letter.
     pub letter: DeadLetter,
     /// The time of the retry request, which identifies it. A later request has a greater value.
@@ -150,7 +150,7 @@ pub enum Letters {
 
 /// The result of retrying a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LetterEnd {
+pub enum RetryOutcome {
     /// The webhook acknowledged the event.
     Taken,
     /// The webhook refused the event, which is set aside again.

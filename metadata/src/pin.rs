@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
-use crate::write_order::WritePlace;
+use crate::write_order::WriteOrder;
 
 /// The ids to which the names in a command must resolve. The default accepts anything.
 #[derive(Debug, Clone, Copy, Default)]
@@ -16,7 +16,7 @@ pub(crate) struct Pin {
     pub(crate) bucket: Option<BucketId>,
     pub(crate) version: Option<Uuid>,
     /// Set for a client's write, which must not change a key that a later request has changed.
-    pub(crate) place: Option<WritePlace>,
+    pub(crate) place: Option<WriteOrder>,
 }
 
 impl Pin {

@@ -65,7 +65,7 @@ pub struct SwitchPlacement {
 
 /// The result of a [`SwitchPlacement`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Switched {
+pub enum SwitchOutcome {
     /// The new generation is current. The old one is deleted after the grace period.
     Made,
     /// Nothing changed: the blob was deleted, its placement has changed, or a written fragment has
@@ -75,7 +75,7 @@ pub enum Switched {
 
 /// A blob that the re-encode walk found through an object or part that refers to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MetBlob {
+pub struct VisitedBlob {
     /// The walk's position after this blob.
     pub cursor: Cursor,
     /// The key of the object or the upload.

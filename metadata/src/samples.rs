@@ -18,7 +18,7 @@ pub struct Share(u32);
 /// Error for a fraction that is not between 0 and 1.
 #[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
 #[error("{0} is not a fraction from 0 to 1, such as 0.01 for one in a hundred")]
-pub struct NoShare(f64);
+pub struct InvalidShare(f64);
 
 impl Share {
     /// Selects no blob.
@@ -38,13 +38,13 @@ impl Share {
 }
 
 impl TryFrom<f64> for Share {
-    type Error = NoShare;
+    type Error = InvalidShare;
 
-    fn try_from(share: f64) -> Result<Self, NoShare> {
+    fn try_from(share: f64) -> Result<Self, InvalidShare> {
         if (0.0..=1.0).contains(&share) {
             Ok(Self((share * f64::from(Self::ALL.0)).round() as u32))
         } else {
-            Err(NoShare(share))
+            Err(InvalidShare(share))
         }
     }
 }

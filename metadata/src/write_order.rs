@@ -65,7 +65,7 @@ impl RequestTimer {
     }
 
     /// Returns the place of a command that is queued at `now_ms`.
-    pub(crate) fn place(&self, now_ms: u64) -> WritePlace {
+    pub(crate) fn place(&self, now_ms: u64) -> WriteOrder {
         let times = &self.0;
         let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
         let arrived_ms = *times.arrived_ms.get_or_init(|| date(times.arrived));
@@ -75,7 +75,7 @@ impl RequestTimer {
             true => now_ms,
             false => date(waiting_since),
         };
-        WritePlace {
+        WriteOrder {
             arrived_ms,
             yields_after_ms: since_ms + TOLERANCE_MS,
             waiting_since,
@@ -85,13 +85,13 @@ impl RequestTimer {
 
 /// A command's place among the writes of a key.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WritePlace {
+pub(crate) struct WriteOrder {
     pub(crate) arrived_ms: u64,
     yields_after_ms: u64,
     waiting_since: Instant,
 }
 
-impl WritePlace {
+impl WriteOrder {
     /// Excludes time spent behind other writers of the key, none of which stalled. A write that had
     /// already stalled keeps its place.
     pub(crate) fn exclude_queue_time(&mut self, time: Duration) {

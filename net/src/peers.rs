@@ -37,7 +37,7 @@ pub use credentials::revocable;
 pub use identity::PeerIdentity;
 pub use renewal::{CertificateStatus, RenewalError};
 pub use secret::{ClusterSecret, NodeKey, SecretError};
-pub(crate) use tls::{PEER_SERVER_NAME, ShownCertificates};
+pub(crate) use tls::{ClientCertificates, PEER_SERVER_NAME};
 
 use crate::server;
 

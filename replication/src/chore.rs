@@ -26,7 +26,7 @@ enum Kind {
 }
 
 /// A worker that runs one metadata maintenance task.
-pub struct Chore {
+pub struct MetadataMaintenance {
     metadata: Metadata,
     kind: Kind,
     done: u64,
@@ -35,7 +35,7 @@ pub struct Chore {
     reclaimed_keys: u64,
 }
 
-impl Chore {
+impl MetadataMaintenance {
     /// Aborts uploads that were neither completed nor aborted in time, and expires old outcomes of
     /// completed ones. Also removes, in steps, the remaining rows of large uploads and large
     /// deleted objects.
@@ -105,7 +105,7 @@ fn building(up_to: BlobId) -> String {
 }
 
 #[async_trait]
-impl Worker for Chore {
+impl Worker for MetadataMaintenance {
     fn name(&self) -> &'static str {
         match self.kind {
             Kind::ExpireUploads => "upload-expiry",

@@ -1,7 +1,7 @@
 //! A task queue that shares a worker's repairs or moves with the other worker processes of its
 //! region (ADR 18).
 //!
-//! The lease holder plans *jobs*, one per blob, and queues them in its [`Crew`]. A *task* is a
+//! The lease holder plans *jobs*, one per blob, and queues them in its [`TaskQueue`]. A *task* is a
 //! batch of jobs. In each step the holder runs one task itself, and keeps enough tasks posted in
 //! the metadata that every [`MoveWorker`] (a *helper*) finds its next one. It takes back unclaimed
 //! tasks and reruns the jobs that a helper could not finish, so no job depends on a helper.
@@ -35,7 +35,7 @@ const MOST_WAITING: usize = 256;
 const POLL: Duration = Duration::from_millis(50);
 
 /// The jobs of one worker, from when they are planned until their outcome is known.
-pub(crate) struct Crew {
+pub(crate) struct TaskQueue {
     pub(crate) mover: Mover,
     pub(crate) style: Style,
     worker: &'static str,
@@ -52,7 +52,7 @@ pub(crate) struct Crew {
     helping: usize,
 }
 
-impl Crew {
+impl TaskQueue {
     pub(crate) fn new(mover: Mover, worker: &'static str, kind: Kind) -> Self {
         Self {
             is_shared: !mover.metadata.is_embedded(),

@@ -27,7 +27,7 @@ use holdfast_types::{BlobLocation, Clock, Drive, DriveId, FragmentIndex, Fragmen
 
 use serde::{Deserialize, Serialize};
 
-use crate::crew::Crew;
+use crate::crew::TaskQueue;
 use crate::moves::{Chunks, Mover, Outcome, Targets, chunk_bytes};
 use crate::relocate::{MovePass, MovePlan, Planner, Relocator};
 use crate::repair::RepairHandle;
@@ -314,7 +314,7 @@ impl DrainPlanner {
 
     async fn move_some(
         &mut self,
-        crew: &mut Crew,
+        crew: &mut TaskQueue,
         mut pass: Box<MovePass>,
     ) -> Result<Progress, WorkError> {
         let drives = crew.mover.store.known_drives();
@@ -399,7 +399,7 @@ fn unreadable(placements: u64) -> String {
 impl Planner for DrainPlanner {
     const NAME: &'static str = "drain";
 
-    async fn work(&mut self, crew: &mut Crew) -> Result<Progress, WorkError> {
+    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError> {
         let metadata = &crew.mover.metadata.clone();
         let wanted = Self::wanted(metadata).await?;
         if wanted != self.drives {

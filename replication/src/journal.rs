@@ -20,7 +20,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{DriveId, FragmentStore, JournalStore};
 
 use self::holders::{is_enough, may_hold};
-pub use self::upkeep::JournalUpkeep;
+pub use self::upkeep::JournalMaintenance;
 pub use self::writer::JournalWriter;
 
 /// The database, and the drives of its handle's region.

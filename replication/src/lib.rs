@@ -50,7 +50,7 @@ pub mod worker;
 
 pub use census::{Census, Misplaced, Risk};
 pub use change_log::{CHANGE_LOG_BOUNDS, LogTrimmer};
-pub use chore::Chore;
+pub use chore::MetadataMaintenance;
 pub use clock_watch::ClockWatch;
 pub use config::{ConfigError, WorkerConfig};
 pub use crew::MoveWorker;
@@ -77,5 +77,5 @@ pub use safe_points::SafePoints;
 pub use sample::{SampleReport, Sampler};
 pub use spread::{SpreadHandle, Spreader};
 pub use status::StatusHandle;
-pub use sweep::{Haste, Sweeper};
+pub use sweep::{SweepPolicy, Sweeper};
 pub use worker::{Advance, Progress, WorkError, Worker};

@@ -16,7 +16,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use holdfast_metadata::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleDay, LifecycleTurn};
+use holdfast_metadata::lifecycle::{
+    DueLifecycle, LifecycleBacklog, LifecycleDay, LifecycleOutcome,
+};
 use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::sync::watch;
@@ -27,7 +29,7 @@ use crate::worker::{Progress, WorkError, Worker};
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LifecycleReport {
     /// Number of checks by their result.
-    pub turns: BTreeMap<LifecycleTurn, u64>,
+    pub turns: BTreeMap<LifecycleOutcome, u64>,
     /// Number of versions and uploads that predate their bucket's rules and were given a due date.
     pub walked: u64,
     /// The pending work.
@@ -37,7 +39,7 @@ pub struct LifecycleReport {
 impl LifecycleReport {
     /// Returns the number of checks with this result.
     #[must_use]
-    pub fn count(&self, turn: LifecycleTurn) -> u64 {
+    pub fn count(&self, turn: LifecycleOutcome) -> u64 {
         self.turns.get(&turn).copied().unwrap_or_default()
     }
 }
@@ -186,17 +188,17 @@ impl Worker for Lifecycle {
         let mut text = format!(
             "{} objects expired, {} delete markers added and {} removed, {} noncurrent versions \
              removed, {} uploads aborted",
-            count(LifecycleTurn::Expired),
-            count(LifecycleTurn::MarkerPut),
-            count(LifecycleTurn::MarkerRemoved),
-            count(LifecycleTurn::NoncurrentRemoved),
-            count(LifecycleTurn::UploadAborted),
+            count(LifecycleOutcome::Expired),
+            count(LifecycleOutcome::MarkerPut),
+            count(LifecycleOutcome::MarkerRemoved),
+            count(LifecycleOutcome::NoncurrentRemoved),
+            count(LifecycleOutcome::UploadAborted),
         );
-        let transitioned = count(LifecycleTurn::Transitioned);
+        let transitioned = count(LifecycleOutcome::Transitioned);
         if transitioned > 0 {
             text.push_str(&format!(", {transitioned} versions transitioned"));
         }
-        let locked = count(LifecycleTurn::Locked);
+        let locked = count(LifecycleOutcome::Locked);
         if locked > 0 {
             text.push_str(&format!(", {locked} actions blocked by object lock"));
         }

@@ -19,7 +19,7 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_types::{BlobLocation, Drive, DriveClass, DriveId, DriveState, FragmentStore};
 
-use crate::crew::Crew;
+use crate::crew::TaskQueue;
 use crate::moves::{Chunks, Mover, Targets, is_large_cluster};
 use crate::relocate::{MovePass, MovePlan, Planner, Relocator};
 use crate::repair::RepairHandle;
@@ -170,7 +170,7 @@ impl RebalancePlanner {
 
     async fn count(
         &mut self,
-        crew: &Crew,
+        crew: &TaskQueue,
         mut counting: Box<Counting>,
     ) -> Result<Progress, WorkError> {
         let metadata = &crew.mover.metadata;
@@ -214,7 +214,7 @@ impl RebalancePlanner {
 
     async fn move_some(
         &mut self,
-        crew: &mut Crew,
+        crew: &mut TaskQueue,
         mut pass: Box<MovePass>,
         mut decisions: Box<Decisions>,
     ) -> Result<Progress, WorkError> {
@@ -251,7 +251,7 @@ const fn has_share(state: DriveState) -> bool {
 impl Planner for RebalancePlanner {
     const NAME: &'static str = "rebalance";
 
-    async fn work(&mut self, crew: &mut Crew) -> Result<Progress, WorkError> {
+    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError> {
         let are_others = self.drives.look(&*crew.mover.store);
         let pass = std::mem::replace(&mut self.pass, Pass::Begin);
         if !self.is_settled() {

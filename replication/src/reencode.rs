@@ -26,7 +26,7 @@ use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::queues::Queue;
 use holdfast_metadata::reencode::{
-    JobError, JobKind, JobProgress, JobState, MetBlob, ReencodeJob, SaveJob, Stage,
+    JobError, JobKind, JobProgress, JobState, ReencodeJob, SaveJob, Stage, VisitedBlob,
 };
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Region, Scheme};
@@ -209,7 +209,7 @@ impl Reencoder {
         &self,
         active: &mut Active,
         targets: &JobTargets,
-        page: Vec<MetBlob>,
+        page: Vec<VisitedBlob>,
     ) -> Result<Step, WorkError> {
         let Active { job, attempts, .. } = active;
         let batch = Batch::of(page, targets, job.number);
@@ -388,11 +388,11 @@ impl Worker for Reencoder {
 }
 
 /// A blob, and the result of its move.
-type Done = (MetBlob, Result<Outcome, MetadataError>);
+type Done = (VisitedBlob, Result<Outcome, MetadataError>);
 
 /// A blob that is to be moved.
 struct Wanted {
-    met: MetBlob,
+    met: VisitedBlob,
     target: Scheme,
 }
 
@@ -407,7 +407,7 @@ struct Batch {
 }
 
 impl Batch {
-    fn of(page: Vec<MetBlob>, targets: &JobTargets, job: u64) -> Self {
+    fn of(page: Vec<VisitedBlob>, targets: &JobTargets, job: u64) -> Self {
         let mut batch = Self {
             moves: Vec::new(),
             met: Vec::new(),
@@ -440,7 +440,7 @@ impl Batch {
     }
 }
 
-fn count(progress: &mut JobProgress, targets: &JobTargets, page: Vec<MetBlob>) {
+fn count(progress: &mut JobProgress, targets: &JobTargets, page: Vec<VisitedBlob>) {
     for met in page {
         if let Some(change) = targets.change_of(&met) {
             progress
@@ -453,7 +453,7 @@ fn count(progress: &mut JobProgress, targets: &JobTargets, page: Vec<MetBlob>) {
     }
 }
 
-fn fail(progress: &mut JobProgress, met: &MetBlob, reason: String) {
+fn fail(progress: &mut JobProgress, met: &VisitedBlob, reason: String) {
     let key = String::from_utf8_lossy(&met.key).into_owned();
     tracing::warn!(blob = %met.blob.blob, key, reason, "a blob could not be re-encoded");
     progress.failed.add(met.blob.len);

@@ -1,7 +1,7 @@
 //! The worker behind drain, rebalance and spread.
 //!
 //! A [`Planner`] decides when a [`MovePass`] over the placement sets is due, and its [`MovePlan`] decides which
-//! fragments go where. The [`Crew`] moves them.
+//! fragments go where. The [`TaskQueue`] moves them.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobLocation;
 
-use crate::crew::{Crew, PAGES_PER_STEP};
+use crate::crew::{PAGES_PER_STEP, TaskQueue};
 use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, Targets};
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
@@ -21,7 +21,7 @@ const LONGEST_REST: Duration = Duration::from_secs(10);
 
 /// Moves fragments between the drives of a region, as `P` plans.
 pub struct Relocator<P> {
-    crew: Crew,
+    crew: TaskQueue,
     pub(crate) planner: P,
 }
 
@@ -30,7 +30,7 @@ pub struct Relocator<P> {
 pub(crate) trait Planner: Sized + Send + 'static {
     const NAME: &'static str;
 
-    async fn work(&mut self, crew: &mut Crew) -> Result<Progress, WorkError>;
+    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError>;
     async fn wait(&mut self, mover: &Mover);
     fn lease_lost(&mut self);
     fn doing(&self) -> String;
@@ -42,7 +42,7 @@ pub(crate) trait Planner: Sized + Send + 'static {
 
     fn into_worker(self, mover: Mover) -> Relocator<Self> {
         Relocator {
-            crew: Crew::new(mover, Self::NAME, Kind::Move),
+            crew: TaskQueue::new(mover, Self::NAME, Kind::Move),
             planner: self,
         }
     }
@@ -134,7 +134,7 @@ impl MovePass {
     /// Queues the next blobs and runs one task. After an error, the caller starts a new pass.
     pub(crate) async fn step(
         &mut self,
-        crew: &mut Crew,
+        crew: &mut TaskQueue,
         plan: &mut impl MovePlan,
     ) -> Result<Vec<Outcome>, MetadataError> {
         for _ in 0..PAGES_PER_STEP {
@@ -162,7 +162,7 @@ impl MovePass {
         Ok(outcomes)
     }
 
-    pub(crate) fn is_finished(&self, crew: &Crew) -> bool {
+    pub(crate) fn is_finished(&self, crew: &TaskQueue) -> bool {
         self.selection.is_at_end() && crew.is_idle()
     }
 }

@@ -32,19 +32,19 @@ use self::count::Count;
 use self::pace::Clients;
 use self::pressure::SpacePressure;
 use self::strays::{StrayPass, StrayStep};
-use crate::crew::{Crew, PAGES_PER_STEP};
+use crate::crew::{PAGES_PER_STEP, TaskQueue};
 use crate::marks::Marks;
 use crate::moves::{
     Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, chunk_bytes, is_large_cluster,
 };
-use crate::sweep::{Cutoff, Haste};
+use crate::sweep::{Cutoff, SweepPolicy};
 use crate::worker::{Advance, DEFAULT_PACE_PERCENT, Progress, WorkError, Worker};
 
 pub use self::status::{Owed, RepairHandle, RepairStatus};
 
 /// The repair worker.
 pub struct Repairer {
-    crew: Crew,
+    crew: TaskQueue,
     clock: Arc<dyn Clock>,
     handle: RepairHandle,
     /// The drive states as of the last step.
@@ -127,7 +127,7 @@ impl Repairer {
         let handle = RepairHandle::default();
         let mover = Mover::new(metadata, blobs, store);
         let repairer = Self {
-            crew: Crew::new(mover, NAME, Kind::Repair),
+            crew: TaskQueue::new(mover, NAME, Kind::Repair),
             clock,
             handle: handle.clone(),
             states: HashMap::new(),
@@ -155,7 +155,7 @@ impl Repairer {
     /// Lets the worker delete old copies before their grace period ends, on drives that are low on
     /// space.
     #[must_use]
-    pub fn with_haste(mut self, haste: Haste) -> Self {
+    pub fn with_haste(mut self, haste: SweepPolicy) -> Self {
         self.pressure = Some(SpacePressure::new(haste));
         self
     }

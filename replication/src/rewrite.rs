@@ -6,7 +6,7 @@
 use async_trait::async_trait;
 use holdfast_erasure::{PutSpec, Receipt};
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::reencode::{Begun, Switched};
+use holdfast_metadata::reencode::{Begun, SwitchOutcome};
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Placement};
 
 use crate::moves::Targets;
@@ -29,7 +29,7 @@ pub(crate) enum End {
 pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
     async fn reserve(&self, blob: &B, targets: Targets) -> Result<Begun>;
     async fn write(&self, blob: &B, spec: PutSpec, drives: &Drives) -> Result<Receipt, O>;
-    async fn commit(&self, blob: &B, to: Placement, debts: Debts) -> Result<Switched>;
+    async fn commit(&self, blob: &B, to: Placement, debts: Debts) -> Result<SwitchOutcome>;
     async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()>;
     async fn outcome(&self, blob: &B, end: End) -> Result<O>;
 
@@ -54,7 +54,7 @@ pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
         let written = to.drives.iter().flatten().count() as u64;
         let stored_bytes = written * to.layout.fragment_len(receipt.len);
         let debts = Vec::from_iter(receipt.debts.iter().map(|it| (it.index, it.drive)));
-        if let Switched::Made = self.commit(blob, to, debts).await? {
+        if let SwitchOutcome::Made = self.commit(blob, to, debts).await? {
             return self.outcome(blob, End::Committed { stored_bytes }).await;
         }
         self.abandon(receipt.blob, generation).await?;

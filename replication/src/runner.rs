@@ -30,7 +30,7 @@ mod tenure;
 
 use self::forecast::Forecast;
 pub use self::table::{LeaseStatus, Orders, WorkerState, WorkerStatus, WorkerTable};
-use self::tenure::{Tenure, Turn};
+use self::tenure::{LeaseGuard, Turn};
 
 /// The workers of this process. Cheap to clone: all clones share one set.
 #[derive(Debug, Clone, Default)]
@@ -79,7 +79,7 @@ impl Workers {
         let table = self.0.table.clone();
         let (row, nudge) = table.add(&*worker);
         let leases = self.0.leases.as_ref().map(|(leases, _)| leases);
-        let tenure = Tenure::new(leases, &mut *worker);
+        let tenure = LeaseGuard::new(leases, &mut *worker);
         let (all, own) = (self.0.stop.clone(), self.0.stop.child_token());
         let (ended, pending) = (own.clone(), self.0.pending.clone());
         let mut tasks = self.0.tasks.lock();
@@ -148,7 +148,7 @@ struct Seat<'a> {
     row: u64,
 }
 
-async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Seat<'_>) {
+async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: &Seat<'_>) {
     let Seat {
         stop,
         nudge,

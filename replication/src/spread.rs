@@ -17,7 +17,7 @@ use holdfast_types::{BlobLocation, Drive, FragmentStore};
 use tokio::sync::watch;
 
 use crate::census::Risk;
-use crate::crew::Crew;
+use crate::crew::TaskQueue;
 use crate::moves::{Chunks, Mover, Targets, chunk_bytes};
 use crate::relocate::{MovePass, MovePlan, Planner, Relocator};
 use crate::repair::RepairHandle;
@@ -140,7 +140,7 @@ impl Planner for SpreadPlanner {
         self.pass = None;
     }
 
-    async fn work(&mut self, crew: &mut Crew) -> Result<Progress, WorkError> {
+    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError> {
         let drives = &crew.mover.store.drives();
         let Some(spread) = Spread::over(drives) else {
             self.pass = None;

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement_index::{SetFilter, SetWalk};
-pub use holdfast_model::status::Stake;
+pub use holdfast_model::status::DriveDependents;
 use holdfast_types::{Drive, DriveId};
 
 use crate::worker::WorkError;
@@ -22,7 +22,7 @@ pub async fn stake(
     metadata: &Metadata,
     drives: &[Drive],
     drive: DriveId,
-) -> Result<Stake, WorkError> {
+) -> Result<DriveDependents, WorkError> {
     let others = drives
         .iter()
         .filter(|other| other.id != drive && other.state.readable());
@@ -30,7 +30,7 @@ pub async fn stake(
     // Retry an incomplete walk. If it missed a blob, the operator could remove that blob's last
     // spare.
     for _ in 0..ATTEMPTS {
-        let mut found = Stake::default();
+        let mut found = DriveDependents::default();
         let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));
         while !walk.is_at_end() {
             for set in metadata.next_sets(&mut walk).await? {

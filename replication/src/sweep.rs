@@ -34,7 +34,7 @@ use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement, Region};
 
 pub(crate) use self::haste::Cutoff;
-pub use self::haste::Haste;
+pub use self::haste::SweepPolicy;
 use crate::worker::{Progress, WorkError, Worker};
 
 /// The worker that deletes fragments of dead blobs in one region.
@@ -42,7 +42,7 @@ pub struct Sweeper {
     metadata: Metadata,
     blobs: Blobs,
     region: Region,
-    haste: Option<Haste>,
+    haste: Option<SweepPolicy>,
     after: Option<Garbage>,
     /// Drives that an operator removed. Their fragments can't be deleted and don't need to be.
     removed: BTreeSet<DriveId>,
@@ -82,7 +82,7 @@ impl Sweeper {
     /// Makes the worker keep the versions that are being read, and shorten the grace period while
     /// space is low.
     #[must_use]
-    pub fn with_haste(mut self, haste: Haste) -> Self {
+    pub fn with_haste(mut self, haste: SweepPolicy) -> Self {
         self.haste = Some(haste);
         self
     }

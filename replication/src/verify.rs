@@ -26,7 +26,7 @@ use futures::future::BoxFuture;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::audit::{OwnerName, VersionAudit, VersionCursor};
 use holdfast_metadata::drives::DriveDuty;
-use holdfast_metadata::journal::Shelf;
+use holdfast_metadata::journal::FileStore;
 use holdfast_metadata::model::{Attributes, BucketId, VersionId, VersionSelector};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Clock, FragmentStore, Region};
@@ -38,7 +38,8 @@ use self::judge::Severity;
 pub use self::progress::{Phase, Progress, Watch};
 pub use self::record::Inconsistencies;
 pub use holdfast_model::verification::{
-    Concerned, Depth, DriveFound, Finding, Findings, Invariant, KEPT, Looked, NotChecked, Report,
+    AffectedObject, Depth, DriveCheck, Finding, Findings, Invariant, KEPT, Looked, NotChecked,
+    Report,
 };
 
 /// Why a verification has no result.
@@ -62,7 +63,7 @@ pub struct Verifier {
     /// The drives.
     pub store: Arc<dyn FragmentStore>,
     /// Returns each drive's file store for the metadata journal; empty if there is no journal.
-    pub journal: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
+    pub journal: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
     /// The source of the current time.
     pub clock: Arc<dyn Clock>,
     /// The region whose placements are checked.
@@ -162,7 +163,7 @@ impl Run<'_> {
         let drives = self.of.store.drives();
         self.report.drives = drives
             .into_iter()
-            .map(|drive| DriveFound {
+            .map(|drive| DriveCheck {
                 drive: drive.id.to_string(),
                 path: drive.path,
                 readable: drive.state.readable(),
@@ -333,7 +334,7 @@ impl Run<'_> {
         }
     }
 
-    fn rows_finding(&mut self, invariant: Invariant, what: String, object: Option<Concerned>) {
+    fn rows_finding(&mut self, invariant: Invariant, what: String, object: Option<AffectedObject>) {
         let finding = Finding {
             invariant,
             what,
@@ -358,7 +359,7 @@ impl Run<'_> {
     }
 
     /// Returns a few of the objects that use a blob.
-    async fn concerned(&self, blob: BlobId) -> Result<Vec<Concerned>, VerifyError> {
+    async fn concerned(&self, blob: BlobId) -> Result<Vec<AffectedObject>, VerifyError> {
         let owners = self.of.metadata.audit_owners(blob, OWNERS).await?;
         Ok(owners.iter().map(concerned).collect())
     }
@@ -388,7 +389,7 @@ impl Run<'_> {
     }
 }
 
-fn name(version: &VersionAudit) -> Concerned {
+fn name(version: &VersionAudit) -> AffectedObject {
     concerned(&OwnerName {
         bucket: version.bucket.as_ref().map(|bucket| bucket.0.clone()),
         key: version.at.key.clone(),
@@ -396,8 +397,8 @@ fn name(version: &VersionAudit) -> Concerned {
     })
 }
 
-fn concerned(owner: &OwnerName) -> Concerned {
-    Concerned {
+fn concerned(owner: &OwnerName) -> AffectedObject {
+    AffectedObject {
         bucket: owner.bucket.clone().unwrap_or_else(|| "?".to_owned()),
         key: String::from_utf8_lossy(&owner.key).into_owned(),
         version: owner.version_id.clone(),

@@ -16,14 +16,16 @@ use std::time::{Duration, Instant};
 
 use holdfast_metadata::command::{PutObject, WriteCondition};
 use holdfast_metadata::lifecycle::{
-    Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules, LifecycleTurn,
+    Expiration, LifecycleChange, LifecycleFilter, LifecycleOutcome, LifecycleRule, LifecycleRules,
 };
 use holdfast_metadata::model::{
     Attributes, ChangeCursor, ChangeEvent, LockState, OpId, Origin, Policy,
 };
 use holdfast_metadata::notification::{NotificationRule, Webhook, WebhookDetail};
 use holdfast_metadata::{Metadata, MetadataConfig};
-use holdfast_replication::{Chore, EventFacts, Leases, Lifecycle, Notifier, Terms, Workers};
+use holdfast_replication::{
+    EventFacts, Leases, Lifecycle, MetadataMaintenance, Notifier, Terms, Workers,
+};
 use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
 use sqlx::Connection as _;
 
@@ -346,11 +348,11 @@ async fn work(name: &str, url: &str) {
     workers.start(notifier);
     let (lifecycle, report) = Lifecycle::new(metadata.clone());
     workers.start(lifecycle);
-    workers.start(Chore::fold_usage(metadata.clone()));
+    workers.start(MetadataMaintenance::fold_usage(metadata.clone()));
     let mut stop =
         tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).unwrap();
     loop {
-        let mut said = format!("seen {}", report.borrow().count(LifecycleTurn::Expired));
+        let mut said = format!("seen {}", report.borrow().count(LifecycleOutcome::Expired));
         for status in workers.table().list() {
             let is_ours = status.lease.is_some_and(|lease| lease.is_ours);
             let state = if is_ours {

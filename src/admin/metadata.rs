@@ -20,7 +20,7 @@ use holdfast_metadata::PostgresUrl;
 use holdfast_metadata::backup::{Restore, RestoreInto, restore};
 use holdfast_metadata::image::{ImageInfo, ImageReader};
 use holdfast_metadata::row_journal::rfc3339;
-use holdfast_storage_node::ShelfFolder;
+use holdfast_storage_node::FileStoreFolder;
 use holdfast_types::{Clock as _, SystemClock};
 
 pub(super) use self::access::newest_beside;
@@ -162,7 +162,7 @@ async fn restore_into(
     };
     let (mut shelves, mut cluster) = (Vec::new(), None);
     if let Some(data) = &data {
-        shelves = closed_shelves(data, ShelfFolder::Metadata).await?;
+        shelves = closed_shelves(data, FileStoreFolder::Metadata).await?;
         cluster = cluster_of(data)?;
     }
     let plan = access::plan(&args, &content, data.as_ref(), as_json).await?;

@@ -19,11 +19,11 @@ use holdfast_admin::master_keys::StoredKeys;
 use holdfast_admin_cli::progress::{Position, Progress};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
-use holdfast_metadata::backup::{Slip, SlipPiece, Slips};
+use holdfast_metadata::backup::{Manifest, ManifestPiece, Manifests};
 use holdfast_metadata::row_journal::Survey;
 use holdfast_runtime::durable::NewFile;
 use holdfast_sealing::{DataKey, Keyring, Open, sealed_len};
-use holdfast_storage_node::{ShelfFiles, ShelfFolder};
+use holdfast_storage_node::{AsyncFileStore, FileStoreFolder};
 use holdfast_types::{
     BlobId, BlobLocation, DriveId, FragmentId, FragmentIndex, FragmentStore, Generation,
     JournalStore, Placement, Region,
@@ -49,7 +49,7 @@ impl Drives {
         let unreadable = || format!("can't read {}", drives.display());
         if drives.try_exists().with_context(unreadable)? {
             let data = DataFolder::take(root)?;
-            let shelves = closed_shelves(&data, ShelfFolder::Backups).await?;
+            let shelves = closed_shelves(&data, FileStoreFolder::Backups).await?;
             if !shelves.is_empty() {
                 return Ok(Self::Here(data));
             }
@@ -65,22 +65,22 @@ impl Drives {
     }
 
     /// Reads the backup manifests from the drives.
-    pub(super) async fn slips(&self) -> anyhow::Result<Slips> {
+    pub(super) async fn slips(&self) -> anyhow::Result<Manifests> {
         let shelves = match self {
-            Self::Here(data) => closed_shelves(data, ShelfFolder::Backups).await?,
+            Self::Here(data) => closed_shelves(data, FileStoreFolder::Backups).await?,
             Self::OnNodes(nodes) => nodes.store.slips(),
         };
-        Ok(tokio::task::spawn_blocking(move || Slips::read(&shelves)).await?)
+        Ok(tokio::task::spawn_blocking(move || Manifests::read(&shelves)).await?)
     }
 
     /// Returns the drives' files of the PostgreSQL journal, and a survey of them.
     async fn journal(&self) -> anyhow::Result<(Arc<dyn JournalStore>, Survey)> {
         let (drives, files): (_, Arc<dyn JournalStore>) = match self {
             Self::Here(data) => {
-                let shelves = closed_shelves(data, ShelfFolder::Journal).await?;
+                let shelves = closed_shelves(data, FileStoreFolder::Journal).await?;
                 (
                     shelves.iter().map(|it| it.drive()).collect(),
-                    Arc::new(ShelfFiles::Listed(shelves)),
+                    Arc::new(AsyncFileStore::Listed(shelves)),
                 )
             }
             Self::OnNodes(Nodes { store, .. }) => (
@@ -110,7 +110,7 @@ impl Drives {
 /// Reads a backup into a new file, which gets its final name once it is complete and durable.
 pub(super) async fn backup_from_drives(
     drives: &Drives,
-    slip: &Slip,
+    slip: &Manifest,
     to: &Path,
     as_json: bool,
 ) -> anyhow::Result<()> {
@@ -183,7 +183,7 @@ struct Source {
 impl Source {
     /// Appends a piece's content to `file`. If the blob has several generations, any readable one
     /// is used.
-    async fn read(&self, piece: &SlipPiece, file: &mut File) -> anyhow::Result<()> {
+    async fn read(&self, piece: &ManifestPiece, file: &mut File) -> anyhow::Result<()> {
         let key = self.key(piece)?;
         let begin = file.stream_position()?;
         let blob_len = match key {
@@ -223,7 +223,7 @@ impl Source {
         bail!(why)
     }
 
-    fn key(&self, piece: &SlipPiece) -> anyhow::Result<Option<DataKey>> {
+    fn key(&self, piece: &ManifestPiece) -> anyhow::Result<Option<DataKey>> {
         let (Some(seal), Some(keys)) = (&piece.seal, &self.keys) else {
             return Ok(None);
         };

@@ -11,7 +11,7 @@ use serde::Serialize;
 #[derive(Debug)]
 pub(crate) struct Watch {
     processes: Vec<Process>,
-    before: Taken,
+    before: ResourceCounters,
     /// Whether the memory peak could be reset, so that it covers only this run.
     peak_is_ours: bool,
 }
@@ -22,7 +22,7 @@ struct Process {
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-struct Taken {
+struct ResourceCounters {
     cpu_ticks: u64,
     written_bytes: Option<u64>,
 }
@@ -82,8 +82,8 @@ impl Watch {
     }
 }
 
-fn taken_by(processes: &[Process]) -> anyhow::Result<Taken> {
-    let mut sum = Taken {
+fn taken_by(processes: &[Process]) -> anyhow::Result<ResourceCounters> {
+    let mut sum = ResourceCounters {
         cpu_ticks: 0,
         written_bytes: Some(0),
     };

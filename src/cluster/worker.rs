@@ -8,9 +8,9 @@ use holdfast_admin::{Admin, Api};
 use holdfast_replication::{Copier, CopyHelper, NodeWatch, SafePoints};
 
 use super::joined::Joined;
-use crate::roles::admin::Administered;
+use crate::roles::admin::AdminParts;
 use crate::roles::gateway::Gateway;
-use crate::roles::worker::{Ground, Worker};
+use crate::roles::worker::{Worker, WorkerContext};
 use crate::start::Settings;
 
 /// The background workers and the admin API of a cluster process.
@@ -28,7 +28,7 @@ impl ClusterWorker {
     ) -> anyhow::Result<Self> {
         let (cluster, all) = (&joined.cluster, &joined.nodes.store);
         let store = &all.in_region(cluster.region.clone());
-        let ground = Ground {
+        let ground = WorkerContext {
             cluster,
             blobs: &gateway.blobs,
             links: &gateway.links,
@@ -52,7 +52,7 @@ impl ClusterWorker {
             marks: Some(joined.marker.marks()),
         };
         let worker = Worker::start(ground, &settings.worker).await?;
-        let admin = Administered {
+        let admin = AdminParts {
             cluster,
             fragments: Arc::new(store.clone()),
             journal: Arc::new(Vec::new),

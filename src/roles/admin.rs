@@ -15,19 +15,19 @@ use holdfast_admin_api::ADMIN_SERVICE;
 use holdfast_remote::RemoteStore;
 use holdfast_replication::WorkerConfig;
 use holdfast_replication::verify::Verifier;
-use holdfast_types::{FragmentStore, Shelf};
+use holdfast_types::{FileStore, FragmentStore};
 
 use super::Cluster;
 use super::gateway::Gateway;
 use super::worker::Worker;
 
 /// The components that the admin API manages, and its access settings.
-pub(crate) struct Administered<'a> {
+pub(crate) struct AdminParts<'a> {
     pub(crate) cluster: &'a Cluster,
     /// The drives.
     pub(crate) fragments: Arc<dyn FragmentStore>,
     /// Each drive's file store for the metadata journal.
-    pub(crate) journal: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
+    pub(crate) journal: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
     /// The storage nodes, in a cluster.
     pub(crate) nodes: Option<RemoteStore>,
     pub(crate) gateway: &'a Gateway,
@@ -38,7 +38,7 @@ pub(crate) struct Administered<'a> {
     pub(crate) metrics_readers: MetricsReaders,
 }
 
-impl Administered<'_> {
+impl AdminParts<'_> {
     /// Builds the admin API.
     pub(crate) fn api(self) -> Arc<Admin> {
         let Self {

@@ -14,7 +14,7 @@ use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::iam_api::IamApi;
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{self, Compatibility, DebtReporter, DebtWriter, GatewayParts};
-use holdfast_gateway::rate::RateLimitKeeper;
+use holdfast_gateway::rate::RateLimitReloader;
 use holdfast_gateway::s3::pipeline::{Pipeline, PipelineParts};
 use holdfast_iam::Iam;
 use holdfast_iam::oidc::{Issuers, Watched};
@@ -43,7 +43,7 @@ pub(crate) struct Gateway {
     provider_watch: JoinHandle<()>,
     pub(crate) traffic: Arc<TrafficHistory>,
     pub(crate) credentials: Arc<MetadataCredentials>,
-    pub(crate) rate_limits: Arc<RateLimitKeeper>,
+    pub(crate) rate_limits: Arc<RateLimitReloader>,
     rate_reader: JoinHandle<()>,
     outcome_reader: JoinHandle<()>,
     pub(super) has_shared_compat: Arc<AtomicBool>,
@@ -97,7 +97,7 @@ impl Gateway {
         };
         let issuers = Arc::new(Issuers::new(settings.s3.oidc_secrets.clone(), providers));
         let source = standby.unwrap_or(metadata);
-        let rate_limits = Arc::new(RateLimitKeeper::new(source.clone()));
+        let rate_limits = Arc::new(RateLimitReloader::new(source.clone()));
         rate_limits.read().await.context("can't read rate limits")?;
         let compat = SharedCompat::new(source.clone(), &settings.s3);
         compat.read().await.context("can't read minio_compat")?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use holdfast_admin::drives::{DriveHost, LocalDrives};
 use holdfast_replication::{DriveWatch, Workers};
-use holdfast_storage_node::folders::{FileSystems, Whereabouts};
+use holdfast_storage_node::folders::{DriveLocator, FileSystems};
 use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::FragmentStore;
 
@@ -28,7 +28,7 @@ impl StorageNode {
         let watch = DriveWatch::start(
             Arc::clone(&store),
             cluster.metadata.clone(),
-            Whereabouts::new(cluster.id, folder),
+            DriveLocator::new(cluster.id, folder),
             Arc::clone(&file_systems),
         )
         .await;

@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin::drives::{DriveHost, DriveSet, RetireDrives};
-use holdfast_admin::upkeep::{Upkeep, remember_orders};
+use holdfast_admin::upkeep::{Maintenance, remember_orders};
 use holdfast_erasure::Blobs;
 use holdfast_links::workers::{ImportWorker, LinkWorker};
 use holdfast_metadata::drill::DrillJournal;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_replication::drill::DrillWorker;
-use holdfast_replication::journal::{JournalDrives, JournalUpkeep, JournalWriter};
+use holdfast_replication::journal::{JournalDrives, JournalMaintenance, JournalWriter};
 use holdfast_replication::{
-    Census, Chore, DrainHandle, Drainer, EventFacts, Haste, HistoryCuts, HistoryJobs, Inventory,
-    InventoryReport, Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MoveWorker,
-    Notifier, ParityReport, ParitySampler, Patience, RebalanceHandle, Rebalancer, ReencodeHandle,
-    Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport, Sampler, SpreadHandle,
-    Spreader, Sweeper, WebhookBoard, WorkerConfig, Workers,
+    Census, DrainHandle, Drainer, EventFacts, HistoryCuts, HistoryJobs, Inventory, InventoryReport,
+    Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MetadataMaintenance,
+    MoveWorker, Notifier, ParityReport, ParitySampler, Patience, RebalanceHandle, Rebalancer,
+    ReencodeHandle, Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport, Sampler,
+    SpreadHandle, Spreader, SweepPolicy, Sweeper, WebhookBoard, WorkerConfig, Workers,
 };
 use holdfast_sealing::Keyring;
-use holdfast_types::{FragmentStore, JournalStore, Shelf};
+use holdfast_types::{FileStore, FragmentStore, JournalStore};
 use tokio::sync::watch;
 
 use super::Cluster;
@@ -31,16 +31,16 @@ pub(crate) struct Worker {
     pub(crate) workers: Workers,
     /// Writes the journal's last segment at shutdown.
     journal: Option<JournalWriter>,
-    pub(crate) upkeep: Arc<Upkeep>,
-    pub(crate) placing: Placing,
+    pub(crate) upkeep: Arc<Maintenance>,
+    pub(crate) placing: PlacementHandles,
     pub(crate) spread: SpreadHandle,
-    pub(crate) checking: Checking,
+    pub(crate) checking: IntegrityHandles,
     pub(crate) lifecycle: watch::Receiver<LifecycleReport>,
     pub(crate) webhooks: WebhookBoard,
 }
 
 /// The dependencies of the background workers.
-pub(crate) struct Ground<'a> {
+pub(crate) struct WorkerContext<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) blobs: &'a Blobs,
     /// The read and write paths, for imports and links.
@@ -50,7 +50,7 @@ pub(crate) struct Ground<'a> {
     /// The drives' files of the PostgreSQL journal.
     pub(crate) journal_files: Arc<dyn JournalStore>,
     /// The drives' files of the SQLite journal.
-    pub(crate) journal_shelves: Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync>,
+    pub(crate) journal_shelves: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
     /// The folder for temporary files.
     pub(crate) data_folder: &'a Path,
     /// Starts the workers that monitor the drives, and returns the drives' host.
@@ -62,7 +62,7 @@ pub(crate) struct Ground<'a> {
 }
 
 /// Status handles of the workers that repair and move fragments.
-pub(crate) struct Placing {
+pub(crate) struct PlacementHandles {
     repair: RepairHandle,
     drain: DrainHandle,
     pub(crate) rebalance: RebalanceHandle,
@@ -70,7 +70,7 @@ pub(crate) struct Placing {
 }
 
 /// Status handles of the workers that check data integrity.
-pub(crate) struct Checking {
+pub(crate) struct IntegrityHandles {
     pub(crate) risk: watch::Receiver<Option<Risk>>,
     pub(crate) marks: Option<Marks>,
     pub(crate) inventory: watch::Receiver<InventoryReport>,
@@ -80,7 +80,10 @@ pub(crate) struct Checking {
 
 impl Worker {
     /// Starts all background workers.
-    pub(crate) async fn start(ground: Ground<'_>, config: &WorkerConfig) -> anyhow::Result<Self> {
+    pub(crate) async fn start(
+        ground: WorkerContext<'_>,
+        config: &WorkerConfig,
+    ) -> anyhow::Result<Self> {
         let metadata = &ground.cluster.metadata;
         let Cluster { region, .. } = ground.cluster;
         let leases = if *region == ground.cluster.first_region {
@@ -116,7 +119,7 @@ impl Worker {
         start_drills(&workers, &ground);
         let webhooks = start_webhooks(&workers, &ground, config);
         let drives = start_drive_set(&workers, &ground, config, &placing.drain, host);
-        let upkeep = Arc::new(Upkeep {
+        let upkeep = Arc::new(Maintenance {
             metadata: metadata.clone(),
             workers: workers.table(),
             repair: placing.repair.clone(),
@@ -149,7 +152,7 @@ impl Worker {
     }
 }
 
-impl Ground<'_> {
+impl WorkerContext<'_> {
     /// Returns the drives for the PostgreSQL journal, or `None` with SQLite, which has its own
     /// journal.
     fn journal(&self) -> Option<JournalDrives> {
@@ -164,12 +167,12 @@ impl Ground<'_> {
 
 fn start_journal(
     workers: &Workers,
-    ground: &Ground<'_>,
+    ground: &WorkerContext<'_>,
     config: &WorkerConfig,
     region: JournalDrives,
 ) -> JournalWriter {
     workers.start(JournalWriter::new(region.clone(), ground.cluster.id));
-    workers.start(JournalUpkeep::new(region.clone(), config));
+    workers.start(JournalMaintenance::new(region.clone(), config));
     JournalWriter::new(region, ground.cluster.id)
 }
 
@@ -183,7 +186,7 @@ pub(crate) async fn flush_journal(journal: JournalWriter) {
     }
 }
 
-fn start_drills(workers: &Workers, ground: &Ground<'_>) {
+fn start_drills(workers: &Workers, ground: &WorkerContext<'_>) {
     let (region, shelves) = (ground.journal(), Arc::clone(&ground.journal_shelves));
     let journal = move || match &region {
         Some(region) => {
@@ -199,8 +202,12 @@ fn start_drills(workers: &Workers, ground: &Ground<'_>) {
     workers.start(DrillWorker::new(metadata, Box::new(journal), folder));
 }
 
-fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) -> Placing {
-    let Ground { cluster, blobs, .. } = *ground;
+fn start_placing(
+    workers: &Workers,
+    ground: &WorkerContext<'_>,
+    config: &WorkerConfig,
+) -> PlacementHandles {
+    let WorkerContext { cluster, blobs, .. } = *ground;
     let (metadata, clock) = (&cluster.metadata, &cluster.clock);
     let fragments = Arc::clone(&ground.fragments);
     let (repairer, repair) = Repairer::new(
@@ -228,7 +235,7 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
     let gone_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(reencoder);
     let grace = Duration::from_secs(config.garbage_grace_seconds);
-    let repairer = repairer.with_haste(Haste::new(blobs.clone(), grace));
+    let repairer = repairer.with_haste(SweepPolicy::new(blobs.clone(), grace));
     workers.start(repairer.with_marks(ground.marks.clone()));
     if !metadata.is_embedded() && fragments.is_remote() {
         let helper = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));
@@ -239,7 +246,7 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
     workers.start(lost.with_zones(zone_gone_after));
     workers.start(drainer);
     workers.start(rebalancer);
-    Placing {
+    PlacementHandles {
         repair,
         drain,
         rebalance,
@@ -249,11 +256,11 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
 
 fn start_checking(
     workers: &Workers,
-    ground: &Ground<'_>,
+    ground: &WorkerContext<'_>,
     config: &WorkerConfig,
     repair: &RepairHandle,
-) -> Checking {
-    let Ground { cluster, blobs, .. } = *ground;
+) -> IntegrityHandles {
+    let WorkerContext { cluster, blobs, .. } = *ground;
     let (metadata, clock) = (&cluster.metadata, &cluster.clock);
     let fragments = Arc::clone(&ground.fragments);
     let (census, risk) = Census::new(metadata.clone(), Arc::clone(&fragments), Arc::clone(clock));
@@ -276,7 +283,7 @@ fn start_checking(
     workers.start(sampler);
     workers.start(parity_sampler);
     workers.start(comparison.with_marks(ground.marks.clone()));
-    Checking {
+    IntegrityHandles {
         risk,
         marks: ground.marks.clone(),
         inventory,
@@ -286,24 +293,28 @@ fn start_checking(
 }
 
 /// Starts the maintenance workers that remove or refresh expired rows and data.
-fn start_chores(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) {
-    let Ground { cluster, blobs, .. } = *ground;
+fn start_chores(workers: &Workers, ground: &WorkerContext<'_>, config: &WorkerConfig) {
+    let WorkerContext { cluster, blobs, .. } = *ground;
     let metadata = &cluster.metadata;
     let grace = Duration::from_secs(config.garbage_grace_seconds);
     let sweeper = Sweeper::new(metadata.clone(), blobs.clone(), cluster.region.clone());
-    workers.start(sweeper.with_haste(Haste::new(blobs.clone(), grace)));
-    workers.start(Chore::expire_uploads(metadata.clone()));
-    workers.start(Chore::expire_outcomes(metadata.clone()));
-    workers.start(Chore::fold_usage(metadata.clone()));
-    workers.start(Chore::index_placements(metadata.clone()));
-    workers.start(Chore::review_fallbacks(metadata.clone()));
+    workers.start(sweeper.with_haste(SweepPolicy::new(blobs.clone(), grace)));
+    workers.start(MetadataMaintenance::expire_uploads(metadata.clone()));
+    workers.start(MetadataMaintenance::expire_outcomes(metadata.clone()));
+    workers.start(MetadataMaintenance::fold_usage(metadata.clone()));
+    workers.start(MetadataMaintenance::index_placements(metadata.clone()));
+    workers.start(MetadataMaintenance::review_fallbacks(metadata.clone()));
     workers.start(HistoryCuts::new(metadata.clone()));
     workers.start(HistoryJobs::new(metadata.clone()));
     workers.start(LogTrimmer::new(metadata.clone()));
     workers.start(Rewrapper::new(metadata.clone(), ground.keyring.clone()));
 }
 
-fn start_webhooks(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) -> WebhookBoard {
+fn start_webhooks(
+    workers: &Workers,
+    ground: &WorkerContext<'_>,
+    config: &WorkerConfig,
+) -> WebhookBoard {
     let cluster = ground.cluster;
     let facts = EventFacts {
         region: cluster.first_region.clone(),
@@ -322,7 +333,7 @@ fn start_webhooks(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig)
 /// Creates the drive set, which can change at run time, and starts the worker that retires drives.
 fn start_drive_set(
     workers: &Workers,
-    ground: &Ground<'_>,
+    ground: &WorkerContext<'_>,
     config: &WorkerConfig,
     drain: &DrainHandle,
     host: Arc<dyn DriveHost>,

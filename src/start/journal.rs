@@ -10,8 +10,8 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::journal::{
     self, JournalConfig, Permission, Recovered, Recovery, recover, setting_of,
 };
-use holdfast_storage_node::{LocalStore, ReadShelf, ShelfFolder};
-use holdfast_types::{ClusterId, FragmentStore as _, Shelf};
+use holdfast_storage_node::{FileStoreFolder, LocalStore, ReadOnlyFileStore};
+use holdfast_types::{ClusterId, FileStore, FragmentStore as _};
 
 use super::data_folder::DataFolder;
 use super::first_start::{Fixed, SETTING};
@@ -22,7 +22,7 @@ pub(crate) async fn restore(
     data: &DataFolder,
     permission: Permission,
 ) -> anyhow::Result<Recovered> {
-    let shelves = closed_shelves(data, ShelfFolder::Metadata).await?;
+    let shelves = closed_shelves(data, FileStoreFolder::Metadata).await?;
     let recovered = recover(Recovery {
         database: data.database(),
         shelves,
@@ -92,7 +92,7 @@ pub(crate) async fn end(
     cluster: ClusterId,
 ) -> anyhow::Result<()> {
     let epoch = metadata.epoch().await?;
-    let shelves = store.shelves(ShelfFolder::Metadata);
+    let shelves = store.shelves(FileStoreFolder::Metadata);
     tokio::spawn(async move {
         for untold in journal::end(shelves, cluster, epoch).await {
             tracing::warn!("a drive still has an old journal of the metadata: {untold}");
@@ -106,7 +106,7 @@ pub(crate) async fn end(
 pub(crate) fn kept_on(
     store: &Arc<LocalStore>,
     metadata: &Metadata,
-) -> Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync> {
+) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync> {
     if metadata.is_embedded() {
         shelves_of(store)
     } else {
@@ -114,9 +114,9 @@ pub(crate) fn kept_on(
     }
 }
 
-fn shelves_of(store: &Arc<LocalStore>) -> Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + Send + Sync> {
+fn shelves_of(store: &Arc<LocalStore>) -> Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync> {
     let store = Arc::clone(store);
-    Arc::new(move || store.shelves(ShelfFolder::Metadata))
+    Arc::new(move || store.shelves(FileStoreFolder::Metadata))
 }
 
 /// Returns the file stores of all folders below DATA/drives that are drives of this store.
@@ -125,10 +125,10 @@ fn shelves_of(store: &Arc<LocalStore>) -> Arc<dyn Fn() -> Vec<Arc<dyn Shelf>> + 
 /// this fails, because it is unknown whose metadata to restore.
 pub(crate) async fn closed_shelves(
     data: &DataFolder,
-    folder: ShelfFolder,
-) -> anyhow::Result<Vec<Arc<dyn Shelf>>> {
+    folder: FileStoreFolder,
+) -> anyhow::Result<Vec<Arc<dyn FileStore>>> {
     let drives = data.drives();
-    let looked = tokio::task::spawn_blocking(move || ReadShelf::below(&drives, folder));
+    let looked = tokio::task::spawn_blocking(move || ReadOnlyFileStore::below(&drives, folder));
     let (mut found, silent) = looked
         .await?
         .with_context(|| format!("can't read {}", data.drives().display()))?;
@@ -163,7 +163,7 @@ pub(crate) async fn closed_shelves(
         found.retain(|shelf| shelf.identity().cluster == cluster);
     }
     found.sort_by_key(|shelf| shelf.identity().drive);
-    let shelf = |shelf| Arc::new(shelf) as Arc<dyn Shelf>;
+    let shelf = |shelf| Arc::new(shelf) as Arc<dyn FileStore>;
     Ok(found.into_iter().map(shelf).collect())
 }
 
@@ -181,7 +181,7 @@ mod tests {
         let data = DataFolder::take(&folder.path().join("data")).unwrap();
         data.make_database_folder().unwrap();
         assert!(
-            closed_shelves(&data, ShelfFolder::Metadata)
+            closed_shelves(&data, FileStoreFolder::Metadata)
                 .await
                 .unwrap()
                 .is_empty()
@@ -192,7 +192,7 @@ mod tests {
         for (number, cluster) in [(0, theirs), (1, ours), (2, ours)] {
             format_drive(&data.drive(number + 1), cluster, ids[usize::from(number)]).unwrap();
         }
-        let refused = closed_shelves(&data, ShelfFolder::Metadata)
+        let refused = closed_shelves(&data, FileStoreFolder::Metadata)
             .await
             .err()
             .unwrap()
@@ -211,7 +211,9 @@ mod tests {
         let text = serde_json::to_string(&fixed).unwrap();
         metadata.fix_setting(SETTING, &text).await.unwrap();
         metadata.close().await;
-        let found = closed_shelves(&data, ShelfFolder::Metadata).await.unwrap();
+        let found = closed_shelves(&data, FileStoreFolder::Metadata)
+            .await
+            .unwrap();
         let found: Vec<DriveId> = found.iter().map(|shelf| shelf.drive()).collect();
         assert_eq!(found, ids[1..]);
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
-use holdfast_storage_node::disk::{Disk, LookDisk, RealDisk};
+use holdfast_storage_node::disk::{Disk, ReadOnlyDisk, RealDisk};
 use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
 use holdfast_types::{Clock, ClusterId, Region, SystemClock};
 
@@ -19,7 +19,7 @@ use super::first_start::{self, FoundDrive};
 use super::marker::Marker;
 
 /// A stopped store that this process has opened exclusively.
-pub(crate) struct LookedAt {
+pub(crate) struct StoppedStore {
     /// The exclusive lock on the data folder.
     pub(crate) data: DataFolder,
     _sole: Option<SoleServer>,
@@ -35,7 +35,7 @@ pub(crate) struct LookedAt {
 
 /// Opens the store in a data folder. `url` is its PostgreSQL database, unless the metadata is
 /// embedded.
-pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Result<LookedAt> {
+pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Result<StoppedStore> {
     let (database, marker) = (database_file(root), Marker::of(root));
     if !database.exists() && !marker.path().exists() {
         bail!(
@@ -73,7 +73,7 @@ pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Resul
     // Lock out any server, which would change the store during the inspection.
     let sole = metadata.serve_alone().await?;
     let store = open_store(fixed.cluster, &fixed.region, &drives).await?;
-    Ok(LookedAt {
+    Ok(StoppedStore {
         data,
         _sole: sole,
         metadata,
@@ -108,7 +108,7 @@ async fn open_store(
                 zone: StoreConfig::LOCAL.to_owned(),
                 node: StoreConfig::LOCAL.to_owned(),
             };
-            let disk: Arc<dyn Disk> = Arc::new(LookDisk::new(RealDisk::new(&drive.path)));
+            let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new(RealDisk::new(&drive.path)));
             (config, disk)
         })
         .collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::KeyPair;
-use holdfast_admin::master_keys::{KeyPlaces, MasterKeys};
+use holdfast_admin::master_keys::{KeyLocations, MasterKeys};
 use holdfast_metadata::journal::{Permission, Recovered};
 use holdfast_metadata::{Metadata, MetadataConfig, SoleServer};
 use holdfast_sealing::NoWrappingKey;
@@ -147,7 +147,7 @@ async fn master_keys(
     let mut present = present_drives(data, fixed)?;
     present.retain(|it| drives.iter().all(|own| own.id != it.id));
     let folders = settings.server_folders.iter();
-    let places = KeyPlaces {
+    let places = KeyLocations {
         cluster: fixed.cluster,
         file: data.master_keys(),
         drives: drives.to_vec(),

@@ -22,7 +22,7 @@ use holdfast_metadata::{
 use holdfast_remote::NodeAddress;
 use holdfast_runtime::durable;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
-use holdfast_storage_node::{DriveConfig, LocalStore, ShelfFolder, StoreConfig};
+use holdfast_storage_node::{DriveConfig, FileStoreFolder, LocalStore, StoreConfig};
 use holdfast_types::{Clock as _, Drive, Region, SystemClock};
 
 use super::data_folder::DataFolder;
@@ -217,7 +217,7 @@ impl Relocation<'_> {
     }
 
     async fn transfer(&self, store: &Stopped) -> anyhow::Result<Transfer> {
-        let shelves = store.drives.shelves(ShelfFolder::Metadata);
+        let shelves = store.drives.shelves(FileStoreFolder::Metadata);
         let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&shelves)).await?;
         Ok(Transfer {
             cluster: store.fixed.cluster,
@@ -301,7 +301,7 @@ impl Stopped {
             LocalStore::open(fixed.cluster, described.collect(), StoreConfig::default()).await;
         let drives = Arc::new(drives.context("can't open the drives")?);
         let size = journal_size::required(metadata).await?;
-        let shelves = drives.shelves(ShelfFolder::Metadata);
+        let shelves = drives.shelves(FileStoreFolder::Metadata);
         let to_be_told = tokio::task::spawn_blocking(move || notices_needed(&size, &shelves));
         Ok(Self {
             fixed,
@@ -331,7 +331,7 @@ impl Stopped {
     /// Fails if too few drives can record the move, because the outdated journal on the offline
     /// drives would be trusted later.
     fn refuse_too_few(&self) -> anyhow::Result<()> {
-        let shelves = self.drives.shelves(ShelfFolder::Metadata);
+        let shelves = self.drives.shelves(FileStoreFolder::Metadata);
         let there = shelves.iter().filter(|shelf| shelf.is_writable()).count();
         let needed = self.to_be_told;
         if there < needed {
@@ -348,7 +348,7 @@ impl Stopped {
         target: &Metadata,
         told: &(dyn Fn(Step) -> anyhow::Result<()> + Sync),
     ) -> anyhow::Result<()> {
-        let shelves = self.drives.shelves(ShelfFolder::Metadata);
+        let shelves = self.drives.shelves(FileStoreFolder::Metadata);
         let (count, epoch) = (shelves.len(), target.epoch().await?);
         let untold = drives_journal::end(shelves, self.fixed.cluster, epoch).await;
         if count - untold.len() < self.to_be_told {

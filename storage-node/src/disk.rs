@@ -25,7 +25,7 @@ use bytes::Bytes;
 use holdfast_types::Buffer;
 use serde::{Deserialize, Serialize};
 
-pub use look::LookDisk;
+pub use look::ReadOnlyDisk;
 pub use real::RealDisk;
 #[cfg(feature = "testing")]
 pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival, Transfers};

@@ -25,7 +25,7 @@ pub use disks::{DiskId, disk_of};
 pub use file_systems::FileSystems;
 pub use find::{FindError, LastServed, find, identities, refuse_twins};
 pub use new_drive::{NewDrive, NewDriveError};
-pub use whereabouts::Whereabouts;
+pub use whereabouts::DriveLocator;
 
 /// The subfolder of the data folder that contains the drives.
 pub const DRIVES: &str = "drives";

@@ -40,6 +40,6 @@ pub use identity::{
 };
 pub use marks::LocalMarks;
 pub use scrub::{Finding, NotTaken, Scrub, ScrubProgress, ScrubReport, ScrubStep};
-pub use shelf::{ReadShelf, ShelfFiles, ShelfFolder};
+pub use shelf::{AsyncFileStore, FileStoreFolder, ReadOnlyFileStore};
 pub use staged::STAGING;
 pub use store::{AddError, DriveConfig, LocalStore, OpenError, StoreConfig};

@@ -12,11 +12,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::{join, join_all};
 use holdfast_types::mark::{Mark, MarkChange, MarkStore, ReadMarks};
-use holdfast_types::{DriveId, Shelf as _};
+use holdfast_types::{DriveId, FileStore as _};
 use parking_lot::Mutex;
 
-use crate::shelf::DriveShelf;
-use crate::{LocalStore, ShelfFolder, fan_out};
+use crate::shelf::DriveFileStore;
+use crate::{FileStoreFolder, LocalStore, fan_out};
 
 /// A [`MarkStore`] over local drives.
 pub struct LocalMarks {
@@ -36,18 +36,18 @@ impl LocalMarks {
         }
     }
 
-    fn shelf(&self, drive: DriveId) -> io::Result<(DriveShelf, Arc<tokio::sync::Mutex<()>>)> {
+    fn shelf(&self, drive: DriveId) -> io::Result<(DriveFileStore, Arc<tokio::sync::Mutex<()>>)> {
         let local = self.store.drive(drive).map_err(io::Error::other)?;
         let mut locks = self.locks.lock();
         let lock = Arc::clone(locks.entry(drive).or_default());
-        Ok((DriveShelf::new(local, ShelfFolder::Fence), lock))
+        Ok((DriveFileStore::new(local, FileStoreFolder::Fence), lock))
     }
 
     /// Runs [`Self::on_disk`] for several drives. The drives that are not busy share a thread.
     async fn on_disks<T, W>(&self, all: Vec<(DriveId, W)>) -> BTreeMap<DriveId, io::Result<T>>
     where
         T: Send + 'static,
-        W: FnOnce(&DriveShelf) -> io::Result<T> + Send + 'static,
+        W: FnOnce(&DriveFileStore) -> io::Result<T> + Send + 'static,
     {
         let (mut free, mut busy, mut results) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (drive, work) in all {
@@ -71,7 +71,7 @@ impl LocalMarks {
     async fn on_disk<T: Send + 'static>(
         &self,
         drive: DriveId,
-        work: impl FnOnce(&DriveShelf) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&DriveFileStore) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let (shelf, lock) = self.shelf(drive)?;
         let done = tokio::time::timeout(DEADLINE, async {
@@ -105,7 +105,9 @@ impl MarkStore for LocalMarks {
     async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId> {
         let mut writes = Vec::new();
         for MarkChange { drive, from, to } in changes {
-            writes.push((drive, move |shelf: &DriveShelf| advance(shelf, from, to)));
+            writes.push((drive, move |shelf: &DriveFileStore| {
+                advance(shelf, from, to)
+            }));
         }
         let mut results = self.on_disks(writes).await;
         results.retain(|_, result| result.is_ok());
@@ -113,11 +115,11 @@ impl MarkStore for LocalMarks {
     }
 }
 
-fn read(shelf: &DriveShelf) -> io::Result<Option<Mark>> {
+fn read(shelf: &DriveFileStore) -> io::Result<Option<Mark>> {
     Ok(newest(&shelf.list_without_limit()?))
 }
 
-fn advance(shelf: &DriveShelf, from: Option<Mark>, to: Mark) -> io::Result<()> {
+fn advance(shelf: &DriveFileStore, from: Option<Mark>, to: Mark) -> io::Result<()> {
     let names = shelf.list_without_limit()?;
     if newest(&names) != from || from.is_some_and(|from| from.counter >= to.counter) {
         return Err(io::Error::other("the drive's mark has changed"));

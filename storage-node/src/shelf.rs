@@ -6,7 +6,7 @@
 //! as they do for fragments. The files may use a full drive's reserve, because nothing could be
 //! deleted without them.
 //!
-//! A [`DriveShelf`] belongs to a drive of an open store. [`ReadShelf`] reads a drive that is not
+//! A [`DriveFileStore`] belongs to a drive of an open store. [`ReadOnlyFileStore`] reads a drive that is not
 //! open, before a store exists. Both read with a timeout (see `limited`), so a hung disk causes an
 //! error.
 
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_types::{DriveId, Shelf, ShelfFile, ShelfRead, StoreError};
+use holdfast_types::{DriveId, FileReader, FileStore, FileWriter, StoreError};
 
 use crate::disk::{Cache, Disk, DiskFile, RealDisk, Volume};
 use crate::drive::{Core, LocalDrive};
@@ -27,12 +27,12 @@ use crate::identity::{self, DriveIdentity, IdentityError};
 use crate::patience;
 use crate::staged::{PublishError, Staged};
 use crate::zero_fill::ZeroFill;
-pub use files::ShelfFiles;
+pub use files::AsyncFileStore;
 use limited::{LimitedRead, ask};
 
 /// The folders of a drive's file store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ShelfFolder {
+pub enum FileStoreFolder {
     /// `metadata/`: the metadata's journal.
     Metadata,
     /// `backups/`: the manifests that locate metadata backups.
@@ -43,7 +43,7 @@ pub enum ShelfFolder {
     Journal,
 }
 
-impl ShelfFolder {
+impl FileStoreFolder {
     const fn name(self) -> &'static str {
         match self {
             Self::Metadata => "metadata",
@@ -55,17 +55,17 @@ impl ShelfFolder {
 }
 
 /// The files in one folder of a drive of an open store.
-pub(crate) struct DriveShelf {
+pub(crate) struct DriveFileStore {
     drive: Arc<LocalDrive>,
-    folder: ShelfFolder,
+    folder: FileStoreFolder,
 }
 
 /// The files in one folder of a drive that is not open.
-pub struct ReadShelf {
+pub struct ReadOnlyFileStore {
     identity: DriveIdentity,
     place: String,
     volume: Arc<dyn Volume>,
-    folder: ShelfFolder,
+    folder: FileStoreFolder,
 }
 
 /// An open file that is read without a timeout.
@@ -78,7 +78,7 @@ struct OpenFile {
 /// A file that is being written.
 struct NewFile {
     core: Arc<Core>,
-    folder: ShelfFolder,
+    folder: FileStoreFolder,
     state: State,
     path: String,
     len: u64,
@@ -91,12 +91,12 @@ enum State {
     Broken,
 }
 
-impl DriveShelf {
-    pub(crate) const fn new(drive: Arc<LocalDrive>, folder: ShelfFolder) -> Self {
+impl DriveFileStore {
+    pub(crate) const fn new(drive: Arc<LocalDrive>, folder: FileStoreFolder) -> Self {
         Self { drive, folder }
     }
 
-    /// Like [`Shelf::list`], but for a caller with its own timeout, which saves a thread.
+    /// Like [`FileStore::list`], but for a caller with its own timeout, which saves a thread.
     pub(crate) fn list_without_limit(&self) -> io::Result<Vec<String>> {
         let core = self.drive.core_to_read().map_err(unavailable)?;
         list(&*core.tree().volume, self.folder).map_err(|failure| core.fail_io(failure))
@@ -115,7 +115,7 @@ impl DriveShelf {
     }
 }
 
-impl Shelf for DriveShelf {
+impl FileStore for DriveFileStore {
     fn drive(&self) -> DriveId {
         self.drive.id()
     }
@@ -130,7 +130,7 @@ impl Shelf for DriveShelf {
         ask(&self.drive.place(), move || shelf.list_without_limit())
     }
 
-    fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
         let (drive, place) = (Arc::clone(&self.drive), self.drive.place());
         let file = ask(&place, move || {
@@ -148,7 +148,7 @@ impl Shelf for DriveShelf {
         Ok(Box::new(LimitedRead::new(file, place)))
     }
 
-    fn create(&self) -> io::Result<Box<dyn ShelfFile>> {
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         let core = self.drive.core_to_keep().map_err(unavailable)?;
         let staged = {
             let _here = core.enter_io()?;
@@ -173,14 +173,14 @@ impl Shelf for DriveShelf {
     }
 }
 
-impl ReadShelf {
+impl ReadOnlyFileStore {
     /// Opens the drive at `path` for reading, with the same timeout as [`read_identity`].
     ///
     /// # Errors
     /// See [`IdentityError`].
     ///
     /// [`read_identity`]: crate::read_identity
-    pub fn at(path: &Path, folder: ShelfFolder) -> Result<Self, IdentityError> {
+    pub fn at(path: &Path, folder: FileStoreFolder) -> Result<Self, IdentityError> {
         let disk = RealDisk::new(path);
         let place = disk.place();
         patience::within_limit(&place, move || Self::on(&disk, folder))
@@ -191,7 +191,7 @@ impl ReadShelf {
     ///
     /// # Errors
     /// See [`IdentityError`].
-    pub fn on(disk: &dyn Disk, folder: ShelfFolder) -> Result<Self, IdentityError> {
+    pub fn on(disk: &dyn Disk, folder: FileStoreFolder) -> Result<Self, IdentityError> {
         let place = disk.place();
         let volume = identity::attach(disk, &place)?;
         let identity = identity::read_from(&*volume, &place)?;
@@ -214,7 +214,7 @@ impl ReadShelf {
     ///
     /// # Errors
     /// If `folder` can't be listed. A missing folder has no drives and is not an error.
-    pub fn below(folder: &Path, kept: ShelfFolder) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
+    pub fn below(folder: &Path, kept: FileStoreFolder) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
@@ -254,7 +254,7 @@ impl ReadShelf {
     }
 }
 
-impl Shelf for ReadShelf {
+impl FileStore for ReadOnlyFileStore {
     fn drive(&self) -> DriveId {
         self.identity.drive
     }
@@ -268,7 +268,7 @@ impl Shelf for ReadShelf {
         ask(&self.place, move || list(&*volume, folder).map_err(plain))
     }
 
-    fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let path = path(self.folder, name)?;
         let volume = Arc::clone(&self.volume);
         let file = ask(&self.place, move || {
@@ -281,7 +281,7 @@ impl Shelf for ReadShelf {
         Ok(Box::new(LimitedRead::new(file, self.place.clone())))
     }
 
-    fn create(&self) -> io::Result<Box<dyn ShelfFile>> {
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         Err(closed())
     }
 
@@ -305,10 +305,10 @@ impl OpenFile {
     }
 }
 
-impl ShelfFile for NewFile {
+impl FileWriter for NewFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let (core, path, len) = (Arc::clone(&self.core), self.path.clone(), self.len);
-        let is_journal = self.folder == ShelfFolder::Metadata;
+        let is_journal = self.folder == FileStoreFolder::Metadata;
         self.step(&core, |state| match state {
             State::Staged(staged) => staged.write(bytes, len),
             State::Published(file, zeros) => {
@@ -388,7 +388,7 @@ impl Drop for NewFile {
     }
 }
 
-fn list(volume: &dyn Volume, folder: ShelfFolder) -> Result<Vec<String>, Failure> {
+fn list(volume: &dyn Volume, folder: FileStoreFolder) -> Result<Vec<String>, Failure> {
     match volume.list(folder.name()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         other => other.during(Op::List, folder.name()),
@@ -396,7 +396,7 @@ fn list(volume: &dyn Volume, folder: ShelfFolder) -> Result<Vec<String>, Failure
 }
 
 /// Returns the path of the file `name`. Rejects names that could escape the folder.
-fn path(folder: ShelfFolder, name: &str) -> io::Result<String> {
+fn path(folder: FileStoreFolder, name: &str) -> io::Result<String> {
     if name.is_empty() || name.starts_with('.') || name.contains(['/', '\0']) {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,

@@ -13,8 +13,8 @@ use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_types::{
-    Clock, ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
-    FragmentStore, FragmentWriter, Prefetched, ReadBlocks, Region, Shelf, StoreError,
+    Clock, ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FileStore, FragmentHeader,
+    FragmentId, FragmentStore, FragmentWriter, Prefetched, ReadBlocks, Region, StoreError,
 };
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ use crate::drive::blocks::check_range;
 use crate::drive::{LocalDrive, ShortReads};
 use crate::format::segment;
 use crate::scrub::{Scrub, ScrubProgress};
-use crate::shelf::{DriveShelf, ShelfFolder};
+use crate::shelf::{DriveFileStore, FileStoreFolder};
 
 /// How often the clock of the disk timeouts advances.
 const PASS_EVERY: Duration = Duration::from_secs(1);
@@ -439,10 +439,10 @@ impl LocalStore {
 
     /// Returns the file store for `folder` on each drive.
     #[must_use]
-    pub fn shelves(&self, folder: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
+    pub fn shelves(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         let drives = self.all().into_iter();
         drives
-            .map(|drive| Arc::new(DriveShelf::new(drive, folder)) as Arc<dyn Shelf>)
+            .map(|drive| Arc::new(DriveFileStore::new(drive, folder)) as Arc<dyn FileStore>)
             .collect()
     }
 

@@ -24,14 +24,14 @@ pub(crate) fn now_ms() -> u64 {
 
 /// Whether a condition holds when the server evaluates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Is {
+pub(crate) enum Certainty {
     Yes,
     No,
     /// It depends on the exact time.
     Unclear,
 }
 
-impl Is {
+impl Certainty {
     /// Returns the negation.
     pub(crate) const fn not(self) -> Self {
         match self {
@@ -63,11 +63,11 @@ impl Refusals {
     }
 
     /// Adds an error as certain or possible, according to `is`.
-    pub(crate) fn add_as(&mut self, is: Is, refusal: Refusal) {
+    pub(crate) fn add_as(&mut self, is: Certainty, refusal: Refusal) {
         match is {
-            Is::Yes => self.add(refusal),
-            Is::No => {}
-            Is::Unclear => self.possible.push(refusal),
+            Certainty::Yes => self.add(refusal),
+            Certainty::No => {}
+            Certainty::Unclear => self.possible.push(refusal),
         }
     }
 

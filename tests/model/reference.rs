@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::outcome::{Is, Span};
+use super::outcome::{Certainty, Span};
 use crate::features::groups::Group;
 use crate::features::imports::Import;
 use crate::features::links::Link;
@@ -308,12 +308,12 @@ impl Bucket {
     }
 
     /// Whether the key was written or deleted since the upload began.
-    pub(crate) fn changed_since(&self, upload: &Upload) -> Is {
+    pub(crate) fn changed_since(&self, upload: &Upload) -> Certainty {
         match self.current(&upload.key) {
-            Some(object) if object.written.sent_ms > upload.begun.answered_ms => Is::Yes,
-            Some(object) if object.written.answered_ms < upload.begun.sent_ms => Is::No,
-            None if !self.deleted.contains(&upload.key) => Is::No,
-            _ => Is::Unclear,
+            Some(object) if object.written.sent_ms > upload.begun.answered_ms => Certainty::Yes,
+            Some(object) if object.written.answered_ms < upload.begun.sent_ms => Certainty::No,
+            None if !self.deleted.contains(&upload.key) => Certainty::No,
+            _ => Certainty::Unclear,
         }
     }
 

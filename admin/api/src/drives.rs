@@ -1,6 +1,6 @@
 //! The API for drives.
 
-use holdfast_model::status::Stake;
+use holdfast_model::status::DriveDependents;
 use holdfast_types::{Drive, DriveClass, DriveState};
 use serde::{Deserialize, Serialize};
 
@@ -165,7 +165,7 @@ pub struct AddedView {
     pub note: String,
     /// The effect of losing the old drive, if it is lost.
     #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
-    pub stake: Option<Stake>,
+    pub stake: Option<DriveDependents>,
 }
 
 /// The response to `DELETE /admin/v1/drives/ID`.
@@ -178,7 +178,7 @@ pub struct RemovedView {
     pub removed: bool,
     /// The effect of losing the drive, if it was not drained.
     #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
-    pub stake: Option<Stake>,
+    pub stake: Option<DriveDependents>,
     /// The loss of further drives that the store survives without it; `null` if the metadata can't be read.
     pub promise: Option<ProtectionView>,
 }

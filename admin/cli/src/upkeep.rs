@@ -12,7 +12,7 @@ use holdfast_admin_api::drives::{AddDrive, AddedView, DriveView, RemovedView, Se
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::units::{bytes, duration};
 use holdfast_admin_api::workers::{ProgressView, RepairView, SetPace, WorkerView, WorkersView};
-use holdfast_model::status::Stake;
+use holdfast_model::status::DriveDependents;
 use holdfast_types::{DriveClass, DriveId, DriveState};
 
 use super::show::{self, headed, number};
@@ -436,7 +436,7 @@ fn removed(view: &RemovedView) -> String {
     text + &show::promise(view.promise.as_ref())
 }
 
-fn stake(stake: &Stake) -> String {
+fn stake(stake: &DriveDependents) -> String {
     let mut text = format!(
         "{} fragments ({}) will be rebuilt on other drives{}\n",
         stake.fragments,
@@ -648,7 +648,7 @@ mod tests {
             drive: "d".to_owned(),
             removed: false,
             promise: None,
-            stake: Some(Stake {
+            stake: Some(DriveDependents {
                 fragments: 7,
                 bytes: 7 << 20,
                 blobs_by_spares: [(0, 2), (1, 5)].into(),

@@ -8,7 +8,7 @@ use futures::{Stream, stream};
 use holdfast_admin_api::ADMIN_SERVICE;
 use holdfast_gateway::ops::NewObject;
 use holdfast_gateway::request::Request;
-use holdfast_metadata::backup::{Backup, Slip, SlipPiece, SlipSeal, Slips};
+use holdfast_metadata::backup::{Backup, Manifest, ManifestPiece, ManifestSeal, Manifests};
 use holdfast_metadata::model::{LocatedSlice, Version};
 use holdfast_metadata::{ImageStream, MetadataError};
 use holdfast_model::timestamp::Timestamp;
@@ -18,14 +18,14 @@ use http::StatusCode;
 
 use super::keeper::{self, Backups};
 use crate::journal_size;
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 
 /// Returns the bucket and key of a backup. Without `key`, the name is derived from the time.
 pub(super) fn name(
     bucket: BucketName,
     key: Option<ObjectKey>,
     now_ms: u64,
-) -> Result<NewObject, NotDone> {
+) -> Result<NewObject, CommandError> {
     let key = match key {
         Some(key) => key,
         None => ObjectKey::parse(&timed_name(now_ms)).map_err(not_done)?,
@@ -53,7 +53,7 @@ impl Backups {
         &self,
         object: &NewObject,
         backup: &Backup,
-    ) -> Result<u64, NotDone> {
+    ) -> Result<u64, CommandError> {
         // The image is taken before the upload begins, so it does not contain the backup's own
         // object.
         let image = self.metadata.image(Some(self.cluster), Some(backup.id));
@@ -65,7 +65,7 @@ impl Backups {
         let version = put.await.map_err(not_done)?;
         let slip = self.slip(object, backup, &version).await?;
         self.post(slip).await.map_err(|why| {
-            NotDone::Failed(format!(
+            CommandError::Failed(format!(
                 "{} was written, but could not be recovered if the metadata were lost: {why}",
                 place(object)
             ))
@@ -79,18 +79,18 @@ impl Backups {
         object: &NewObject,
         backup: &Backup,
         version: &Version,
-    ) -> Result<Slip, NotDone> {
+    ) -> Result<Manifest, CommandError> {
         let slices = self.metadata.slices(version.uid, 0..version.size).await;
         let slices = slices.map_err(keeper::not_done)?;
-        let pieces: Vec<SlipPiece> = slices.iter().map(piece).collect();
+        let pieces: Vec<ManifestPiece> = slices.iter().map(piece).collect();
         let len: u64 = pieces.iter().map(|piece| piece.len).sum();
         if len != version.size {
-            return Err(NotDone::Failed(format!(
+            return Err(CommandError::Failed(format!(
                 "{} was removed meanwhile",
                 place(object)
             )));
         }
-        Ok(Slip {
+        Ok(Manifest {
             cluster: self.cluster,
             backup: backup.id,
             taken_ms: backup.taken_ms,
@@ -102,7 +102,7 @@ impl Backups {
         })
     }
 
-    async fn post(&self, slip: Slip) -> Result<(), String> {
+    async fn post(&self, slip: Manifest) -> Result<(), String> {
         let shelves = self.shelves();
         let size = journal_size::required(&self.metadata).await;
         let may_lose = size.map_err(|error| error.to_string())?.layout.m();
@@ -138,7 +138,7 @@ impl Backups {
         }
         let shelves = self.shelves();
         let read = shelves.clone();
-        let slips = tokio::task::spawn_blocking(move || Slips::read(&read)).await?;
+        let slips = tokio::task::spawn_blocking(move || Manifests::read(&read)).await?;
         let pinned = self.metadata.backups().await?;
         let now_ms = self.metadata.trusted_ms();
         for slip in slips.found {
@@ -152,7 +152,7 @@ impl Backups {
                     // A drive that fails now is retried in the next pass.
                     let _most_have_it = slip.post(&shelves);
                 } else {
-                    Slips::remove(&shelves, slip.backup);
+                    Manifests::remove(&shelves, slip.backup);
                 }
             })
             .await?;
@@ -161,7 +161,7 @@ impl Backups {
     }
 
     /// Returns whether the metadata still references the data of a manifest's object.
-    async fn is_there(&self, slip: &Slip) -> Result<bool, MetadataError> {
+    async fn is_there(&self, slip: &Manifest) -> Result<bool, MetadataError> {
         let Some(first) = slip.pieces.first() else {
             return Ok(false);
         };
@@ -170,12 +170,12 @@ impl Backups {
     }
 }
 
-fn piece(slice: &LocatedSlice) -> SlipPiece {
-    SlipPiece {
+fn piece(slice: &LocatedSlice) -> ManifestPiece {
+    ManifestPiece {
         blob: slice.blob.blob,
         len: slice.len,
         seal: slice.seal.as_ref().and_then(|seal| {
-            Some(SlipSeal {
+            Some(ManifestSeal {
                 master_key: seal.master_key.clone()?,
                 wrapped_key: hex::encode(&seal.wrapped_key),
             })
@@ -199,19 +199,19 @@ fn chunks(image: ImageStream) -> impl Stream<Item = Result<Bytes, S3Error>> + Se
 }
 
 /// Converts an S3 error to the corresponding admin API error.
-fn not_done(error: S3Error) -> NotDone {
+fn not_done(error: S3Error) -> CommandError {
     let text = match error.cause() {
         Some(cause) => format!("{} ({cause})", error.text()),
         None => error.text().to_owned(),
     };
     match error.status() {
-        StatusCode::NOT_FOUND => NotDone::NotFound(text),
-        StatusCode::PRECONDITION_FAILED | StatusCode::CONFLICT => NotDone::Conflict(
+        StatusCode::NOT_FOUND => CommandError::NotFound(text),
+        StatusCode::PRECONDITION_FAILED | StatusCode::CONFLICT => CommandError::Conflict(
             "the object already exists, and a backup never overwrites: choose another key"
                 .to_owned(),
         ),
-        status if status.is_client_error() => NotDone::Invalid(text),
-        _ => NotDone::Failed(text),
+        status if status.is_client_error() => CommandError::Invalid(text),
+        _ => CommandError::Failed(text),
     }
 }
 

@@ -16,13 +16,13 @@ use holdfast_metadata::backup::Backup;
 use holdfast_metadata::restore_points::RestorePoint;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_s3::name::{BucketName, ObjectKey};
-use holdfast_storage_node::ShelfFolder;
-use holdfast_types::{Clock, ClusterId, Shelf};
+use holdfast_storage_node::FileStoreFolder;
+use holdfast_types::{Clock, ClusterId, FileStore};
 use uuid::Uuid;
 
 use super::{bucket, file};
-use crate::orders::{NotDone, WorkerOrder};
-use crate::upkeep::Upkeep;
+use crate::orders::{CommandError, WorkerOrder};
+use crate::upkeep::Maintenance;
 use crate::verification::live::LiveVerification;
 
 /// Takes backups of the metadata, and confirms a restore.
@@ -40,13 +40,13 @@ pub struct Backups {
     pub clock: Arc<dyn Clock>,
     /// Background maintenance, used to reach the drives and to start the inventory after a restore
     /// is confirmed.
-    pub upkeep: Arc<Upkeep>,
+    pub upkeep: Arc<Maintenance>,
 }
 
 impl Backups {
     /// Returns each drive's file store for the manifests that locate backups in buckets.
-    pub(super) fn shelves(&self) -> Vec<Arc<dyn Shelf>> {
-        self.upkeep.drives.host.shelves(ShelfFolder::Backups)
+    pub(super) fn shelves(&self) -> Vec<Arc<dyn FileStore>> {
+        self.upkeep.drives.host.shelves(FileStoreFolder::Backups)
     }
 
     /// Takes a backup. It runs to completion even if the caller stops waiting.
@@ -54,16 +54,16 @@ impl Backups {
         &self,
         target: BackupTarget,
         keep: Duration,
-    ) -> Result<BackupView, NotDone> {
+    ) -> Result<BackupView, CommandError> {
         let keeper = self.clone();
         let taken = tokio::spawn(async move { keeper.take_now(target, keep).await });
         taken
             .await
-            .map_err(|died| NotDone::Failed(died.to_string()))?
+            .map_err(|died| CommandError::Failed(died.to_string()))?
     }
 
     /// Lists all recorded backups.
-    pub(super) async fn list(&self) -> Result<BackupsView, NotDone> {
+    pub(super) async fn list(&self) -> Result<BackupsView, CommandError> {
         let backups = self.metadata.backups().await.map_err(not_done)?;
         let held = self.metadata.held_by(&backups).await.map_err(not_done)?;
         let pending = self.metadata.reconcile_pending().await.map_err(not_done)?;
@@ -80,7 +80,7 @@ impl Backups {
     }
 
     /// Forgets a backup, so that the data it pinned can be deleted.
-    pub(super) async fn forget(&self, id: Uuid) -> Result<(), NotDone> {
+    pub(super) async fn forget(&self, id: Uuid) -> Result<(), CommandError> {
         self.metadata.forget_backup(id).await.map_err(not_done)?;
         self.tidy_slips().await;
         Ok(())
@@ -90,7 +90,7 @@ impl Backups {
     pub(super) async fn confirm(
         &self,
         named: &[String],
-    ) -> Result<Option<Vec<RestorePoint>>, NotDone> {
+    ) -> Result<Option<Vec<RestorePoint>>, CommandError> {
         let pending = self.metadata.reconcile_pending().await.map_err(not_done)?;
         let Some(since_ms) = pending else {
             return Ok(None);
@@ -99,7 +99,7 @@ impl Backups {
         let is_compared =
             look.state == VerifyState::Ended && began_ms(&look).is_some_and(|at| at >= since_ms);
         if !is_compared {
-            return Err(NotDone::Conflict(
+            return Err(CommandError::Conflict(
                 "the drives have not been compared with the restored metadata: run `holdfast \
                  admin metadata reconcile` first, and review its report"
                     .to_owned(),
@@ -117,24 +117,28 @@ impl Backups {
         Ok(confirmed)
     }
 
-    async fn take_now(&self, target: BackupTarget, keep: Duration) -> Result<BackupView, NotDone> {
+    async fn take_now(
+        &self,
+        target: BackupTarget,
+        keep: Duration,
+    ) -> Result<BackupView, CommandError> {
         let (place, write) = match target {
             BackupTarget::File(file) => {
                 file::check(&file)?;
-                (file.display().to_string(), To::File(file))
+                (file.display().to_string(), ValidatedTarget::File(file))
             }
             BackupTarget::Bucket { bucket, key } => {
                 let object = bucket::name(bucket, key, self.clock.now_ms())?;
                 self.refuse_if_read(object.bucket.as_str()).await?;
-                (bucket::place(&object), To::Bucket(object))
+                (bucket::place(&object), ValidatedTarget::Bucket(object))
             }
         };
         // Record the backup first, so that no data it may refer to is deleted from now on.
         let begun = self.metadata.begin_backup(&place, keep).await;
         let mut backup = begun.map_err(not_done)?;
         let written = match &write {
-            To::File(file) => self.write_file(file, &backup).await,
-            To::Bucket(object) => self.write_object(object, &backup).await,
+            ValidatedTarget::File(file) => self.write_file(file, &backup).await,
+            ValidatedTarget::Bucket(object) => self.write_object(object, &backup).await,
         };
         match written {
             Ok(bytes) => {
@@ -153,7 +157,7 @@ impl Backups {
 
     /// Refuses a bucket that a limited key can read, because a backup contains the secrets of all
     /// keys.
-    async fn refuse_if_read(&self, bucket: &str) -> Result<(), NotDone> {
+    async fn refuse_if_read(&self, bucket: &str) -> Result<(), CommandError> {
         // Only root keys are checked. The gateway refuses backups to every other principal, and
         // older gateways know only these keys.
         let keys = self.metadata.keys().await.map_err(not_done)?;
@@ -161,7 +165,7 @@ impl Backups {
             // A policy that can't be parsed allows nothing.
             let policy = key.policy.as_deref().map(serde_json::from_str::<KeyPolicy>);
             if matches!(policy, Some(Ok(policy)) if policy.reads(bucket)) {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "a backup contains the secrets of all access keys, and the limited key {} \
                      can read {bucket}: choose a bucket that no limited key can read, or a file \
                      (--to)",
@@ -174,7 +178,7 @@ impl Backups {
 }
 
 /// A validated backup target.
-enum To {
+enum ValidatedTarget {
     File(PathBuf),
     Bucket(NewObject),
 }
@@ -194,16 +198,16 @@ fn shown(backup: &Backup) -> BackupView {
     }
 }
 
-pub(super) fn not_done(error: MetadataError) -> NotDone {
+pub(super) fn not_done(error: MetadataError) -> CommandError {
     match error {
-        MetadataError::NotFound(_) => NotDone::NotFound("there is no such backup".to_owned()),
-        MetadataError::Exists(_) => NotDone::Conflict(
+        MetadataError::NotFound(_) => CommandError::NotFound("there is no such backup".to_owned()),
+        MetadataError::Exists(_) => CommandError::Conflict(
             "the limit of 1000 unexpired backups is reached: remove some with `holdfast \
                  admin metadata backups forget`"
                 .to_owned(),
         ),
-        MetadataError::Conflict(text) => NotDone::Conflict(text),
-        error => NotDone::Failed(error.to_string()),
+        MetadataError::Conflict(text) => CommandError::Conflict(text),
+        error => CommandError::Failed(error.to_string()),
     }
 }
 

@@ -8,7 +8,7 @@ use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, DriveId};
 
 use super::set::{DriveSet, not_recorded};
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 
 impl DriveSet {
     pub(super) fn stopped_journal(&self) -> Option<JournalStatus> {
@@ -17,7 +17,7 @@ impl DriveSet {
     }
 
     /// Refuses a removal that would leave the journal with too few drives to restart.
-    pub(super) fn check_journal_can_spare(&self, drive: DriveId) -> Result<(), NotDone> {
+    pub(super) fn check_journal_can_spare(&self, drive: DriveId) -> Result<(), CommandError> {
         let journal = self.metadata.journal_status();
         if journal.is_none_or(|it| !it.indispensable.contains(&drive)) {
             return Ok(());
@@ -25,7 +25,7 @@ impl DriveSet {
         let mut offline = self.host.drives();
         offline.retain(|it| !it.state.readable());
         let offline: Vec<String> = offline.into_iter().map(|it| it.path).collect();
-        Err(NotDone::Conflict(format!(
+        Err(CommandError::Conflict(format!(
             "without drive {drive}, at most half of the drives would be online, and the store would be read-only after a \
              restart. First bring back or replace one of these drives: {}",
             offline.join(", ")
@@ -35,7 +35,11 @@ impl DriveSet {
     /// Opens the replacement of `old` and moves the journal to it before recording it, because
     /// nothing can be committed until then. After a crash in between, the new folder has no
     /// fragments and can be used again.
-    pub(super) async fn open_then_record(&self, new: &Drive, old: DriveId) -> Result<(), NotDone> {
+    pub(super) async fn open_then_record(
+        &self,
+        new: &Drive,
+        old: DriveId,
+    ) -> Result<(), CommandError> {
         self.host.open(new).await?;
         self.host.set_draining(new.id, true);
         let recorded = async {
@@ -52,7 +56,7 @@ impl DriveSet {
     }
 
     /// Lets the journal commit again without the dead drive.
-    pub(super) async fn continue_without(&self, dead: DriveId) -> Result<(), NotDone> {
+    pub(super) async fn continue_without(&self, dead: DriveId) -> Result<(), CommandError> {
         let Err(reason) = self.metadata.continue_journal_without(dead).await else {
             tracing::warn!(drive = %dead, "the metadata journal continues without a drive that was declared dead");
             return Ok(());
@@ -72,7 +76,7 @@ impl DriveSet {
                 others.join(", ")
             ),
         };
-        Err(NotDone::Conflict(format!(
+        Err(CommandError::Conflict(format!(
             "the store stays read-only: {reason}{next_step}"
         )))
     }

@@ -10,7 +10,7 @@ use holdfast_metadata::placement_index::{SetFilter, SetWalk};
 use holdfast_types::{Drive, DriveClass, DriveId, FailureDomain, Pool, Region};
 
 use super::set::failed;
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 use crate::placement::{Shortfall, shortfall_in_pools};
 
 /// A region's drives before and after some of them are taken out of use.
@@ -31,7 +31,7 @@ impl Departure {
         metadata: &Metadata,
         mut drives: Vec<Drive>,
         leaving: &[DriveId],
-    ) -> Result<Self, NotDone> {
+    ) -> Result<Self, CommandError> {
         let before = drives.iter().map(as_if_well).collect();
         let records = metadata.drive_records().await.map_err(failed)?;
         let in_use = records.iter().filter(|it| it.duty == DriveDuty::InUse);
@@ -57,7 +57,7 @@ impl Departure {
 
     /// Checks a drain. A drain moves fragments right away, so the remaining online drives must be
     /// able to store all fragments of a blob.
-    pub(super) fn check_drain(&self) -> Result<(), NotDone> {
+    pub(super) fn check_drain(&self) -> Result<(), CommandError> {
         for policy in &self.policies {
             let mut policy = policy.clone();
             // Ignore protection that this region can't give anyway, such as that of a policy meant
@@ -66,7 +66,7 @@ impl Departure {
                 policy.protect = FailureDomain::Drive;
             }
             if let Some(why) = self.shortfall(&policy, &self.staying, Writes::Whole) {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "policy {} can't be met on the remaining drives: {why}; add a drive or a \
                      node first, or replace the drive with `holdfast admin drive replace`",
                     policy.name
@@ -82,7 +82,7 @@ impl Departure {
         &self,
         metadata: &Metadata,
         leaving: &[DriveId],
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), CommandError> {
         let mut walk = SetWalk::new(SetFilter::OnDrives(leaving.to_vec()));
         while !walk.is_at_end() {
             for set in metadata.next_sets(&mut walk).await.map_err(failed)? {
@@ -91,7 +91,7 @@ impl Departure {
                 for class in self.before.iter().filter(is_left).map(|it| &it.class) {
                     let staying = self.staying.iter().filter(|it| it.class == *class).count();
                     if staying < placement.drives.len() {
-                        return Err(NotDone::Conflict(format!(
+                        return Err(CommandError::Conflict(format!(
                             "objects are stored as {}, which needs {} drives, and {staying} would be left: convert \
                              them first with `holdfast admin bucket reencode BUCKET` for each bucket, or add a drive. \
                              Deleted objects count until their space is freed, which a metadata backup can delay",
@@ -108,12 +108,12 @@ impl Departure {
     /// Checks a removal or replacement. It is permanent, so writes must work once the remaining
     /// drives are healthy. Dead drives leave the same way, so other failures and pending repairs do
     /// not block it.
-    pub(super) fn check_removal(&self) -> Result<(), NotDone> {
+    pub(super) fn check_removal(&self) -> Result<(), CommandError> {
         let after: Vec<Drive> = self.staying.iter().map(as_if_well).collect();
         let policies = self.policies.iter();
         for policy in policies.filter(|it| self.could_write(it)) {
             if let Some(why) = self.shortfall(policy, &after, Writes::Owing) {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "policy {} could not accept writes on the remaining drives: {why}; add a \
                      drive or a node first, cancel a drain, or change the policy",
                     policy.name

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_admin_api::drives::AddDrive;
 use holdfast_storage_node::disk::Space;
-use holdfast_storage_node::{DriveStats, ScrubProgress, ShelfFolder};
-use holdfast_types::{Drive, DriveClass, DriveId, Shelf};
+use holdfast_storage_node::{DriveStats, FileStoreFolder, ScrubProgress};
+use holdfast_types::{Drive, DriveClass, DriveId, FileStore};
 
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 
 /// The drive ids, folders and file systems that a new drive must not reuse.
 #[derive(Debug, Clone, Default)]
@@ -58,10 +58,10 @@ pub trait DriveHost: Send + Sync + 'static {
     fn free_by_node(&self) -> BTreeMap<String, u64>;
 
     /// Formats a folder as a drive, or reuses a drive that was formatted there but never recorded.
-    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, NotDone>;
+    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, CommandError>;
 
     /// Starts to use a drive that was formatted and recorded.
-    async fn open(&self, drive: &Drive) -> Result<(), NotDone>;
+    async fn open(&self, drive: &Drive) -> Result<(), CommandError>;
 
     /// Stops using a drive that is recorded as removed. Its files are left untouched.
     async fn close(&self, drive: DriveId);
@@ -73,14 +73,14 @@ pub trait DriveHost: Send + Sync + 'static {
     async fn set_class(&self, drive: DriveId, class: DriveClass);
 
     /// Starts a scrub cycle on every drive.
-    async fn request_scrub(&self) -> Result<(), NotDone>;
+    async fn request_scrub(&self) -> Result<(), CommandError>;
 
     /// Returns each drive's counters and scrub progress.
     async fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)>;
 
     /// Returns each drive's store of small files in the given folder. The stores are for threads
     /// that may block.
-    fn shelves(&self, _: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
+    fn shelves(&self, _: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         Vec::new()
     }
 }

@@ -11,15 +11,15 @@ use holdfast_metadata::Metadata;
 use holdfast_replication::{DriveScrub, Workers};
 use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive, NewDrive, NewDriveError};
-use holdfast_storage_node::{DriveConfig, DriveStats, LocalStore, ScrubProgress, ShelfFolder};
+use holdfast_storage_node::{DriveConfig, DriveStats, FileStoreFolder, LocalStore, ScrubProgress};
 use holdfast_types::{
-    Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FragmentStore as _, Region, Shelf,
+    Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FileStore, FragmentStore as _, Region,
 };
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::host::{DriveHost, Taken};
-use crate::orders::{NotDone, SCRUB};
+use crate::orders::{CommandError, SCRUB};
 
 /// The host of the drives that this process accesses directly.
 pub struct LocalDrives {
@@ -85,9 +85,9 @@ impl DriveHost for LocalDrives {
         BTreeMap::from([(self.node.clone(), space.free_bytes)])
     }
 
-    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, NotDone> {
+    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, CommandError> {
         if let Some(node) = new.node.as_ref().filter(|node| **node != self.node) {
-            return Err(NotDone::NotFound(format!("there is no node {node}")));
+            return Err(CommandError::NotFound(format!("there is no node {node}")));
         }
         let path = PathBuf::from(&new.path);
         let new = NewDrive {
@@ -104,8 +104,8 @@ impl DriveHost for LocalDrives {
         // If formatting finishes after the timeout, the next attempt reuses the folder.
         let made = tokio::time::timeout(MAKE_PATIENCE, made).await;
         let FoundDrive { id, path } = made
-            .map_err(|_| NotDone::Failed(format!("{} is not responding", path.display())))?
-            .map_err(|_| NotDone::Failed("can't inspect the folder".to_owned()))?
+            .map_err(|_| CommandError::Failed(format!("{} is not responding", path.display())))?
+            .map_err(|_| CommandError::Failed("can't inspect the folder".to_owned()))?
             .map_err(not_made)?;
         Ok(Drive {
             id,
@@ -122,7 +122,7 @@ impl DriveHost for LocalDrives {
         })
     }
 
-    async fn open(&self, drive: &Drive) -> Result<(), NotDone> {
+    async fn open(&self, drive: &Drive) -> Result<(), CommandError> {
         let config = DriveConfig {
             id: drive.id,
             path: PathBuf::from(&drive.path),
@@ -132,7 +132,7 @@ impl DriveHost for LocalDrives {
         };
         self.store.set_class(drive.id, drive.class.clone());
         let opened = self.store.add(config.clone()).await;
-        opened.map_err(|error| NotDone::Failed(error.to_string()))?;
+        opened.map_err(|error| CommandError::Failed(error.to_string()))?;
         self.file_systems.add(drive.id, &config.path);
         self.start_scrub(drive.id);
         let (link, data, id, path) = (self.link, self.data.clone(), config.id, config.path);
@@ -157,9 +157,9 @@ impl DriveHost for LocalDrives {
         self.store.set_class(drive, class);
     }
 
-    async fn request_scrub(&self) -> Result<(), NotDone> {
+    async fn request_scrub(&self) -> Result<(), CommandError> {
         if self.workers.table().orders(SCRUB).paused {
-            return Err(NotDone::Conflict(
+            return Err(CommandError::Conflict(
                 "the scrub is paused: run `holdfast admin worker resume scrub` first".to_owned(),
             ));
         }
@@ -171,7 +171,7 @@ impl DriveHost for LocalDrives {
         self.store.stats_and_scrubs()
     }
 
-    fn shelves(&self, folder: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
+    fn shelves(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         self.store.shelves(folder)
     }
 }
@@ -181,11 +181,11 @@ const MAKE_PATIENCE: Duration = Duration::from_secs(60);
 /// Timeout for linking a new drive, because another drive may hang.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 
-fn not_made(error: NewDriveError) -> NotDone {
+fn not_made(error: NewDriveError) -> CommandError {
     match error {
         NewDriveError::NotAbsolute { .. } | NewDriveError::NoFolder { .. } => {
-            NotDone::Invalid(error.to_string())
+            CommandError::Invalid(error.to_string())
         }
-        _ => NotDone::Conflict(error.to_string()),
+        _ => CommandError::Conflict(error.to_string()),
     }
 }

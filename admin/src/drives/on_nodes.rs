@@ -10,12 +10,12 @@ use holdfast_metadata::Metadata;
 use holdfast_remote::{Member, RemoteStore};
 use holdfast_replication::read_members;
 use holdfast_storage_node::disk::Space;
-use holdfast_storage_node::{DriveStats, ScrubProgress, ShelfFolder};
-use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FragmentStore as _, Shelf};
+use holdfast_storage_node::{DriveStats, FileStoreFolder, ScrubProgress};
+use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FileStore, FragmentStore as _};
 
 use super::host::{DriveHost, Taken};
 use crate::nodes::ownership::{Move, moved_drives};
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 
 /// The host of the drives on storage nodes.
 pub struct NodeDrives {
@@ -28,11 +28,11 @@ pub struct NodeDrives {
 }
 
 impl NodeDrives {
-    fn member(&self, name: &str) -> Result<Member, NotDone> {
+    fn member(&self, name: &str) -> Result<Member, CommandError> {
         let mut nodes = self.store.nodes().into_iter();
         let found = nodes.find(|(member, _)| member.name == name);
         let (member, _) =
-            found.ok_or_else(|| NotDone::NotFound(format!("there is no node {name}")))?;
+            found.ok_or_else(|| CommandError::NotFound(format!("there is no node {name}")))?;
         Ok(member)
     }
 }
@@ -75,9 +75,9 @@ impl DriveHost for NodeDrives {
             .collect()
     }
 
-    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, NotDone> {
+    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, CommandError> {
         let Some(node) = &new.node else {
-            return Err(NotDone::Invalid(
+            return Err(CommandError::Invalid(
                 "name the storage node that has the folder with --node".to_owned(),
             ));
         };
@@ -99,16 +99,16 @@ impl DriveHost for NodeDrives {
                     other.id
                 )
             };
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{path} on node {node} is the folder of drive {}, which {why}",
                 other.id
             )));
         }
         let view = self.store.ask(&member).await;
-        let view = view.map_err(|error| NotDone::Conflict(error.to_string()))?;
+        let view = view.map_err(|error| CommandError::Conflict(error.to_string()))?;
         let here = self.metadata.region();
         if view.region != *here {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "node {node} is in region {}, but this worker is in {here}: send the request to \
                  a worker there, or correct the node's storage_node.region",
                 view.region
@@ -119,22 +119,22 @@ impl DriveHost for NodeDrives {
             .take_folders(&member, self.cluster, vec![path.clone()]);
         let made = made
             .await
-            .map_err(|error| NotDone::Conflict(error.to_string()))?;
+            .map_err(|error| CommandError::Conflict(error.to_string()))?;
         let made = made.into_iter().find(|drive| drive.path == path);
         let drive = made.ok_or_else(|| {
-            NotDone::Failed(format!(
+            CommandError::Failed(format!(
                 "node {node} did not create a drive in {path}: try again"
             ))
         })?;
         if taken.removed.contains(&drive.id) {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{path} on node {node} is drive {}, which was removed from this store: empty the \
                  folder and restart the node to use it as a new drive",
                 drive.id
             )));
         }
         if taken.replaced == Some(drive.id) {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{path} on node {node} still holds drive {}, which can't replace itself: mount the \
                  new disk there, and repeat the command. Nothing was changed",
                 drive.id
@@ -146,7 +146,7 @@ impl DriveHost for NodeDrives {
         Ok(drive)
     }
 
-    async fn open(&self, _: &Drive) -> Result<(), NotDone> {
+    async fn open(&self, _: &Drive) -> Result<(), CommandError> {
         self.see_changes().await;
         Ok(())
     }
@@ -155,13 +155,13 @@ impl DriveHost for NodeDrives {
         self.see_changes().await;
     }
 
-    async fn request_scrub(&self) -> Result<(), NotDone> {
+    async fn request_scrub(&self) -> Result<(), CommandError> {
         self.see_changes().await;
         let errors = self.store.request_scrub().await;
         if errors.is_empty() {
             return Ok(());
         }
-        Err(NotDone::Conflict(format!(
+        Err(CommandError::Conflict(format!(
             "the scrub started on all nodes except these: {}. Repeat the command when they are \
              online",
             errors.join("; ")
@@ -177,10 +177,12 @@ impl DriveHost for NodeDrives {
     }
 
     /// Nodes store backup manifests for other processes, and no other small files.
-    fn shelves(&self, folder: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
+    fn shelves(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         match folder {
-            ShelfFolder::Backups => self.store.slips(),
-            ShelfFolder::Metadata | ShelfFolder::Fence | ShelfFolder::Journal => Vec::new(),
+            FileStoreFolder::Backups => self.store.slips(),
+            FileStoreFolder::Metadata | FileStoreFolder::Fence | FileStoreFolder::Journal => {
+                Vec::new()
+            }
         }
     }
 

@@ -16,7 +16,7 @@ use holdfast_replication::worker::{Progress, WorkError, Worker};
 use holdfast_types::DriveId;
 
 use super::set::DriveSet;
-use crate::orders::{Leaving, NotDone};
+use crate::orders::{CommandError, RemovalMode};
 
 /// The worker that removes empty drives that stay offline.
 pub struct RetireDrives {
@@ -77,11 +77,11 @@ impl Worker for RetireDrives {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         for drive in self.due() {
-            match self.drives.remove(drive, Leaving::Drained).await {
+            match self.drives.remove(drive, RemovalMode::Drained).await {
                 Ok(_) => self.retired += 1,
                 // A fragment was placed on the drive since it was counted. The drain moves it
                 // first.
-                Err(NotDone::Conflict(_) | NotDone::NotFound(_)) => {}
+                Err(CommandError::Conflict(_) | CommandError::NotFound(_)) => {}
                 Err(error) => return Err(WorkError::Waiting(error.to_string())),
             }
         }

@@ -14,7 +14,7 @@ use holdfast_admin_api::drives::{AddDrive, AddedView, RemovedView, SetDriveClass
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::Workers;
-use holdfast_replication::stake::{Stake, stake};
+use holdfast_replication::stake::{DriveDependents, stake};
 use holdfast_types::{Drive, DriveId, DriveState};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -22,7 +22,7 @@ use super::below_quorum::ways_out;
 use super::departure::Departure;
 use super::host::{DriveHost, Taken};
 use crate::journal_size;
-use crate::orders::{Leaving, NotDone};
+use crate::orders::{CommandError, RemovalMode};
 
 /// How long a removal waits for the journal to move off the drive. It is less than the clients'
 /// timeout.
@@ -52,10 +52,10 @@ impl DriveSet {
     }
 
     /// Formats an empty folder as a drive and starts to use it.
-    pub(crate) async fn add(&self, new: &AddDrive) -> Result<AddedView, NotDone> {
+    pub(crate) async fn add(&self, new: &AddDrive) -> Result<AddedView, CommandError> {
         let _one = self.begin().await;
         if let Some(journal) = self.stopped_journal() {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "the store is read-only: {}. {}",
                 journal.reason,
                 ways_out(&journal, &self.host.drives(), &new.path)
@@ -80,17 +80,17 @@ impl DriveSet {
         &self,
         id: DriveId,
         change: SetDriveClass,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), CommandError> {
         let _one = self.begin().await;
         let SetDriveClass { class, force } = change;
         let record = self.record(id).await?;
         let Some(drive) = record.drive.filter(|_| record.duty != DriveDuty::Removed) else {
-            return Err(NotDone::Conflict(format!("drive {id} was removed")));
+            return Err(CommandError::Conflict(format!("drive {id} was removed")));
         };
         if drive.class != class {
             let held = self.metadata.placed_on(id).await.map_err(failed)?.fragments;
             if held > 0 {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "drive {id} holds {held} fragments of objects in class {}: empty it with \
                      `holdfast admin drive drain {id}`, change its class, then cancel the drain",
                     drive.class
@@ -113,7 +113,11 @@ impl DriveSet {
 
     /// Starts to drain all of `drives` or none of them. If `is_wanted` is false, returns them to
     /// use instead.
-    pub(crate) async fn drain(&self, drives: &[DriveId], is_wanted: bool) -> Result<(), NotDone> {
+    pub(crate) async fn drain(
+        &self,
+        drives: &[DriveId],
+        is_wanted: bool,
+    ) -> Result<(), CommandError> {
         let _one = self.begin().await;
         let mut in_use = Vec::new();
         for &drive in drives {
@@ -145,11 +149,15 @@ impl DriveSet {
 
     /// Formats an empty folder as a drive, and drains `old`. An unreadable drive is not removed at
     /// once: its fragments are rebuilt, and then `retire.rs` removes it.
-    pub(crate) async fn replace(&self, old: DriveId, new: &AddDrive) -> Result<AddedView, NotDone> {
+    pub(crate) async fn replace(
+        &self,
+        old: DriveId,
+        new: &AddDrive,
+    ) -> Result<AddedView, CommandError> {
         let _one = self.begin().await;
         let record = self.record(old).await?;
         if record.duty == DriveDuty::Removed {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "drive {old} was already removed"
             )));
         }
@@ -202,7 +210,7 @@ impl DriveSet {
         &self,
         old: &DriveRecord,
         new: &AddDrive,
-    ) -> Result<Option<Drive>, NotDone> {
+    ) -> Result<Option<Drive>, CommandError> {
         let is_dead = old.duty == DriveDuty::InUse && !self.state(old.id).readable();
         let Some(old) = old.drive.as_ref().filter(|_| is_dead) else {
             return Ok(None);
@@ -224,11 +232,11 @@ impl DriveSet {
     pub(crate) async fn remove(
         &self,
         drive: DriveId,
-        how: Leaving,
-    ) -> Result<RemovedView, NotDone> {
+        how: RemovalMode,
+    ) -> Result<RemovedView, CommandError> {
         let _one = self.begin().await;
         let record = self.record(drive).await?;
-        let view = |removed, stake: Option<Stake>| RemovedView {
+        let view = |removed, stake: Option<DriveDependents>| RemovedView {
             drive: drive.to_string(),
             removed,
             stake,
@@ -237,16 +245,16 @@ impl DriveSet {
         if record.duty == DriveDuty::Removed {
             return Ok(view(true, None));
         }
-        if how == Leaving::Drained {
+        if how == RemovalMode::Drained {
             if record.duty != DriveDuty::Draining {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "drive {drive} is in use: drain it first with `holdfast admin drive drain \
                      {drive}`, or pass --lost if it has failed permanently"
                 )));
             }
             let left = self.metadata.placed_on(drive).await.map_err(failed)?;
             if left.fragments > 0 {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "{} fragments ({} bytes) are still on drive {drive}: `holdfast admin drive \
                      list` shows the progress",
                     left.fragments, left.bytes
@@ -269,13 +277,13 @@ impl DriveSet {
             if let Some(journal) = &self.journal
                 && let files @ 1.. = journal.files_left_on(drive).await
             {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "{files} files of the metadata journal still need drive {drive}: `holdfast admin worker list` shows \
                      the progress of journal-upkeep"
                 )));
             }
             if !self.metadata.move_journal_off(drive, JOURNAL_MOVE).await {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "the metadata journal is still moving off drive {drive}: repeat the command in a minute"
                 )));
             }
@@ -283,7 +291,7 @@ impl DriveSet {
             return Ok(view(true, None));
         }
         if self.state(drive).readable() {
-            return Err(NotDone::Conflict(match self.stopped_journal() {
+            return Err(CommandError::Conflict(match self.stopped_journal() {
                 None => format!(
                     "drive {drive} is readable: drain it with `holdfast admin drive drain {drive}` \
                      instead of declaring it lost"
@@ -298,7 +306,7 @@ impl DriveSet {
             Some(_) => self.look_at_stake(drive).await?,
             None => self.stake_of(drive).await?,
         };
-        if how == Leaving::Lost {
+        if how == RemovalMode::Lost {
             // While the store is read-only, skip the policy check: the operator can't change a
             // policy or delete an object first.
             match self.stopped_journal() {
@@ -306,7 +314,7 @@ impl DriveSet {
                 None => self.departure(&[drive]).await?.check_removal()?,
             }
             if at_stake.lost() > 0 {
-                return Err(NotDone::Conflict(format!(
+                return Err(CommandError::Conflict(format!(
                     "the store accepts changes again, but drive {drive} stays, because {} blobs can't be read without it. \
                      `holdfast admin verify` names their objects: if you give them up, delete them, choose a layout for \
                      the other drives, and repeat this command",
@@ -316,21 +324,21 @@ impl DriveSet {
             self.let_go(drive, &[DriveDuty::InUse, DriveDuty::Draining])
                 .await?;
         }
-        Ok(view(how == Leaving::Lost, Some(at_stake)))
+        Ok(view(how == RemovalMode::Lost, Some(at_stake)))
     }
 
     /// Computes the effect of losing a drive.
-    async fn look_at_stake(&self, drive: DriveId) -> Result<Stake, NotDone> {
+    async fn look_at_stake(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
         let drives = self.host.drives();
         let at_stake = stake(&self.metadata, &drives, drive).await;
-        at_stake.map_err(|error| NotDone::Failed(error.to_string()))
+        at_stake.map_err(|error| CommandError::Failed(error.to_string()))
     }
 
     /// Computes the effect of losing a drive, and fails if data would be lost.
-    pub(crate) async fn stake_of(&self, drive: DriveId) -> Result<Stake, NotDone> {
+    pub(crate) async fn stake_of(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
         let at_stake = self.look_at_stake(drive).await?;
         if at_stake.lost() > 0 {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{} blobs can't be read without drive {drive}: bring it or other missing drives \
                  back first. Nothing was changed",
                 at_stake.lost()
@@ -341,7 +349,11 @@ impl DriveSet {
 
     /// Formats, records and opens a drive. Its folder may be that of the replaced drive
     /// `instead_of`.
-    async fn take_in(&self, new: &AddDrive, instead_of: Option<DriveId>) -> Result<Drive, NotDone> {
+    async fn take_in(
+        &self,
+        new: &AddDrive,
+        instead_of: Option<DriveId>,
+    ) -> Result<Drive, CommandError> {
         let records = self.metadata.drive_records().await.map_err(failed)?;
         // A replaced drive that is offline no longer claims its folder, whatever is mounted there.
         let is_leaving = |drive: &Drive| {
@@ -369,7 +381,7 @@ impl DriveSet {
         let inherited = class_of(made.id).or_else(|| instead_of.and_then(class_of));
         made.class = inherited.or_else(|| new.class.clone()).unwrap_or_default();
         if new.class.as_ref().is_some_and(|class| *class != made.class) {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{} is drive {}, which has class {}: add it without a class",
                 made.path, made.id, made.class
             )));
@@ -386,7 +398,7 @@ impl DriveSet {
         Ok(made)
     }
 
-    async fn record_then_open(&self, made: &Drive) -> Result<(), NotDone> {
+    async fn record_then_open(&self, made: &Drive) -> Result<(), CommandError> {
         let recorded = self.metadata.upsert_drives(vec![made.clone()]);
         recorded.await.map_err(not_recorded)?;
         if let Err(error) = self.host.open(made).await {
@@ -402,7 +414,7 @@ impl DriveSet {
         Ok(())
     }
 
-    async fn let_go(&self, drive: DriveId, from: &[DriveDuty]) -> Result<(), NotDone> {
+    async fn let_go(&self, drive: DriveId, from: &[DriveDuty]) -> Result<(), CommandError> {
         self.set_duty(drive, from, DriveDuty::Removed).await?;
         self.host.close(drive).await;
         let _is_there = self.workers.table().wake("lost-drives");
@@ -415,10 +427,10 @@ impl DriveSet {
         drive: DriveId,
         from: &[DriveDuty],
         to: DriveDuty,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), CommandError> {
         let changed = self.metadata.set_drive_duty(drive, from, to).await;
         if !changed.map_err(failed)? {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "drive {drive} was already removed"
             )));
         }
@@ -428,7 +440,7 @@ impl DriveSet {
         Ok(())
     }
 
-    async fn set_duties(&self, drives: &[DriveId], to: DriveDuty) -> Result<(), NotDone> {
+    async fn set_duties(&self, drives: &[DriveId], to: DriveDuty) -> Result<(), CommandError> {
         for &drive in drives {
             self.set_duty(drive, &[DriveDuty::InUse, DriveDuty::Draining], to)
                 .await?;
@@ -436,15 +448,15 @@ impl DriveSet {
         Ok(())
     }
 
-    async fn departure(&self, leaving: &[DriveId]) -> Result<Departure, NotDone> {
+    async fn departure(&self, leaving: &[DriveId]) -> Result<Departure, CommandError> {
         Departure::of(&self.metadata, self.host.drives(), leaving).await
     }
 
     /// Checks that `new` can replace `old`. It must have the same class, and on another node it
     /// must still satisfy the policies.
-    async fn check_replacement(&self, old: &Drive, new: &AddDrive) -> Result<(), NotDone> {
+    async fn check_replacement(&self, old: &Drive, new: &AddDrive) -> Result<(), CommandError> {
         if let Some(class) = new.class.as_ref().filter(|class| **class != old.class) {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "the fragments of drive {} stay in class {}, so a drive of class {class} can't \
                  replace it: leave out the class, or use `holdfast admin drive add`",
                 old.id, old.class
@@ -464,15 +476,16 @@ impl DriveSet {
         self.departure(&[old.id]).await?.with(new).check_removal()
     }
 
-    async fn record(&self, drive: DriveId) -> Result<DriveRecord, NotDone> {
+    async fn record(&self, drive: DriveId) -> Result<DriveRecord, CommandError> {
         let records = self.metadata.drive_records().await.map_err(failed)?;
         let found = records.into_iter().find(|record| record.id == drive);
-        let found = found.ok_or_else(|| NotDone::NotFound(format!("there is no drive {drive}")))?;
+        let found =
+            found.ok_or_else(|| CommandError::NotFound(format!("there is no drive {drive}")))?;
         // This worker does not know the contents of another region's drives, which would appear
         // empty.
         let here = self.metadata.region();
         match &found.drive {
-            Some(known) if known.region != *here => Err(NotDone::Conflict(format!(
+            Some(known) if known.region != *here => Err(CommandError::Conflict(format!(
                 "drive {drive} is in region {}, but this worker manages the drives of {here}: \
                  send the request to a worker there (--endpoint)",
                 known.region
@@ -488,13 +501,13 @@ impl DriveSet {
     }
 }
 
-pub(super) fn not_recorded(error: MetadataError) -> NotDone {
+pub(super) fn not_recorded(error: MetadataError) -> CommandError {
     match error {
-        MetadataError::Conflict(text) => NotDone::Conflict(text),
+        MetadataError::Conflict(text) => CommandError::Conflict(text),
         _ => failed(error),
     }
 }
 
-pub(super) fn failed(error: impl ToString) -> NotDone {
-    NotDone::Failed(error.to_string())
+pub(super) fn failed(error: impl ToString) -> CommandError {
+    CommandError::Failed(error.to_string())
 }

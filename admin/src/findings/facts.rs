@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_admin_api::status::cluster::NodeStatus;
 use holdfast_admin_api::workers::WorkerView;
-use holdfast_gateway::access::PassedDenies;
+use holdfast_gateway::access::BypassedDenies;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
 use holdfast_iam::oidc::Issuers;
@@ -147,7 +147,7 @@ pub(crate) struct Background {
     pub(crate) access_policies: PolicyFacts,
     /// The findings that `holdfast server` produced at startup.
     pub(crate) of_start: Vec<holdfast_admin_api::findings::Finding>,
-    pub(crate) passed_denies: PassedDenies,
+    pub(crate) passed_denies: BypassedDenies,
     /// The old copies on the drives of all regions.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
     pub(crate) secret_warnings: Vec<String>,
@@ -169,7 +169,7 @@ pub struct Sources {
     pub(super) history: HistorySource,
     pub(super) access_policies: PolicySource,
     pub(super) links: Sampled<LinkFacts>,
-    pub(super) passed_denies: Sampled<PassedDenies>,
+    pub(super) passed_denies: Sampled<BypassedDenies>,
     pub(super) old_copies: Sampled<HashMap<DriveId, OldCopies>>,
 }
 

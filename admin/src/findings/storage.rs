@@ -19,7 +19,7 @@ pub(super) const LOW_SPACE_DIVISOR: u64 = 10;
 
 /// A problem with a drive on a node that responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Trouble {
+enum DriveProblem {
     Missing,
     Faulty,
     NotResponding,
@@ -152,12 +152,16 @@ fn empty_node(node: &NodeStatus) -> Finding {
 /// Returns one finding for each group of drives on a node that have the same problem.
 fn drives(facts: &Facts) -> Vec<Finding> {
     let is_offline = |name: &str| facts.nodes.iter().any(|it| it.name == name && !it.online);
-    let mut groups: BTreeMap<(Trouble, &str), Vec<&Drive>> = BTreeMap::new();
+    let mut groups: BTreeMap<(DriveProblem, &str), Vec<&Drive>> = BTreeMap::new();
     for drive in facts.drives.iter().filter(|it| !is_offline(&it.node)) {
-        let damage = drive.is_damaged().then_some(Trouble::Damaged);
+        let damage = drive.is_damaged().then_some(DriveProblem::Damaged);
         let is_low = drive.reason.starts_with(Drive::LOW_INODES);
-        let inodes = (is_low && drive.state == DriveState::Online).then_some(Trouble::LowInodes);
-        for trouble in [damage, inodes, Trouble::of(drive)].into_iter().flatten() {
+        let inodes =
+            (is_low && drive.state == DriveState::Online).then_some(DriveProblem::LowInodes);
+        for trouble in [damage, inodes, DriveProblem::of(drive)]
+            .into_iter()
+            .flatten()
+        {
             groups
                 .entry((trouble, &drive.node))
                 .or_default()
@@ -178,7 +182,7 @@ fn drives(facts: &Facts) -> Vec<Finding> {
     groups.collect()
 }
 
-impl Trouble {
+impl DriveProblem {
     fn of(drive: &Drive) -> Option<Self> {
         match drive.state {
             DriveState::Missing => Some(Self::Missing),
@@ -195,7 +199,7 @@ impl Trouble {
 }
 
 /// Builds the finding for drives with the same problem. `drives` must not be empty.
-fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
+fn drive_group(facts: &Facts, trouble: DriveProblem, drives: &[&Drive]) -> Finding {
     let first = drives[0];
     let folders: Vec<String> = drives.iter().map(|drive| drive.path.clone()).collect();
     let (host, node_option) = match facts.is_cluster {
@@ -252,20 +256,20 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
     };
     let no_writes = "Stored data can be read, but no new data is written there.";
     let finding = match trouble {
-        Trouble::Missing => offline("Mount the disk again."),
-        Trouble::Faulty if first.reason.starts_with("foreign") => offline(
+        DriveProblem::Missing => offline("Mount the disk again."),
+        DriveProblem::Faulty if first.reason.starts_with("foreign") => offline(
             "Another drive is mounted there. Put each disk back at its own path, and wipe none.",
         ),
-        Trouble::Faulty | Trouble::NotResponding => {
+        DriveProblem::Faulty | DriveProblem::NotResponding => {
             offline("Check the disk, its cable and the kernel's log.")
         }
-        Trouble::Failed => {
+        DriveProblem::Failed => {
             let next_step = format!(
                 "Check the kernel's log. If the disk is healthy, restart its process. If not, {replace}"
             );
             Finding::new(Warning, Code::DriveReadOnly, &state, no_writes, next_step)
         }
-        Trouble::Damaged => Finding::new(
+        DriveProblem::Damaged => Finding::new(
             Warning,
             Code::DriveDamaged,
             format!("{named} {}", first.reason),
@@ -276,22 +280,24 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
                  after the repair. If not, {replace}"
             ),
         ),
-        Trouble::Full => Finding::new(Warning, Code::SpaceLow, &state, no_writes, add),
-        Trouble::NoInodes => Finding::new(Warning, Code::SpaceLow, &state, no_writes, add_inodes),
-        Trouble::LowInodes => Finding::new(
+        DriveProblem::Full => Finding::new(Warning, Code::SpaceLow, &state, no_writes, add),
+        DriveProblem::NoInodes => {
+            Finding::new(Warning, Code::SpaceLow, &state, no_writes, add_inodes)
+        }
+        DriveProblem::LowInodes => Finding::new(
             Warning,
             Code::InodesLow,
             format!("{named} {}", first.reason),
             "A drive without inodes accepts no writes, however many bytes are free.",
             add_inodes,
         ),
-        Trouble::NearlyFull => {
+        DriveProblem::NearlyFull => {
             let (free, capacity) = (bytes(first.free_bytes), bytes(first.capacity_bytes));
             let cause = format!("{named} nearly full: {free} of {capacity} free");
             let risk = "A full drive accepts no writes. Writes fail when too few drives are left.";
             Finding::new(Warning, Code::SpaceLow, cause, risk, add)
         }
-        Trouble::Draining => Finding::new(
+        DriveProblem::Draining => Finding::new(
             Info,
             Code::DriveDraining,
             format!("{named} draining"),

@@ -12,7 +12,7 @@ use http::{Request, Response, StatusCode};
 
 use crate::error::AdminError;
 use crate::listener::AdminService;
-use crate::open::{Openness, has_parameter};
+use crate::open::{UnsignedAccess, has_parameter};
 use crate::probes::{health_answer, ready_answer};
 use crate::response::with_common_headers;
 
@@ -50,7 +50,7 @@ impl AdminService for WaitingFront {
                     writes: false,
                     reasons: vec![self.reason()],
                 };
-                ready_answer(readiness, Openness::Whole, false, None).await
+                ready_answer(readiness, UnsignedAccess::Whole, false, None).await
             }
             _ => {
                 let status = StatusCode::SERVICE_UNAVAILABLE;

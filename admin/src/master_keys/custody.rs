@@ -43,7 +43,7 @@ pub(super) struct Conditions {
 }
 
 #[derive(Clone)]
-pub(super) struct Custody {
+pub(super) struct KeyStorage {
     pub(super) cluster: ClusterId,
     pub(super) file: PathBuf,
     /// Set for the data folder of `server`, which stays on a drive's disk even while that drive is offline.
@@ -54,15 +54,15 @@ pub(super) struct Custody {
     pub(super) keys: Vec<MasterKey>,
 }
 
-/// One pass of a [`Custody`]. All its steps block on the disks.
+/// One pass of a [`KeyStorage`]. All its steps block on the disks.
 pub(super) struct Pass<'a> {
-    pub(super) custody: &'a mut Custody,
+    pub(super) custody: &'a mut KeyStorage,
     conditions: &'a Conditions,
     survey: Survey,
     pub(super) plan: Plan,
 }
 
-impl Custody {
+impl KeyStorage {
     /// Begins a pass by adding the keys found in the file and on the drives.
     pub(super) fn gather<'a>(
         &'a mut self,
@@ -234,7 +234,7 @@ impl Pass<'_> {
     /// Writes the kept keys to the file. Keys in the file that the environment also supplies stay
     /// in it.
     pub(super) fn write_file(&self, mut in_file: Vec<MasterKey>) -> Result<(), MasterKeysError> {
-        let Custody {
+        let KeyStorage {
             file,
             keys,
             supplied,

@@ -64,7 +64,7 @@ pub(super) fn whole(error: &dyn std::error::Error) -> String {
 
 /// The reason why a master key was not created or retired.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum KeeperError {
+pub(super) enum KeyChangeError {
     /// A precondition is not met. The message names the step to take first.
     #[error("{0}")]
     Refused(String),
@@ -76,6 +76,6 @@ pub(super) enum KeeperError {
     Failed(String),
 }
 
-pub(super) fn failed(error: &dyn std::fmt::Display) -> KeeperError {
-    KeeperError::Failed(error.to_string())
+pub(super) fn failed(error: &dyn std::fmt::Display) -> KeyChangeError {
+    KeyChangeError::Failed(error.to_string())
 }

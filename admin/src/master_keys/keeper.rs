@@ -1,7 +1,7 @@
 //! The master keys of a process: those from the environment, and those that the process stores.
 //!
 //! A new key is durable before it wraps anything. A key is deleted only after the metadata has
-//! ensured that it wraps nothing and never will. A single server stores its keys in a [`Custody`].
+//! ensured that it wraps nothing and never will. A single server stores its keys in a [`KeyStorage`].
 //!
 //! In a cluster, all gateways and workers are given the same keys, and the database decides which
 //! key wraps new data keys. A process that lacks a key in use reports that, and serves no request
@@ -21,9 +21,9 @@ use holdfast_types::{Clock, DriveId};
 use tokio::sync::{Mutex, watch};
 use zeroize::Zeroizing;
 
-pub use self::alone::KeyPlaces;
-use super::custody::Custody;
-use super::error::{KeeperError, MasterKeysError, VARIABLE, failed, whole};
+pub use self::alone::KeyLocations;
+use super::custody::KeyStorage;
+use super::error::{KeyChangeError, MasterKeysError, VARIABLE, failed, whole};
 use super::file::{read, write};
 use super::plan::ShapeSource;
 use super::survey::Coverage;
@@ -37,7 +37,7 @@ pub struct MasterKeys {
     clock: Arc<dyn Clock>,
     /// The storage of a single server's keys. `None` in a cluster. A change holds the lock until
     /// its disk I/O has ended, even if its request is dropped.
-    custody: Option<Arc<Mutex<Custody>>>,
+    custody: Option<Arc<Mutex<KeyStorage>>>,
     /// The result of the last pass.
     pub(super) coverage: Arc<parking_lot::Mutex<Coverage>>,
     /// The drives that have been offline long enough to count as lost.
@@ -142,10 +142,10 @@ impl MasterKeys {
     pub(super) async fn rotate(
         &self,
         server: &dyn ShapeSource,
-    ) -> Result<MasterKeyId, KeeperError> {
+    ) -> Result<MasterKeyId, KeyChangeError> {
         let _one_at_a_time = self.changing.lock().await;
         if self.is_in_cluster() {
-            return Err(KeeperError::Refused(format!(
+            return Err(KeyChangeError::Refused(format!(
                 "in a cluster, each gateway and worker has its own copy of the master keys. \
                  Generate a new key (openssl rand -base64 32), put it first in {VARIABLE} on \
                  each of them, and restart them one at a time. The key is used as soon as all \
@@ -153,7 +153,7 @@ impl MasterKeys {
             )));
         }
         if !self.from_environment.is_empty() {
-            return Err(KeeperError::Refused(format!(
+            return Err(KeyChangeError::Refused(format!(
                 "the newest master key comes from {VARIABLE}: put a new key first in that \
                  variable and restart"
             )));
@@ -166,10 +166,10 @@ impl MasterKeys {
         &self,
         server: &dyn ShapeSource,
         id: &MasterKeyId,
-    ) -> Result<(), KeeperError> {
+    ) -> Result<(), KeyChangeError> {
         let _one_at_a_time = self.changing.lock().await;
         if self.keyring.wrapping().is_ok_and(|key| key.id() == id) {
-            return Err(KeeperError::Refused(format!(
+            return Err(KeyChangeError::Refused(format!(
                 "{id} is the newest master key: create another first with `holdfast admin \
                  master-key rotate`"
             )));
@@ -177,11 +177,11 @@ impl MasterKeys {
         let resource = format!("master key {id}");
         match self.metadata.check_no_restore_point_needs(&resource).await {
             Ok(()) => {}
-            Err(MetadataError::Conflict(text)) => return Err(KeeperError::Refused(text)),
+            Err(MetadataError::Conflict(text)) => return Err(KeyChangeError::Refused(text)),
             Err(error) => return Err(failed(&error)),
         }
         if self.from_environment.contains(id) {
-            return Err(KeeperError::Refused(format!(
+            return Err(KeyChangeError::Refused(format!(
                 "{id} comes from {VARIABLE}: remove it from that variable, restart, and then \
                  retire it"
             )));
@@ -189,18 +189,18 @@ impl MasterKeys {
         match self.metadata.retire_master_key(id.as_str()).await {
             Ok(true) => {}
             Ok(false) => {
-                return Err(KeeperError::Refused(format!(
+                return Err(KeyChangeError::Refused(format!(
                     "{id} still wraps keys or secrets: wait until the worker `rewrap` has moved \
                      them to the newest master key"
                 )));
             }
             Err(MetadataError::NotFound(_)) => {
-                return Err(KeeperError::NoSuchKey(id.clone()));
+                return Err(KeyChangeError::NoSuchKey(id.clone()));
             }
             Err(error) => return Err(failed(&error)),
         }
         let forgotten = self.forget(server, id.clone()).await;
-        forgotten.map_err(|error| KeeperError::Failed(whole(&error)))?;
+        forgotten.map_err(|error| KeyChangeError::Failed(whole(&error)))?;
         self.keyring.remove(id);
         tracing::info!(%id, "a master key was retired");
         Ok(())
@@ -225,7 +225,7 @@ impl MasterKeys {
 
     /// Gives up a key that is permanently lost. The data that it encrypts stays unreadable, and no
     /// process waits for the key.
-    pub(super) async fn give_up(&self, id: &MasterKeyId) -> Result<(), KeeperError> {
+    pub(super) async fn give_up(&self, id: &MasterKeyId) -> Result<(), KeyChangeError> {
         let is_here = self.keyring.keys().iter().any(|key| key.id() == id);
         let given_up = match is_here {
             true => Ok(false),
@@ -236,15 +236,15 @@ impl MasterKeys {
                 tracing::warn!(%id, "a master key was declared lost, with all data encrypted under it");
                 Ok(())
             }
-            Ok(false) if is_here => Err(KeeperError::Refused(format!(
+            Ok(false) if is_here => Err(KeyChangeError::Refused(format!(
                 "{id} is not lost: this process has it. Retire it without --lost"
             ))),
-            Ok(false) => Err(KeeperError::Refused(format!(
+            Ok(false) => Err(KeyChangeError::Refused(format!(
                 "{id} is not lost yet: a gateway or worker reported having it within the last \
                  minute. If that process still runs, copy the key from it. If it crashed, or the \
                  metadata was just restored, try again in a minute"
             ))),
-            Err(MetadataError::NotFound(_)) => Err(KeeperError::NoSuchKey(id.clone())),
+            Err(MetadataError::NotFound(_)) => Err(KeyChangeError::NoSuchKey(id.clone())),
             Err(error) => Err(failed(&error)),
         }
     }

@@ -1,6 +1,6 @@
 //! Metrics on lifecycle rules and re-encoding.
 
-use holdfast_metadata::lifecycle::LifecycleTurn;
+use holdfast_metadata::lifecycle::LifecycleOutcome;
 use holdfast_replication::{LifecycleReport, ReencodeStatus};
 
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
@@ -13,15 +13,15 @@ const DONE: [Row<u64>; 1] = [counter(
 )];
 
 /// The possible results of a lifecycle check, each with its label.
-const ACTIONS: [(LifecycleTurn, &str); 8] = [
-    (LifecycleTurn::Expired, "expire"),
-    (LifecycleTurn::MarkerPut, "put_marker"),
-    (LifecycleTurn::MarkerRemoved, "remove_marker"),
-    (LifecycleTurn::NoncurrentRemoved, "remove_noncurrent"),
-    (LifecycleTurn::Transitioned, "transition"),
-    (LifecycleTurn::UploadAborted, "abort_upload"),
-    (LifecycleTurn::Locked, "held_by_lock"),
-    (LifecycleTurn::Nothing, "none"),
+const ACTIONS: [(LifecycleOutcome, &str); 8] = [
+    (LifecycleOutcome::Expired, "expire"),
+    (LifecycleOutcome::MarkerPut, "put_marker"),
+    (LifecycleOutcome::MarkerRemoved, "remove_marker"),
+    (LifecycleOutcome::NoncurrentRemoved, "remove_noncurrent"),
+    (LifecycleOutcome::Transitioned, "transition"),
+    (LifecycleOutcome::UploadAborted, "abort_upload"),
+    (LifecycleOutcome::Locked, "held_by_lock"),
+    (LifecycleOutcome::Nothing, "none"),
 ];
 
 /// Each row reads from the lifecycle report and the current time.

@@ -9,7 +9,7 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_remote::{Member, RemoteStore};
 use holdfast_types::Drive;
 
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 
 /// Whether the operator has confirmed that the disks were moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) async fn moved_drives(
     store: &RemoteStore,
     shown: &[Drive],
     confirmation: Move,
-) -> Result<Vec<Drive>, NotDone> {
+) -> Result<Vec<Drive>, CommandError> {
     let mut records = metadata.drive_records().await.map_err(failed)?;
     records.retain(|record| record.duty != DriveDuty::Removed);
     let mut moved = Vec::new();
@@ -40,7 +40,7 @@ pub(crate) async fn moved_drives(
         let Drive { id, node, path, .. } = drive;
         let (owner, region) = (&recorded.node, &recorded.region);
         if *region != drive.region {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{path} on node {node} is drive {id} of region {region}, and the node is in region {}: \
                  a drive can't change its region; correct storage_node.region on the node",
                 drive.region
@@ -51,13 +51,13 @@ pub(crate) async fn moved_drives(
             continue;
         }
         if is_readable_on_its_node(store, recorded).await {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{path} on node {node} is a copy of drive {id}, which node {owner} has: give node {node} \
                  empty disks and restart it"
             )));
         }
         if confirmation == Move::Unconfirmed {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{path} on node {node} is drive {id} of node {owner}, or a copy of it: if node {node} is \
                  a clone, give it empty disks and restart it; if the disks were moved to it, add --moved"
             )));
@@ -82,6 +82,6 @@ async fn is_readable_on_its_node(store: &RemoteStore, recorded: &Drive) -> bool 
     view.is_ok_and(|view| view.drives.iter().any(is_it))
 }
 
-pub(super) fn failed(error: impl ToString) -> NotDone {
-    NotDone::Failed(error.to_string())
+pub(super) fn failed(error: impl ToString) -> CommandError {
+    CommandError::Failed(error.to_string())
 }

@@ -19,7 +19,7 @@ use holdfast_types::{Drive, DriveState, FragmentStore as _};
 
 use super::set::{NodeSet, new_folders};
 use crate::drives::DriveSet;
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 
 const PAUSE: Duration = Duration::from_secs(2);
 
@@ -122,7 +122,7 @@ impl NodeReadiness {
 
     /// Replaces `old` by `successor`. Without a successor, formats the old drive's folder as a new
     /// drive.
-    async fn replace(&self, old: &Drive, successor: Option<&Drive>) -> Result<(), NotDone> {
+    async fn replace(&self, old: &Drive, successor: Option<&Drive>) -> Result<(), CommandError> {
         let upkeep = &self.nodes.upkeep;
         upkeep.drives.stake_of(old.id).await?;
         if let Some(successor) = successor {

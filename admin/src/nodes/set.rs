@@ -13,8 +13,8 @@ use holdfast_replication::read_members;
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
 
 use super::ownership::{Move, failed, moved_drives};
-use crate::orders::{Leaving, NotDone};
-use crate::upkeep::Upkeep;
+use crate::orders::{CommandError, RemovalMode};
+use crate::upkeep::Maintenance;
 
 /// The set of storage nodes.
 pub struct NodeSet {
@@ -29,7 +29,7 @@ pub struct NodeSet {
     /// The store's first region, which is the default for processes that name no region.
     pub first_region: Region,
     /// Background maintenance, which adds and removes the nodes' drives.
-    pub upkeep: Arc<Upkeep>,
+    pub upkeep: Arc<Maintenance>,
 }
 
 pub(super) fn described(name: String, zone: String, drives: &[Drive]) -> NodeView {
@@ -51,7 +51,7 @@ pub(super) fn described(name: String, zone: String, drives: &[Drive]) -> NodeVie
 }
 
 impl NodeSet {
-    pub(super) async fn list(&self) -> Result<Vec<NodeView>, NotDone> {
+    pub(super) async fn list(&self) -> Result<Vec<NodeView>, CommandError> {
         self.upkeep.drives.host.see_changes().await;
         let recorded = self.metadata.nodes().await.map_err(failed)?;
         let records = self.metadata.drive_records().await.map_err(failed)?;
@@ -102,7 +102,7 @@ impl NodeSet {
         Ok(recorded.into_iter().map(view).collect())
     }
 
-    pub(super) async fn add(&self, asked: &AddNode) -> Result<AddedNodeView, NotDone> {
+    pub(super) async fn add(&self, asked: &AddNode) -> Result<AddedNodeView, CommandError> {
         let address = asked.address.as_ref().unwrap_or(&asked.name);
         let address: NodeAddress = address.parse().map_err(invalid)?;
         let member = Member {
@@ -111,7 +111,7 @@ impl NodeSet {
         };
         let found = self.store.ask(&member).await.map_err(failed)?;
         if found.region != self.region {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "node {} is in region {}, but this worker is in {}: send the request to a worker \
                  there, or correct this worker's cluster.region",
                 found.node, found.region, self.region
@@ -124,7 +124,7 @@ impl NodeSet {
                 .map_err(failed)?;
             let used = self.metadata.used_node().await.map_err(failed)?;
             let empty = used.map_or("", |_| EMPTY_DATABASE);
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{empty}node {} {FOREIGN_DRIVES}, {cluster}. If the database of that cluster was lost, rebuild it from \
                  the drives with `holdfast admin metadata recover-backup` and `metadata restore`",
                 found.node
@@ -134,7 +134,7 @@ impl NodeSet {
         // drives would be formatted for the wrong cluster.
         let used = self.metadata.used_node().await.map_err(failed)?;
         if let Some(used) = used.filter(|it| *it != found.node) {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "{EMPTY_DATABASE}node {used} {FOREIGN_DRIVES}. If its database was lost, rebuild it with `holdfast \
                  admin metadata recover-backup` and `metadata restore`. For a new cluster, add {used} first with other drives, \
                  or create the database again and leave {used} out"
@@ -155,7 +155,7 @@ impl NodeSet {
             // Both addresses may lead to one process.
             && same_name.session != found.session
         {
-            return Err(NotDone::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "a node {} already exists at {}: give this one another name (storage_node.node)",
                 found.node, other.address
             )));
@@ -211,15 +211,17 @@ impl NodeSet {
         Ok(added)
     }
 
-    pub(super) async fn drain(&self, name: &str, is_wanted: bool) -> Result<usize, NotDone> {
+    pub(super) async fn drain(&self, name: &str, is_wanted: bool) -> Result<usize, CommandError> {
         let drives = self.drives_in_use(name).await?;
         self.upkeep.drain_drives(drives.clone(), is_wanted).await?;
         Ok(drives.len())
     }
 
-    pub(super) async fn remove(&self, name: &str) -> Result<(), NotDone> {
+    pub(super) async fn remove(&self, name: &str) -> Result<(), CommandError> {
         for drive in self.drives_in_use(name).await? {
-            self.upkeep.remove_drive(drive, Leaving::Drained).await?;
+            self.upkeep
+                .remove_drive(drive, RemovalMode::Drained)
+                .await?;
         }
         self.metadata.remove_node(name).await.map_err(failed)?;
         read_members(&self.metadata, &self.store)
@@ -228,10 +230,10 @@ impl NodeSet {
     }
 
     /// Returns the drives of a node that were not removed.
-    async fn drives_in_use(&self, name: &str) -> Result<Vec<DriveId>, NotDone> {
+    async fn drives_in_use(&self, name: &str) -> Result<Vec<DriveId>, CommandError> {
         let nodes = self.metadata.nodes().await.map_err(failed)?;
         if !nodes.iter().any(|node| node.name == name) {
-            return Err(NotDone::NotFound(format!("there is no node {name}")));
+            return Err(CommandError::NotFound(format!("there is no node {name}")));
         }
         let records = self.metadata.drive_records().await.map_err(failed)?;
         let own = records.into_iter().filter(|record| {
@@ -257,6 +259,6 @@ pub(super) fn new_folders(node: &SeenNode, records: &[DriveRecord]) -> Vec<Strin
     folders
 }
 
-fn invalid(error: impl ToString) -> NotDone {
-    NotDone::Invalid(error.to_string())
+fn invalid(error: impl ToString) -> CommandError {
+    CommandError::Invalid(error.to_string())
 }

@@ -10,7 +10,7 @@ use holdfast_admin_api::regions::{
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::regions::demand::DemandUsage;
-use holdfast_metadata::regions::{Lag, PendingPlace, PendingVersion};
+use holdfast_metadata::regions::{Lag, PendingCursor, PendingVersion};
 use holdfast_types::FragmentStore as _;
 
 use super::{point_views, safe_points};
@@ -190,7 +190,7 @@ fn next_place(found: &[PendingVersion], limit: usize) -> Option<String> {
     last.map(|last| format!("{}.{}", last.place.0, last.place.1))
 }
 
-fn listed(after: Option<&str>) -> Result<Option<PendingPlace>, AdminError> {
+fn listed(after: Option<&str>) -> Result<Option<PendingCursor>, AdminError> {
     place(after, |blob, uid| {
         Some((blob.parse().ok()?, uid.parse().ok()?))
     })

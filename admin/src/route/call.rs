@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::Reply;
 use crate::access::{Caller, Checked};
 use crate::error::AdminError;
-use crate::open::Openness;
+use crate::open::UnsignedAccess;
 use crate::response::{FullResponse, json};
 
 /// A routed request, before it is converted to the type of its endpoint.
@@ -116,7 +116,7 @@ impl<E: Endpoint> Call<E> {
     }
 
     /// Returns how much a probe's response may reveal.
-    pub(crate) fn openness(&self) -> Openness {
+    pub(crate) fn openness(&self) -> UnsignedAccess {
         self.checked.openness
     }
 
@@ -197,7 +197,7 @@ mod tests {
         ] {
             let request = http::Request::get(target).extension(Checked {
                 body: Bytes::new(),
-                openness: Openness::Signed,
+                openness: UnsignedAccess::Signed,
                 caller: None,
             });
             let request = request.body(Body::empty()).unwrap();

@@ -19,7 +19,7 @@ use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{Gateway, GatewayParts};
-use holdfast_gateway::rate::RateLimitKeeper;
+use holdfast_gateway::rate::RateLimitReloader;
 use holdfast_metadata::model::{AccessKey, Policy};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_replication::verify::Verifier as StoreVerifier;
@@ -45,12 +45,12 @@ use crate::backups::keeper::Backups;
 use crate::catalog::AdminFacts;
 use crate::drives::local::LocalDrives;
 use crate::drives::set::DriveSet;
-use crate::master_keys::{KeyPlaces, MasterKeys};
+use crate::master_keys::{KeyLocations, MasterKeys};
 use crate::metrics::sources::Sources;
 use crate::open::MetricsReaders;
 use crate::server::Api;
 use crate::state::Admin;
-use crate::upkeep::Upkeep;
+use crate::upkeep::Maintenance;
 use crate::verification::live::LiveVerification;
 
 /// 2026-01-01T00:00:00Z.
@@ -173,7 +173,7 @@ impl Server {
             &holdfast_erasure::Config::default(),
             Arc::new(NoObserver),
         );
-        let places = KeyPlaces {
+        let places = KeyLocations {
             cluster: facts.cluster,
             file: folder.path().join("master-keys"),
             drives: Vec::new(),
@@ -248,7 +248,7 @@ impl Server {
                 ),
                 facts,
                 metadata: metadata.clone(),
-                rate_limits: Arc::new(RateLimitKeeper::new(metadata.clone())),
+                rate_limits: Arc::new(RateLimitReloader::new(metadata.clone())),
                 verifier: Verifier::new(
                     ADMIN_SERVICE,
                     region.as_str().to_owned(),
@@ -370,7 +370,7 @@ pub(super) fn signed(
 }
 
 /// Builds background maintenance with no running workers and no drives.
-async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc<Upkeep> {
+async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc<Maintenance> {
     let workers = Workers::new();
     let cluster = ClusterId::from_bytes([9; 16]);
     let store = LocalStore::open(cluster, Vec::new(), StoreConfig::default()).await;
@@ -395,7 +395,7 @@ async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc
         workers: workers.clone(),
         changing: tokio::sync::Mutex::new(()),
     });
-    Arc::new(Upkeep {
+    Arc::new(Maintenance {
         metadata: metadata.clone(),
         workers: workers.table(),
         repair: RepairHandle::default(),

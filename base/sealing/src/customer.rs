@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 
-use crate::key::{self, DataKey, NoKey, Secret, WrappedKey, fill};
+use crate::key::{self, DataKey, Secret, UnwrapError, WrappedKey, fill};
 
 /// A customer's key. It is never printed, and is wiped when it is dropped.
 pub struct CustomerKey(Secret);
@@ -41,8 +41,8 @@ impl CustomerKey {
     /// Unwraps the data key of a blob.
     ///
     /// # Errors
-    /// `NoKey` if another key wrapped it.
-    pub fn unwrap(&self, blob: &[u8; 16], wrapped: &[u8]) -> Result<DataKey, NoKey> {
+    /// `UnwrapError` if another key wrapped it.
+    pub fn unwrap(&self, blob: &[u8; 16], wrapped: &[u8]) -> Result<DataKey, UnwrapError> {
         key::unwrap(&self.0, WRAPS, blob, wrapped)
     }
 

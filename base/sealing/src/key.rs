@@ -115,7 +115,7 @@ pub type WrappedKey = Vec<u8>;
 /// A data key can't be unwrapped, because another key wrapped it or its row was altered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("can't unwrap the data key: it was wrapped by a different key, or its row was altered")]
-pub struct NoKey;
+pub struct UnwrapError;
 
 /// Wraps the data key of `blob` with a key derived from `by` for `purpose`.
 pub(crate) fn wrap(by: &Secret, purpose: &str, blob: &[u8; 16], data: &DataKey) -> WrappedKey {
@@ -140,15 +140,17 @@ pub(crate) fn unwrap(
     purpose: &str,
     blob: &[u8; 16],
     wrapped: &[u8],
-) -> Result<DataKey, NoKey> {
+) -> Result<DataKey, UnwrapError> {
     let (mut wrapping, wrapped) = match wrapped {
         [VERSION, wrapped @ ..] if wrapped.len() == WRAPPED_LEN => {
             (by.derive(purpose, &[blob]), wrapped)
         }
         _ if wrapped.len() == WRAPPED_LEN => (by.derive(purpose, &[]), wrapped),
-        _ => return Err(NoKey),
+        _ => return Err(UnwrapError),
     };
-    let (nonce, sealed) = wrapped.split_first_chunk::<NONCE_LEN>().ok_or(NoKey)?;
+    let (nonce, sealed) = wrapped
+        .split_first_chunk::<NONCE_LEN>()
+        .ok_or(UnwrapError)?;
     let mut opened = Zeroizing::new(sealed.to_vec());
     let key = cipher(&wrapping)
         .open_in_place(
@@ -156,8 +158,8 @@ pub(crate) fn unwrap(
             Aad::from(blob),
             &mut opened,
         )
-        .map_err(|_| NoKey)
-        .and_then(|key| Secret::of(key).ok_or(NoKey));
+        .map_err(|_| UnwrapError)
+        .and_then(|key| Secret::of(key).ok_or(UnwrapError));
     wrapping.zeroize();
     key.map(DataKey)
 }
@@ -174,17 +176,26 @@ mod tests {
         let wrapped = wrap(&by, "a", &blob, &data);
         assert_eq!(wrapped.len(), 1 + WRAPPED_LEN);
         assert!(unwrap(&by, "a", &blob, &wrapped).unwrap().is(&data));
-        assert_eq!(unwrap(&other, "a", &blob, &wrapped).unwrap_err(), NoKey);
-        assert_eq!(unwrap(&by, "b", &blob, &wrapped).unwrap_err(), NoKey);
-        assert_eq!(unwrap(&by, "a", &[8; 16], &wrapped).unwrap_err(), NoKey);
+        assert_eq!(
+            unwrap(&other, "a", &blob, &wrapped).unwrap_err(),
+            UnwrapError
+        );
+        assert_eq!(unwrap(&by, "b", &blob, &wrapped).unwrap_err(), UnwrapError);
+        assert_eq!(
+            unwrap(&by, "a", &[8; 16], &wrapped).unwrap_err(),
+            UnwrapError
+        );
         for at in 0..wrapped.len() {
             let mut changed = wrapped.clone();
             changed[at] ^= 1;
-            assert_eq!(unwrap(&by, "a", &blob, &changed).unwrap_err(), NoKey);
-            assert_eq!(unwrap(&by, "a", &blob, &wrapped[..at]).unwrap_err(), NoKey);
+            assert_eq!(unwrap(&by, "a", &blob, &changed).unwrap_err(), UnwrapError);
+            assert_eq!(
+                unwrap(&by, "a", &blob, &wrapped[..at]).unwrap_err(),
+                UnwrapError
+            );
         }
         let longer = [&wrapped[..], &[0]].concat();
-        assert_eq!(unwrap(&by, "a", &blob, &longer).unwrap_err(), NoKey);
+        assert_eq!(unwrap(&by, "a", &blob, &longer).unwrap_err(), UnwrapError);
     }
 
     /// Keys that were wrapped in any stored format must stay readable.

@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use crate::key::{self, DataKey, NoKey, Secret, WrappedKey};
+use crate::key::{self, DataKey, Secret, UnwrapError, WrappedKey};
 
 /// The id of a master key: 16 lower-case hexadecimal digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -342,7 +342,7 @@ impl Keyring {
         by: &str,
         blob: &[u8; 16],
         wrapped: &[u8],
-    ) -> Result<Result<DataKey, NoKey>, UnknownMasterKey> {
+    ) -> Result<Result<DataKey, UnwrapError>, UnknownMasterKey> {
         let keys = self.keys();
         let key = keys.iter().find(|key| key.id.as_str() == by);
         let key = key.ok_or_else(|| UnknownMasterKey(by.to_owned()))?;
@@ -388,7 +388,7 @@ mod tests {
             assert!(opened.is(&data));
         }
         let swapped = ring.unwrap(new.as_str(), &blob, &by_old).unwrap();
-        assert_eq!(swapped.unwrap_err(), NoKey);
+        assert_eq!(swapped.unwrap_err(), UnwrapError);
 
         assert!(!ring.remove(&new), "the newest stays");
         assert!(ring.remove(&old) && !ring.remove(&old));

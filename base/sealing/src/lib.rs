@@ -31,7 +31,7 @@ pub use access_secret::SecretError;
 pub use chunk::Tampered;
 pub use customer::{CustomerKey, KeyVerifier};
 pub use fingerprint::Fingerprint;
-pub use key::{DataKey, NoKey, WrappedKey};
+pub use key::{DataKey, UnwrapError, WrappedKey};
 pub use keyring::{BadKeyring, Keyring, MasterKey, MasterKeyId, NoWrappingKey, UnknownMasterKey};
 pub use opening::{Open, OpenError};
 pub use seal::Seal;

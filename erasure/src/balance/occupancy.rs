@@ -36,7 +36,7 @@ struct ZoneLoad {
 
 /// The zones and nodes to which one fragment may move.
 #[derive(Debug)]
-pub(super) struct Ways<'a> {
+pub(super) struct AllowedMoves<'a> {
     of: &'a Occupancy<'a>,
     pub(super) zone: usize,
     pub(super) node: usize,
@@ -103,12 +103,12 @@ impl<'a> Occupancy<'a> {
     }
 
     /// Returns the allowed destinations of the fragment on `drive`.
-    pub(super) fn ways(&self, drive: usize) -> Ways<'_> {
+    pub(super) fn ways(&self, drive: usize) -> AllowedMoves<'_> {
         let leaf = &self.tree.drives[drive];
         let zone = self.zone(leaf.zone);
         let fragments = self.on_node(leaf.node);
         let leaves_node = fragments == zone.most;
-        Ways {
+        AllowedMoves {
             of: self,
             zone: leaf.zone,
             node: leaf.node,
@@ -167,7 +167,7 @@ impl ZoneLoad {
     }
 }
 
-impl Ways<'_> {
+impl AllowedMoves<'_> {
     /// Returns whether the fragment may move to some node of `zone`.
     pub(super) fn enters_zone(&self, zone: usize) -> bool {
         let of = self.of;

@@ -5,9 +5,9 @@ use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
 
 use super::occupancy::{Limits, Occupancy};
 use super::shares;
-use super::takers::Takers;
+use super::takers::TargetIndex;
 use super::tree::DriveTree;
-use crate::spread::{BetterPlace, Spread};
+use crate::spread::{FragmentMove, Spread};
 
 /// The bytes that placements occupy on each drive of a pool.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl PoolUsage {
 
     pub(super) fn count_bytes(&mut self, location: &BlobLocation, bytes: u64) {
         let mut on = self.tree.find(&location.placement.drives);
-        for BetterPlace { index, to, .. } in
+        for FragmentMove { index, to, .. } in
             misplaced(&self.tree, self.spread.as_ref(), location, &on)
         {
             on[usize::from(index.0)] = self.tree.by_id.get(&to).copied();
@@ -76,7 +76,7 @@ fn misplaced(
     spread: Option<&Spread>,
     location: &BlobLocation,
     on: &[Option<usize>],
-) -> Vec<BetterPlace> {
+) -> Vec<FragmentMove> {
     match spread {
         Some(spread) if Occupancy::of(tree, on).is_uneven() => spread.moves(location),
         _ => Vec::new(),
@@ -88,7 +88,7 @@ fn misplaced(
 pub(super) struct PoolPlan {
     tree: DriveTree,
     loads: Vec<Load>,
-    takers: Takers,
+    takers: TargetIndex,
     spread: Option<Spread>,
     /// Bytes of all placements, and of those that the second pass has visited so far.
     total_bytes: u64,
@@ -110,7 +110,7 @@ struct Load {
 
 impl PoolPlan {
     fn new(tree: DriveTree, loads: Vec<Load>, spread: Option<Spread>) -> Self {
-        let mut takers = Takers::new(&tree);
+        let mut takers = TargetIndex::new(&tree);
         for (drive, load) in loads.iter().enumerate() {
             takers.set(&tree, drive, load.rank_as_taker());
         }
@@ -148,14 +148,14 @@ impl PoolPlan {
         &mut self,
         location: &BlobLocation,
         bytes: u64,
-    ) -> Vec<BetterPlace> {
+    ) -> Vec<FragmentMove> {
         let before = self.tree.find(&location.placement.drives);
         self.seen_bytes += bytes * before.iter().flatten().count() as u64;
         let waits = !misplaced(&self.tree, self.spread.as_ref(), location, &before).is_empty();
         if waits || bytes == 0 || !self.is_wanted {
             return Vec::new();
         }
-        let mut blob = Moving {
+        let mut blob = BlobMoves {
             on: before.clone(),
             before,
             bytes,
@@ -172,7 +172,7 @@ impl PoolPlan {
             }
             blob.on[which] = Some(to);
             let index = u8::try_from(which).expect("a blob has at most 48 fragments");
-            moves.push(BetterPlace {
+            moves.push(FragmentMove {
                 index: FragmentIndex(index),
                 from: self.tree.drives[from].id,
                 to: self.tree.drives[to].id,
@@ -183,7 +183,7 @@ impl PoolPlan {
 
     /// Returns the next move as (fragment, source, target). Prefers the source that is fullest
     /// relative to its share.
-    fn next_move(&self, blob: &Moving) -> Option<(usize, usize, usize)> {
+    fn next_move(&self, blob: &BlobMoves) -> Option<(usize, usize, usize)> {
         // Blobs written since the first pass can push `seen_bytes` beyond the total.
         let progress = rank(self.seen_bytes, self.total_bytes).min(WHOLE);
         let here = blob.on.iter().zip(&blob.before).enumerate();
@@ -218,7 +218,7 @@ impl PoolPlan {
 }
 
 /// A blob whose moves are being chosen.
-struct Moving {
+struct BlobMoves {
     /// The drive of each fragment, before and after the moves chosen so far.
     before: Vec<Option<usize>>,
     on: Vec<Option<usize>>,

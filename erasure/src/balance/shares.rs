@@ -10,7 +10,7 @@ use super::tree::DriveTree;
 
 /// Returns each drive's share of the total bytes in `held`.
 pub(super) fn shares(tree: &DriveTree, held: &[u64], limits: &Limits) -> Vec<u64> {
-    let pour = Pour {
+    let pour = FillModel {
         tree,
         limits,
         most: (held.iter().zip(&tree.drives))
@@ -51,7 +51,7 @@ pub(super) fn shares(tree: &DriveTree, held: &[u64], limits: &Limits) -> Vec<u64
 
 /// Computes the bytes that drives, nodes and zones hold at a level, which is a fraction of drive
 /// capacity.
-struct Pour<'a> {
+struct FillModel<'a> {
     tree: &'a DriveTree,
     limits: &'a Limits,
     /// Maximum bytes that each drive can hold.
@@ -60,7 +60,7 @@ struct Pour<'a> {
     capacity: Vec<f64>,
 }
 
-impl Pour<'_> {
+impl FillModel<'_> {
     fn drive(&self, drive: usize, level: f64) -> f64 {
         (self.capacity[drive] * level).min(self.most[drive])
     }

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use super::occupancy::Ways;
+use super::occupancy::AllowedMoves;
 use super::tree::DriveTree;
 
 /// Target drives ordered by rank, lowest first. A node or zone has the lowest rank among its
 /// drives.
 #[derive(Debug)]
-pub(super) struct Takers {
+pub(super) struct TargetIndex {
     ranks: Vec<Option<u64>>,
     zones: BTreeSet<(u64, usize)>,
     /// The ranked nodes of each zone.
@@ -18,7 +18,7 @@ pub(super) struct Takers {
     drives: Vec<BTreeSet<(u64, usize)>>,
 }
 
-impl Takers {
+impl TargetIndex {
     pub(super) fn new(tree: &DriveTree) -> Self {
         Self {
             ranks: vec![None; tree.drives.len()],
@@ -45,7 +45,7 @@ impl Takers {
     /// `fits`.
     pub(super) fn first(
         &self,
-        ways: &Ways<'_>,
+        ways: &AllowedMoves<'_>,
         limit: u64,
         fits: impl Fn(usize) -> bool,
     ) -> Option<usize> {

@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::occupancy::Occupancy;
 use super::tree::DriveTree;
 use super::*;
-use crate::placement::{KeptIndex, Want, place};
+use crate::placement::{DriveIndexCache, PlacementRequest, place};
 use crate::spread::Spread;
 use crate::testing::{drive_in, pool, region};
 
@@ -65,14 +65,14 @@ impl Cluster {
     /// Writes blobs at 4+2 until the drives are `percent` full on average, or a write fails.
     fn fill(&mut self, percent: u64, protect: FailureDomain) {
         let here = pool();
-        let kept = KeptIndex::default();
+        let kept = DriveIndexCache::default();
         let capacity: u64 = self.drives.iter().map(|drive| drive.capacity_bytes).sum();
         while self.held().iter().sum::<u64>() < capacity * percent / 100 {
             self.measure();
             let drives = Arc::new(self.drives.clone());
             let index = kept.of(&drives, &here);
             for _ in 0..self.drives.len().max(40) {
-                let want = Want {
+                let want = PlacementRequest {
                     layout: "4+2".parse().unwrap(),
                     blob_len: [8, 8, 16, 32][self.rng.random_range(0..4)] * MIB,
                     pool: &here,
@@ -194,7 +194,7 @@ fn fragment_bytes(blob: &BlobLocation) -> u64 {
 }
 
 /// Applies moves to a blob and returns the number of bytes moved.
-fn carry_out(blob: &mut BlobLocation, moves: Vec<BetterPlace>) -> u64 {
+fn carry_out(blob: &mut BlobLocation, moves: Vec<FragmentMove>) -> u64 {
     let bytes = fragment_bytes(blob) * moves.len() as u64;
     for one in moves {
         let drives = &mut blob.placement.drives;

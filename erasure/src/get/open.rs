@@ -20,7 +20,7 @@ use super::run_task::{RunMemory, RunTask, read_in_place};
 use super::{GetError, acquire};
 use crate::blobs::Blobs;
 use crate::budget::{Busy, Share, Sharer};
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::reading::Reading;
 use crate::run::Begun;
 

@@ -27,7 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::read_ahead::stripes_with;
 use crate::health::Use;
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::quorum::FragmentSet;
 use crate::reading::Reading;
 use crate::run::{READ_DEADLINE, sources};

@@ -61,7 +61,7 @@ impl Group {
 
     /// Returns the position in `among` whose drive ranks first.
     pub(crate) fn choose(self, drives: &[&Drive], among: &[usize]) -> usize {
-        let entrants = among.iter().map(|&at| (at, Entrant::of(drives[at])));
+        let entrants = among.iter().map(|&at| (at, RankInput::of(drives[at])));
         self.first(entrants).map_or(among[0], |(at, _)| at)
     }
 
@@ -70,7 +70,7 @@ impl Group {
     /// weight.
     pub(super) fn first(
         self,
-        entrants: impl Iterator<Item = (usize, Entrant)>,
+        entrants: impl Iterator<Item = (usize, RankInput)>,
     ) -> Option<(usize, f64)> {
         let mut best: Option<(usize, f64)> = None;
         for (at, entrant) in entrants {
@@ -90,12 +90,12 @@ impl Group {
 
 /// The inputs to a drive's rank.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Entrant {
+pub(super) struct RankInput {
     hash: u64,
     inverse_weight: f64,
 }
 
-impl Entrant {
+impl RankInput {
     /// The weight is the free space, rounded down to a power of √2, so that groups change only when
     /// a drive crosses such a step.
     pub(super) fn of(drive: &Drive) -> Self {

@@ -16,17 +16,19 @@ use rand::Rng;
 use rand::seq::SliceRandom as _;
 
 use super::draw::first_of;
-use super::groups::{Entrant, Group};
-use super::{MAX_SPARES, Plan, TooFewDrives, Want, meets, place, place_by, room_for, weight};
+use super::groups::{Group, RankInput};
+use super::{
+    MAX_SPARES, PlacementRequest, Plan, TooFewDrives, meets, place, place_by, room_for, weight,
+};
 
 /// Number of unsuitable draws after which falling back to `place` is cheaper.
 const MOST_REFUSED: usize = 32;
 
 /// A cache of the index of each pool that was written to since the drives last changed.
 #[derive(Debug, Default)]
-pub(crate) struct KeptIndex(Mutex<Vec<Arc<DriveIndex>>>);
+pub(crate) struct DriveIndexCache(Mutex<Vec<Arc<DriveIndex>>>);
 
-impl KeptIndex {
+impl DriveIndexCache {
     /// Returns the index of a pool. Rebuilds it if `drives` is not the list from the previous call.
     pub(crate) fn of(&self, drives: &Arc<Vec<Drive>>, pool: &Pool) -> Arc<DriveIndex> {
         let mut kept = self.0.lock();
@@ -59,7 +61,7 @@ struct Node {
     /// Positions of the node's writable drives in the drive list.
     drives: Vec<usize>,
     /// The ranking inputs of each of `drives`.
-    entrants: Vec<Entrant>,
+    entrants: Vec<RankInput>,
 }
 
 impl DriveIndex {
@@ -83,7 +85,7 @@ impl DriveIndex {
                 weights.push(0_u64);
             }
             nodes[node].drives.push(at);
-            nodes[node].entrants.push(Entrant::of(drive));
+            nodes[node].entrants.push(RankInput::of(drive));
             weights[node] += weight(drive);
         }
         Self {
@@ -99,7 +101,7 @@ impl DriveIndex {
     /// Chooses drives for one blob by the rules of [`place`]. It does not hold `rng` while it ranks a large pool.
     pub(crate) fn plan(
         &self,
-        want: &Want<'_>,
+        want: &PlacementRequest<'_>,
         avoid: impl Fn(DriveId) -> bool,
         rng: &Mutex<impl Rng>,
     ) -> Result<Plan, TooFewDrives> {
@@ -129,7 +131,7 @@ impl DriveIndex {
     pub(super) fn of_group(
         &self,
         group: Group,
-        want: &Want<'_>,
+        want: &PlacementRequest<'_>,
         avoid: impl Fn(DriveId) -> bool,
     ) -> Option<Plan> {
         let wanted = usize::from(want.layout.width()) + MAX_SPARES;
@@ -172,13 +174,13 @@ impl DriveIndex {
     /// Chooses drives for one blob, none of which `avoid` names.
     pub(crate) fn draw(
         &self,
-        want: &Want<'_>,
+        want: &PlacementRequest<'_>,
         avoid: impl Fn(DriveId) -> bool,
         rng: &mut impl Rng,
     ) -> Option<Plan> {
         let width = usize::from(want.layout.width());
         let room = room_for(want.layout.fragment_len(want.blob_len));
-        let mut left = Left::of(self);
+        let mut left = DrawState::of(self);
         let mut picked: Vec<Drive> = Vec::with_capacity(width + MAX_SPARES);
         let mut refused = 0;
         while picked.len() < width + MAX_SPARES
@@ -203,7 +205,7 @@ impl DriveIndex {
 
 /// Builds a plan from `picked`, with the extra drives as spares. Returns `None` unless every
 /// fragment gets a drive and the write rule is met.
-fn complete_plan(mut picked: Vec<Drive>, want: &Want<'_>) -> Option<Plan> {
+fn complete_plan(mut picked: Vec<Drive>, want: &PlacementRequest<'_>) -> Option<Plan> {
     let width = usize::from(want.layout.width());
     let spares = picked.split_off(width.min(picked.len()));
     let plan = Plan {
@@ -214,7 +216,7 @@ fn complete_plan(mut picked: Vec<Drive>, want: &Want<'_>) -> Option<Plan> {
 }
 
 /// The drives that can still be drawn, and the fragment counts of zones and nodes so far.
-struct Left<'a> {
+struct DrawState<'a> {
     index: &'a DriveIndex,
     weights: Vec<u64>,
     removed: Vec<usize>,
@@ -222,7 +224,7 @@ struct Left<'a> {
     of_node: Vec<usize>,
 }
 
-impl<'a> Left<'a> {
+impl<'a> DrawState<'a> {
     fn of(index: &'a DriveIndex) -> Self {
         Self {
             index,

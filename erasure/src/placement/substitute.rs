@@ -8,7 +8,7 @@ use holdfast_types::Drive;
 use parking_lot::Mutex;
 use rand::Rng;
 
-use super::{Group, Plan, Want, room_for, weighted};
+use super::{Group, PlacementRequest, Plan, room_for, weighted};
 
 impl Plan {
     /// Replaces each unwanted drive with an equally well placed drive from `drives`, if there is
@@ -17,7 +17,7 @@ impl Plan {
     pub(crate) fn substitute(
         &mut self,
         drives: &[Drive],
-        want: &Want<'_>,
+        want: &PlacementRequest<'_>,
         is_unwanted: impl Fn(&Drive) -> bool,
         rng: &Mutex<impl Rng>,
     ) {

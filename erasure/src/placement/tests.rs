@@ -14,8 +14,8 @@ use super::*;
 use crate::room::{NodeRoom, room};
 use crate::testing::{drive_in, pool};
 
-fn want<'a>(layout: &str, pool: &'a Pool, protect: FailureDomain) -> Want<'a> {
-    Want {
+fn want<'a>(layout: &str, pool: &'a Pool, protect: FailureDomain) -> PlacementRequest<'a> {
+    PlacementRequest {
         quorum: None,
         layout: layout.parse().unwrap(),
         blob_len: 1 << 20,
@@ -266,7 +266,7 @@ proptest! {
 
 #[test]
 fn an_index_is_made_anew_when_the_drives_are_others() {
-    let kept = KeptIndex::default();
+    let kept = DriveIndexCache::default();
     let drives = Arc::new(vec![drive_in("z", "n")]);
     let first = kept.of(&drives, &pool());
     assert!(Arc::ptr_eq(&first, &kept.of(&drives, &pool())));

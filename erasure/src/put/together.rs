@@ -13,12 +13,12 @@ use futures::{Stream, StreamExt as _, stream};
 use holdfast_types::Region;
 use tokio::sync::mpsc;
 
-use super::{Others, PutError, PutSpec, Receipt, memory_reserved};
+use super::{PutError, PutSpec, Receipt, SpareDrives, memory_reserved};
 use crate::blobs::Blobs;
 
 /// A put that failed in at least one region.
 #[derive(Debug)]
-pub struct NotTogether<E> {
+pub struct MultiRegionPutError<E> {
     /// The region that failed. If the body was at fault, this can be any region.
     pub region: Region,
     /// The cause.
@@ -44,11 +44,11 @@ impl Blobs {
         &self,
         specs: Vec<PutSpec>,
         body: S,
-    ) -> Result<Vec<Receipt>, NotTogether<E>>
+    ) -> Result<Vec<Receipt>, MultiRegionPutError<E>>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
     {
-        let failed = |spec: &PutSpec, error| NotTogether {
+        let failed = |spec: &PutSpec, error| MultiRegionPutError {
             region: spec.pool.region.clone(),
             error,
             left: Vec::new(),
@@ -80,7 +80,7 @@ impl Blobs {
                 let piece = receiver.recv().await?;
                 Some((piece, receiver))
             });
-            self.write(spec.clone(), plan, Others::Allowed, part)
+            self.write(spec.clone(), plan, SpareDrives::Allowed, part)
         });
         let (broken, ended) = join(hand_on(body, senders), join_all(puts)).await;
         judge(&specs, broken, ended)
@@ -116,7 +116,7 @@ fn judge<E>(
     specs: &[PutSpec],
     broken: Option<E>,
     ended: Vec<Result<Receipt, PutError<Cut>>>,
-) -> Result<Vec<Receipt>, NotTogether<E>> {
+) -> Result<Vec<Receipt>, MultiRegionPutError<E>> {
     let mut receipts = Vec::with_capacity(specs.len());
     // Stopping the body early makes other regions see a length mismatch, so report that only if
     // there is no other error.
@@ -143,7 +143,7 @@ fn judge<E>(
     let broken = broken.map(|error| (&specs[0], PutError::Body(error)));
     match broken.or(reason).or(mismatch) {
         None => Ok(receipts),
-        Some((spec, error)) => Err(NotTogether {
+        Some((spec, error)) => Err(MultiRegionPutError {
             region: spec.pool.region.clone(),
             error,
             left: receipts,

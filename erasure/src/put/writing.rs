@@ -10,8 +10,8 @@ use holdfast_types::{Drive, DriveId, FragmentHeader, FragmentId, FragmentStore};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
-    Debt, Others, PutSpec, QuorumLost, Receipt, STALL, STALL_SUSPECT, STRIPES_IN_MEMORY, Stray,
-    WRITE_DEADLINE,
+    Debt, PutSpec, QuorumLost, Receipt, STALL, STALL_SUSPECT, STRIPES_IN_MEMORY, SpareDrives,
+    Stray, WRITE_DEADLINE,
 };
 use crate::blobs::Shared;
 use crate::health::Use;
@@ -98,7 +98,7 @@ pub(super) struct Writing<'a> {
     shared: &'a Arc<Shared>,
     store: Arc<dyn FragmentStore>,
     spec: PutSpec,
-    others: Others,
+    others: SpareDrives,
     rule: WriteRule,
     fragments: Vec<Fragment>,
     spares: Vec<Drive>,
@@ -118,7 +118,7 @@ impl<'a> Writing<'a> {
         store: Arc<dyn FragmentStore>,
         spec: PutSpec,
         plan: Plan,
-        others: Others,
+        others: SpareDrives,
     ) -> Self {
         let rule = WriteRule::new(spec.layout, spec.protect, spec.quorum, &plan.chosen);
         let mut writing = Self {

@@ -8,7 +8,7 @@ use super::{RebuildError, Rebuilt, Target, check_targets};
 use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
 use crate::check::FragmentCheck;
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 
 /// The reason why a fragment was not copied. No new fragment is visible.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

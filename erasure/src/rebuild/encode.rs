@@ -9,7 +9,7 @@ use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 use super::{RebuildError, Rebuilt, Target, check_targets};
 use crate::blobs::Blobs;
 use crate::get::GetError;
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::put::memory_needed;
 use crate::stripe::{BodyError, StripeReader};
 

@@ -7,7 +7,7 @@ use holdfast_types::{BlobId, Generation, Layout, Placement};
 use proptest::prelude::{prop, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
-use crate::placement::{Want, place};
+use crate::placement::{PlacementRequest, place};
 use crate::testing::{drive_in, pool, region};
 
 /// Builds drives from node names whose first letter is the zone, such as `a1 a1 a2 b1`.
@@ -35,11 +35,11 @@ fn blob(drives: &[Drive], on: [usize; 6]) -> BlobLocation {
     lies_on("4+2".parse().unwrap(), &on)
 }
 
-fn moves(drives: &[Drive], location: &BlobLocation) -> Vec<BetterPlace> {
+fn moves(drives: &[Drive], location: &BlobLocation) -> Vec<FragmentMove> {
     Spread::over(drives).map_or_else(Vec::new, |spread| spread.moves(location))
 }
 
-fn moved(location: &BlobLocation, moves: &[BetterPlace]) -> BlobLocation {
+fn moved(location: &BlobLocation, moves: &[FragmentMove]) -> BlobLocation {
     let mut location = location.clone();
     for one in moves {
         let place = &mut location.placement.drives[usize::from(one.index.0)];
@@ -160,14 +160,14 @@ proptest! {
             }
         }
         let here = pool();
-        let want = Want {
+        let want = PlacementRequest {
             layout: format!("{k}+{m}/4096").parse().unwrap(),
             blob_len: 100_000,
             pool: &here,
             protect,
             quorum: None,
         };
-        let write = |drives: &[Drive], want: &Want<'_>| {
+        let write = |drives: &[Drive], want: &PlacementRequest<'_>| {
             let plan = place(drives, want, |_| false, &mut StdRng::seed_from_u64(seed)).ok()?;
             let on: Vec<_> = plan.chosen.iter().map(|drive| Some(drive.as_ref()?.id)).collect();
             Some(lies_on(want.layout, &on))
@@ -181,7 +181,7 @@ proptest! {
             .filter(|(_, away)| **away > 0)
             .map(|(drive, _)| drive.clone())
             .collect();
-        let want = Want { protect: FailureDomain::Drive, ..want };
+        let want = PlacementRequest { protect: FailureDomain::Drive, ..want };
         let (Some(before), Some(ideal)) = (write(&some, &want), write(&drives, &want)) else {
             return Ok(());
         };

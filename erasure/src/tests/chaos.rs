@@ -11,7 +11,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Lab, body, bytes, location, spec};
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::{GetError, PutError, Receipt};
 
 const LAYOUTS: [&str; 7] = [

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::link::{Link, ROUND_TRIP};
 use super::{Lab, bytes, location, read, spec};
-use crate::location::Located as _;
+use crate::location::BlobLocationExt as _;
 use crate::testing::{drive_in, store_of};
 use crate::{BlobStream, Blobs, Config, NoObserver};
 

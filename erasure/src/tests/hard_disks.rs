@@ -182,7 +182,7 @@ async fn suspect_drives_get_windows_when_no_others_are_left() {
 async fn fragments_that_share_a_disk_are_written_in_long_pieces() {
     let disks = Disks::new().await;
     let other = disks.put(&bytes(4 * MIB, 6)).await;
-    let mut header = crate::location::Located::header(&other, 0);
+    let mut header = crate::location::BlobLocationExt::header(&other, 0);
     header.id.blob = BlobId::generate();
     let (drive, disk) = disks.disk_of(&other, 0);
     let _other_writer = disks.store.create(*drive, header).await.unwrap();

@@ -54,13 +54,13 @@ impl<T: Send + 'static> Step<T> {
 }
 
 /// Work that runs in the task that awaits it. If dropped, it continues in its own task.
-pub(super) struct Unstoppable {
+pub(super) struct DetachOnDrop {
     /// `None` once the work has ended or has moved to `task`.
     work: Option<BoxFuture<'static, Result<(), String>>>,
     task: Option<JoinHandle<Result<(), String>>>,
 }
 
-impl Unstoppable {
+impl DetachOnDrop {
     pub(super) fn new(work: impl Future<Output = Result<(), String>> + Send + 'static) -> Self {
         Self {
             work: Some(guarded(work)),
@@ -87,7 +87,7 @@ impl Unstoppable {
     }
 }
 
-impl Drop for Unstoppable {
+impl Drop for DetachOnDrop {
     fn drop(&mut self) {
         self.spawn();
     }
@@ -108,7 +108,7 @@ fn outcome_of<T>(joined: Result<Result<T, String>, JoinError>) -> Result<T, Stri
 mod tests {
     use tokio::sync::oneshot;
 
-    use super::{DIED, Step, Unstoppable};
+    use super::{DIED, DetachOnDrop, Step};
 
     /// Returns work that waits for the sender and then notifies the receiver.
     fn waiting() -> (
@@ -148,7 +148,7 @@ mod tests {
     async fn what_is_unstoppable_ends_whenever_it_is_dropped() {
         for is_begun in [false, true] {
             let (go, work, done) = waiting();
-            let mut outcome = Box::pin(Unstoppable::new(work).outcome());
+            let mut outcome = Box::pin(DetachOnDrop::new(work).outcome());
             if is_begun {
                 assert!(futures::poll!(&mut outcome).is_pending());
             }

@@ -66,7 +66,7 @@ fn parsed<T: FromStr<Err: Display>>(
 /// The other regions that must have a write's data before it is acknowledged, in addition to the
 /// policy's requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum CommitWish {
+pub enum RequestedCommitMode {
     /// Only the regions that the policy requires.
     #[default]
     Policy,
@@ -76,7 +76,7 @@ pub enum CommitWish {
     All,
 }
 
-impl CommitWish {
+impl RequestedCommitMode {
     /// Parses the request's `x-holdfast-commit` header.
     ///
     /// # Errors
@@ -115,19 +115,19 @@ mod tests {
     use super::*;
     use crate::error::ErrorCode;
 
-    fn wish(name: &'static str, value: &str) -> Result<CommitWish, ErrorCode> {
+    fn wish(name: &'static str, value: &str) -> Result<RequestedCommitMode, ErrorCode> {
         let mut headers = HeaderMap::new();
         headers.insert("x-amz-meta-x-holdfast-commit", "1".parse().unwrap());
         headers.insert(HeaderName::from_static(name), value.parse().unwrap());
-        CommitWish::of(&headers).map_err(|error| error.code())
+        RequestedCommitMode::of(&headers).map_err(|error| error.code())
     }
 
     #[test]
     fn a_promise_that_is_not_understood_is_not_taken() {
         for (value, wanted) in [
-            ("async", CommitWish::Policy),
-            (" Sync ", CommitWish::All),
-            ("semi-sync:2", CommitWish::AtLeast(2)),
+            ("async", RequestedCommitMode::Policy),
+            (" Sync ", RequestedCommitMode::All),
+            ("semi-sync:2", RequestedCommitMode::AtLeast(2)),
         ] {
             assert_eq!(wish("x-holdfast-commit", value), Ok(wanted));
         }
@@ -137,6 +137,6 @@ mod tests {
         }
         let unknown = wish("x-holdfast-next-year", "7");
         assert_eq!(unknown, Err(ErrorCode::NotImplemented));
-        assert_eq!(wish("x-other", "7"), Ok(CommitWish::Policy));
+        assert_eq!(wish("x-other", "7"), Ok(RequestedCommitMode::Policy));
     }
 }

@@ -48,7 +48,7 @@ pub(crate) use self::facts::Facts;
 pub use self::held_back::PendingCopy;
 pub(crate) use self::kms::{KeyUse, authorize_key_use, has_key_rights_by_object};
 pub use self::needs::action_of;
-pub use self::passed_denies::{PassedDenies, deny_passed_by_fork, passed_denies};
+pub use self::passed_denies::{BypassedDenies, deny_passed_by_fork, passed_denies};
 pub use self::past::lost_protection;
 pub(crate) use self::rules::{EXEMPT_COPIES, RouteRights, as_destination, authorize_destination};
 pub(crate) use self::stored::{authorize_inherited, authorize_renamed, authorize_staged};

@@ -25,7 +25,7 @@ const FORKS_PER_READ: usize = 500;
 /// The rules and forks that may bypass a Deny. Each entry names one of them and the first such
 /// Deny.
 #[derive(Debug, Clone, Default)]
-pub struct PassedDenies {
+pub struct BypassedDenies {
     /// Replication rules that need a permission that their author is now denied. If the author is
     /// unknown, any Deny in the account counts.
     pub rules: Vec<String>,
@@ -41,12 +41,12 @@ pub struct PassedDenies {
 /// # Errors
 /// If the metadata can't be read.
 #[boxed]
-pub async fn passed_denies(metadata: Metadata) -> Result<PassedDenies> {
+pub async fn passed_denies(metadata: Metadata) -> Result<BypassedDenies> {
     let scan = Scan {
         metadata,
         policies: OnceCell::new(),
     };
-    let mut passed = PassedDenies::default();
+    let mut passed = BypassedDenies::default();
     for route in scan.metadata.routes(None).await? {
         if let Some(deny) = scan.route(&route).await? {
             let (bucket, destination) = (&route.name, &route.plan.destination);

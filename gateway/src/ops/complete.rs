@@ -16,7 +16,7 @@ use holdfast_metadata::model::{
     Bucket, CompletedUpload, Encryption, OpId, Part, Upload, UploadState, VersionId,
     VersionSelector,
 };
-use holdfast_metadata::regions::BytesOf;
+use holdfast_metadata::regions::StoredBytes;
 use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_s3::checksum::{PartChecksum, composite, full_object, multipart_etag};
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -102,7 +102,7 @@ impl Handler {
             let plan = self
                 .plan_upload(&input.bucket, (&bucket, &upload), size..=size)
                 .await?;
-            let bytes = BytesOf::Upload(upload.id);
+            let bytes = StoredBytes::Upload(upload.id);
             if let Some(mut promise) = plan.promise(bytes, self.metadata.region()) {
                 promise.unlisted_parts = unlisted;
                 self.await_promises(vec![promise], &bucket, target).await?;

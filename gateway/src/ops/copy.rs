@@ -13,7 +13,7 @@ use futures::TryStreamExt;
 use holdfast_identity::ObjectAccess;
 use holdfast_metadata::command::{CopyObject, Published};
 use holdfast_metadata::model::{Attributes, Bucket, Encryption, OpId, Version};
-use holdfast_metadata::regions::BytesOf;
+use holdfast_metadata::regions::StoredBytes;
 use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_model::timestamp::Timestamp;
@@ -100,7 +100,7 @@ impl Handler {
             let Some(checksum) = self.copied_checksum(&input, &found).await? else {
                 continue;
             };
-            let bytes = BytesOf::Version(found.version.uid);
+            let bytes = StoredBytes::Version(found.version.uid);
             self.await_regions(&plan, &bucket, bytes, target).await?;
             match self
                 .publish_copy(&input, &found, checksum.as_ref(), access.clone())

@@ -14,7 +14,9 @@ use holdfast_s3::op::{
     AppliedEncryption, BucketEncryption, BucketInput, ETag, KmsRequest, PutBucketEncryptionInput,
     WriteEncryption,
 };
-use holdfast_sealing::{CustomerKey, DataKey, KeyVerifier, NoKey, NoWrappingKey, UnknownMasterKey};
+use holdfast_sealing::{
+    CustomerKey, DataKey, KeyVerifier, NoWrappingKey, UnknownMasterKey, UnwrapError,
+};
 use holdfast_types::BlobId;
 
 use super::error::{Target, corrupt, unavailable};
@@ -284,9 +286,9 @@ impl Handler {
         let opened = match (&seal.master_key, customer) {
             (Some(master), _) => self.keyring.unwrap(master, id, wrapped)?,
             (None, Some(key)) => key.unwrap(id, wrapped),
-            (None, None) => Err(NoKey),
+            (None, None) => Err(UnwrapError),
         };
-        opened.map_err(|NoKey| Unopened::Row(blob))
+        opened.map_err(|UnwrapError| Unopened::Row(blob))
     }
 
     pub(super) async fn put_bucket_encryption(

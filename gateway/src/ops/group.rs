@@ -9,7 +9,7 @@ use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::groups::{CommitGroup, GroupState, GroupWrite};
 use holdfast_metadata::model::{Bucket, CommitMode, OpId};
 use holdfast_metadata::regions::destinations::Candidate;
-use holdfast_metadata::regions::{BytesOf, Promise};
+use holdfast_metadata::regions::{CommitRequirement, StoredBytes};
 use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::BucketName;
@@ -119,7 +119,7 @@ impl Handler {
         name: &BucketName,
         bucket: &Bucket,
         writes: &[GroupWrite],
-    ) -> Result<Vec<Promise>, S3Error> {
+    ) -> Result<Vec<CommitRequirement>, S3Error> {
         let (mut policies, mut promises) = (HashMap::new(), Vec::new());
         for write in writes.iter().filter(|write| write.size > 0) {
             let class = &write.attributes.storage_class;
@@ -129,7 +129,7 @@ impl Handler {
             }
             let object = Candidate::new(&write.key, &write.attributes, write.size);
             let plan = self.plan(policies[class].clone(), bucket, &object)?;
-            promises.extend(plan.promise(BytesOf::Version(write.uid), self.metadata.region()));
+            promises.extend(plan.promise(StoredBytes::Version(write.uid), self.metadata.region()));
         }
         Ok(promises)
     }

@@ -10,7 +10,7 @@ use holdfast_metadata::model::{Bucket, ChangeCause, CommitMode, Origin};
 use holdfast_net::server::ClientKey;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::BucketName;
-use holdfast_s3::own_headers::CommitWish;
+use holdfast_s3::own_headers::RequestedCommitMode;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -60,9 +60,9 @@ impl Handler {
             request: Arc::clone(request),
             origin: Origin::default(),
             commit: match request.commit {
-                CommitWish::Policy => CommitMode::Async,
-                CommitWish::AtLeast(regions) => CommitMode::SemiSync(regions),
-                CommitWish::All => CommitMode::Sync,
+                RequestedCommitMode::Policy => CommitMode::Async,
+                RequestedCommitMode::AtLeast(regions) => CommitMode::SemiSync(regions),
+                RequestedCommitMode::All => CommitMode::Sync,
             },
             mode: request
                 .group

@@ -25,7 +25,7 @@ use super::version::{LOOKUPS, kept_changing};
 
 /// The operation that uploads the data of a locked object. It selects AWS's error message.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Carrier {
+pub(super) enum UploadKind {
     /// PutObject or a form upload.
     Object,
     /// UploadPart.
@@ -187,7 +187,7 @@ impl Handler {
         bucket: &Bucket,
         is_asked: bool,
         claims: &BodyClaims,
-        carrier: Carrier,
+        carrier: UploadKind,
     ) -> Result<(), S3Error> {
         let is_locked = is_asked || matches!(bucket.object_lock, BucketLock::On(Some(_)));
         if !is_locked
@@ -199,11 +199,11 @@ impl Handler {
             return Ok(());
         }
         Err(S3Error::invalid_request(match carrier {
-            Carrier::Object => {
+            UploadKind::Object => {
                 "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests \
                  with Object Lock parameters"
             }
-            Carrier::Part => {
+            UploadKind::Part => {
                 "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Part requests with \
                  Object Lock parameters"
             }

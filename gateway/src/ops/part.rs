@@ -26,8 +26,8 @@ use parking_lot::Mutex;
 
 use super::Handler;
 use super::error::{Target, corrupt};
-use super::object_lock::Carrier;
-use super::quota::Adds;
+use super::object_lock::UploadKind;
+use super::quota::WriteTarget;
 use super::write::Written;
 use super::{convert, owners};
 
@@ -56,16 +56,16 @@ impl Handler {
             )
             .await?;
         let is_asked = !upload.lock.is_empty();
-        self.check_digest(&bucket, is_asked, &input.claims, Carrier::Part)?;
-        let adds = Adds::Part(upload.id, input.part_number.get().into());
+        self.check_digest(&bucket, is_asked, &input.claims, UploadKind::Part)?;
+        let adds = WriteTarget::Part(upload.id, input.part_number.get().into());
         self.check_quota(&bucket, body.len, adds, target).await?;
         let plan = self
             .plan_upload(&input.bucket, (&bucket, &upload), body.len..=u64::MAX)
             .await?;
 
         let (body, extra) = match by_whom {
-            Computes::Reader => (body, None),
-            Computes::Us(algorithm) => {
+            ChecksumSource::Reader => (body, None),
+            ChecksumSource::Us(algorithm) => {
                 let (body, hasher) = hashed(body, algorithm);
                 (body, Some(hasher))
             }
@@ -155,7 +155,7 @@ impl Handler {
 
 /// Which component computes the checksum that is stored with a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Computes {
+enum ChecksumSource {
     /// The body reader, with the request's algorithm or else CRC64NVME.
     Reader,
     /// An additional hasher in this operation.
@@ -167,16 +167,16 @@ enum Computes {
 fn who_computes(
     wanted: Option<(ChecksumAlgorithm, ChecksumType)>,
     named: Option<ChecksumAlgorithm>,
-) -> Result<Computes, S3Error> {
+) -> Result<ChecksumSource, S3Error> {
     let by_default = ChecksumAlgorithm::Crc64Nvme;
     match (wanted, named) {
-        (None, None | Some(ChecksumAlgorithm::Crc64Nvme)) => Ok(Computes::Reader),
-        (Some((wanted, _)), Some(named)) if wanted == named => Ok(Computes::Reader),
+        (None, None | Some(ChecksumAlgorithm::Crc64Nvme)) => Ok(ChecksumSource::Reader),
+        (Some((wanted, _)), Some(named)) if wanted == named => Ok(ChecksumSource::Reader),
         (Some((wanted, ChecksumType::FullObject)), None) if wanted == by_default => {
-            Ok(Computes::Reader)
+            Ok(ChecksumSource::Reader)
         }
-        (Some((wanted, ChecksumType::FullObject)), None) => Ok(Computes::Us(wanted)),
-        (None, Some(_)) => Ok(Computes::Us(by_default)),
+        (Some((wanted, ChecksumType::FullObject)), None) => Ok(ChecksumSource::Us(wanted)),
+        (None, Some(_)) => Ok(ChecksumSource::Us(by_default)),
         (wanted, named) => Err(mismatch(wanted.map(|(algorithm, _)| algorithm), named)),
     }
 }
@@ -193,15 +193,15 @@ fn mismatch(wanted: Option<ChecksumAlgorithm>, named: Option<ChecksumAlgorithm>)
 }
 
 /// An additional hasher that is fed as the body streams through.
-struct Beside(Arc<Mutex<ChecksumHasher>>);
+struct SideHasher(Arc<Mutex<ChecksumHasher>>);
 
-impl Beside {
+impl SideHasher {
     fn finish(self) -> Checksum {
         self.0.lock().clone().finish()
     }
 }
 
-fn hashed(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBody, Beside) {
+fn hashed(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBody, SideHasher) {
     let hasher = Arc::new(Mutex::new(ChecksumHasher::new(algorithm)));
     let sees = Arc::clone(&hasher);
     let stream = body.stream.inspect_ok(move |bytes| {
@@ -212,7 +212,7 @@ fn hashed(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBody, Beside
             stream: stream.boxed(),
             ..body
         },
-        Beside(hasher),
+        SideHasher(hasher),
     )
 }
 
@@ -258,19 +258,27 @@ mod tests {
         use ChecksumAlgorithm::{Crc32, Crc64Nvme, Sha256};
         use ChecksumType::{Composite, FullObject};
         let cases = [
-            (None, None, Some(Computes::Reader)),
-            (None, Some(Crc64Nvme), Some(Computes::Reader)),
-            (None, Some(Crc32), Some(Computes::Us(Crc64Nvme))),
+            (None, None, Some(ChecksumSource::Reader)),
+            (None, Some(Crc64Nvme), Some(ChecksumSource::Reader)),
+            (None, Some(Crc32), Some(ChecksumSource::Us(Crc64Nvme))),
             (
                 Some((Crc32, Composite)),
                 Some(Crc32),
-                Some(Computes::Reader),
+                Some(ChecksumSource::Reader),
             ),
             (Some((Crc32, Composite)), None, None),
             (Some((Sha256, Composite)), Some(Crc32), None),
-            (Some((Crc32, FullObject)), None, Some(Computes::Us(Crc32))),
+            (
+                Some((Crc32, FullObject)),
+                None,
+                Some(ChecksumSource::Us(Crc32)),
+            ),
             (Some((Crc32, FullObject)), Some(Crc64Nvme), None),
-            (Some((Crc64Nvme, FullObject)), None, Some(Computes::Reader)),
+            (
+                Some((Crc64Nvme, FullObject)),
+                None,
+                Some(ChecksumSource::Reader),
+            ),
         ];
         for (wanted, named, expected) in cases {
             assert_eq!(

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 
 use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
 use holdfast_metadata::regions::destinations::{Candidate, Destination, destinations};
-use holdfast_metadata::regions::{BytesOf, Promise};
+use holdfast_metadata::regions::{CommitRequirement, StoredBytes};
 use holdfast_metadata::storage_class::{self, is_aws_class};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::header;
@@ -168,7 +168,7 @@ impl WritePlan {
 
     /// Like `awaited`, for data that is already stored in some region, so `here` counts too.
     /// Returns `None` if there is nothing to wait for.
-    pub(super) fn promise(&self, bytes: BytesOf, here: &Region) -> Option<Promise> {
+    pub(super) fn promise(&self, bytes: StoredBytes, here: &Region) -> Option<CommitRequirement> {
         let mut regions: Vec<Region> = self.regions().collect();
         let least = match self.commit {
             CommitMode::Async => 0,
@@ -181,7 +181,7 @@ impl WritePlan {
         if has_choice && !regions.contains(here) {
             regions.push(here.clone());
         }
-        (least > 0).then(|| Promise {
+        (least > 0).then(|| CommitRequirement {
             bytes,
             unlisted_parts: Vec::new(),
             regions,

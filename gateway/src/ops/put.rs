@@ -18,8 +18,8 @@ use super::Handler;
 use super::convert;
 use super::error::Target;
 use super::handler::WriteMode;
-use super::object_lock::Carrier;
-use super::quota::Adds;
+use super::object_lock::UploadKind;
+use super::quota::WriteTarget;
 use super::write::Written;
 
 /// A gateway far from the database leader writes this many bytes faster than it can check a
@@ -59,7 +59,7 @@ impl Handler {
         let plan = self.plan(policy, bucket, &object)?;
         self.check_lock(bucket, &input.lock)?;
         let is_asked = !input.lock.is_empty();
-        self.check_digest(bucket, is_asked, &input.claims, Carrier::Object)?;
+        self.check_digest(bucket, is_asked, &input.claims, UploadKind::Object)?;
         let target = Target::object(&input.bucket, &input.key, None);
         let chosen = self
             .encryption_of_write(bucket, &input.encryption, &target)
@@ -74,7 +74,7 @@ impl Handler {
         self.check_group(bucket)
             .await
             .map_err(|e| target.error(e))?;
-        let adds = Adds::Object(&input.key);
+        let adds = WriteTarget::Object(&input.key);
         self.check_quota(bucket, body.len, adds, target).await?;
 
         let Written {

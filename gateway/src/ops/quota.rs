@@ -21,7 +21,7 @@ const ACCOUNT_CHECK_BYTES: u64 = 16 << 20;
 
 /// The object or part that a request body creates.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Adds<'k> {
+pub(super) enum WriteTarget<'k> {
     /// An object with this key.
     Object(&'k ObjectKey),
     /// A part, given by upload id and part number.
@@ -35,7 +35,7 @@ impl Handler {
         &self,
         bucket: &Bucket,
         len: u64,
-        adds: Adds<'_>,
+        adds: WriteTarget<'_>,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
         if bucket.mode.is_deleting() {
@@ -53,7 +53,7 @@ impl Handler {
             return Ok(());
         }
         let more = Usage {
-            versions: u64::from(matches!(adds, Adds::Object(_))),
+            versions: u64::from(matches!(adds, WriteTarget::Object(_))),
             bytes: len,
         };
         let mut over = None;
@@ -77,9 +77,9 @@ impl Handler {
     }
 
     /// Whether the write may replace an object or part, and so free some quota.
-    async fn may_replace(&self, bucket: &Bucket, adds: Adds<'_>) -> bool {
+    async fn may_replace(&self, bucket: &Bucket, adds: WriteTarget<'_>) -> bool {
         match (bucket.versioning, adds) {
-            (_, Adds::Part(upload, number)) => {
+            (_, WriteTarget::Part(upload, number)) => {
                 let parts = self
                     .metadata
                     .parts(upload, number.saturating_sub(1), 1)
@@ -88,7 +88,7 @@ impl Handler {
             }
             (Versioning::Suspended, _) => true,
             (Versioning::Enabled, _) => false,
-            (Versioning::Unversioned, Adds::Object(key)) => {
+            (Versioning::Unversioned, WriteTarget::Object(key)) => {
                 let current = VersionSelector::Current;
                 let found = self.metadata.version(bucket.id, key.as_bytes(), &current);
                 found.await.is_ok()

@@ -274,7 +274,7 @@ struct Current {
     slice: LocatedSlice,
     /// Object offset at which reading this slice ends.
     end: u64,
-    looked_again: LookedAgain,
+    looked_again: PlacementReloaded,
     /// Regions in which reading this slice has failed.
     given_up: Vec<Region>,
 }
@@ -296,7 +296,7 @@ impl BlobBytes {
 
 /// Whether a blob's placement has been reloaded after a failed read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LookedAgain {
+enum PlacementReloaded {
     No,
     Yes,
 }
@@ -335,7 +335,7 @@ impl Reading {
                     let end = self.end.min(slice.start + slice.len);
                     counted.count(&slice, end.saturating_sub(self.at));
                 }
-                match self.begin(slice, LookedAgain::No) {
+                match self.begin(slice, PlacementReloaded::No) {
                     Err(Failure::Key(Unopened::MasterKey(_))) => {
                         self.begin_rewrapped().boxed().await?
                     }
@@ -352,7 +352,7 @@ impl Reading {
                     self.at += bytes.len() as u64;
                     // Allow another reload, because a blob may move several times during a slow
                     // download.
-                    current.looked_again = LookedAgain::No;
+                    current.looked_again = PlacementReloaded::No;
                     return Ok(Some(bytes));
                 }
                 Some(Err(OpenError::Source(error))) => self.look_again(error).boxed().await?,
@@ -389,7 +389,11 @@ impl Reading {
         }
     }
 
-    fn begin(&mut self, slice: LocatedSlice, looked_again: LookedAgain) -> Result<(), Failure> {
+    fn begin(
+        &mut self,
+        slice: LocatedSlice,
+        looked_again: PlacementReloaded,
+    ) -> Result<(), Failure> {
         let slice_end = slice.start + slice.len;
         if !(slice.start..slice_end).contains(&self.at) {
             return Err(Failure::Hole { at: self.at });
@@ -441,7 +445,10 @@ impl Reading {
             .slices(self.version, self.at..self.at + 1)
             .await?;
         let slice = slices.into_iter().next();
-        self.begin(slice.ok_or(Failure::Hole { at: self.at })?, LookedAgain::No)
+        self.begin(
+            slice.ok_or(Failure::Hole { at: self.at })?,
+            PlacementReloaded::No,
+        )
     }
 
     /// Reloads the placement after a read error. If the blob has moved, the read continues at the
@@ -461,10 +468,10 @@ impl Reading {
         let mut places = metadata.everywhere(slice.blob.blob).await?;
         let region = &placed.placement.region;
         let in_region = places.iter().find(|it| it.placement.region == *region);
-        if current.looked_again == LookedAgain::No
+        if current.looked_again == PlacementReloaded::No
             && let Some(blob) = in_region.filter(|it| **it != placed).cloned()
         {
-            return self.begin(LocatedSlice { blob, ..slice }, LookedAgain::Yes);
+            return self.begin(LocatedSlice { blob, ..slice }, PlacementReloaded::Yes);
         }
         let mut given_up = current.given_up;
         given_up.push(placed.placement.region);
@@ -478,7 +485,7 @@ impl Reading {
             });
         };
         tracing::debug!(region = %blob.placement.region, "continuing a read from another region: {error}");
-        self.begin(LocatedSlice { blob, ..slice }, LookedAgain::Yes)?;
+        self.begin(LocatedSlice { blob, ..slice }, PlacementReloaded::Yes)?;
         if let Some(current) = &mut self.current {
             current.given_up = given_up;
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
-use holdfast_erasure::{NotTogether, PutError, PutSpec, Receipt};
+use holdfast_erasure::{MultiRegionPutError, PutError, PutSpec, Receipt};
 use holdfast_metadata::model::Bucket;
-use holdfast_metadata::regions::{BytesOf, Promise};
+use holdfast_metadata::regions::{CommitRequirement, StoredBytes};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_types::{BlobId, Region};
 use tokio::time::Instant;
@@ -70,7 +70,7 @@ impl Handler {
                     None => Err(self.give_up(PutError::Empty, &others)),
                 }
             }
-            Err(NotTogether {
+            Err(MultiRegionPutError {
                 region,
                 error,
                 left,
@@ -103,7 +103,7 @@ impl Handler {
         &self,
         plan: &WritePlan,
         bucket: &Bucket,
-        bytes: BytesOf,
+        bytes: StoredBytes,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
         match plan.promise(bytes, self.metadata.region()) {
@@ -115,7 +115,7 @@ impl Handler {
     /// Like `await_regions`, for many objects. They are copied concurrently and share one deadline.
     pub(super) async fn await_promises(
         &self,
-        mut open: Vec<Promise>,
+        mut open: Vec<CommitRequirement>,
         bucket: &Bucket,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
@@ -127,7 +127,7 @@ impl Handler {
                 .unkept(open)
                 .await
                 .map_err(|e| target.error(e))?;
-            let Some(Promise { regions, least, .. }) = open.first() else {
+            let Some(CommitRequirement { regions, least, .. }) = open.first() else {
                 return Ok(());
             };
             if !is_owed {

@@ -9,7 +9,7 @@
 use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject};
 use holdfast_metadata::model::{Bucket, Detail, OpId};
 use holdfast_metadata::reencode::BlobOwner;
-use holdfast_metadata::regions::BytesOf;
+use holdfast_metadata::regions::StoredBytes;
 use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_s3::error::{ErrorCode, S3Error};
@@ -86,7 +86,7 @@ impl Handler {
         let plan = self.plan(policies, bucket, &object)?;
         let owner = BlobOwner::new(bucket, input.key.as_bytes(), &version.attributes);
         self.await_protection(&plan, &found, owner, target).await?;
-        self.await_regions(&plan, bucket, BytesOf::Version(version.uid), target)
+        self.await_regions(&plan, bucket, StoredBytes::Version(version.uid), target)
             .await?;
         Ok(RenameObject {
             op: OpId::generate(),

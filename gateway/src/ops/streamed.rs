@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::Handler;
 use super::error::metadata_failure;
-use super::object_lock::Carrier;
+use super::object_lock::UploadKind;
 use super::stream_in::Parts;
 use crate::s3::pipeline::Arrival;
 
@@ -123,7 +123,7 @@ impl Handler {
             &bucket,
             !input.lock.is_empty(),
             &input.claims,
-            Carrier::Object,
+            UploadKind::Object,
         )?;
         let mut reader = PartReader {
             stream: body.stream,

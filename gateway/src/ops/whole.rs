@@ -25,13 +25,13 @@ use super::convert;
      its end. Delete nothing; `holdfast admin verify --deep` shows whether metadata or data is \
      damaged"
 )]
-struct OtherBytes {
+struct ContentMismatch {
     object: String,
     what: String,
 }
 
 /// The state of a body that is being verified.
-struct Whole {
+struct VerifiedBody {
     bytes: ByteStream,
     /// The running checksum and its expected value.
     sum: Option<(ChecksumHasher, Checksum)>,
@@ -50,7 +50,7 @@ pub(super) async fn whole(
     bytes: ByteStream,
 ) -> Result<ByteStream, S3Error> {
     // Boxed, because the stream moves its state for each block.
-    let mut whole = Box::new(Whole {
+    let mut whole = Box::new(VerifiedBody {
         bytes,
         sum: sum_of(version)?,
         left: version.size,
@@ -86,7 +86,7 @@ fn sum_of(version: &Version) -> Result<Option<(ChecksumHasher, Checksum)>, S3Err
     )
 }
 
-impl Whole {
+impl VerifiedBody {
     async fn next(&mut self) -> Option<Result<Bytes, S3Error>> {
         let bytes = match self.bytes.next().await {
             Some(Ok(bytes)) => bytes,
@@ -120,7 +120,7 @@ impl Whole {
     }
 
     fn wrong(&self, what: String) -> S3Error {
-        let other = OtherBytes {
+        let other = ContentMismatch {
             object: self.object.clone(),
             what,
         };

@@ -13,15 +13,15 @@ use super::RateLimits;
 /// Reloads all limits periodically, and immediately after this process changes one. Requests never
 /// query the limits.
 #[derive(Debug)]
-pub struct RateLimitKeeper {
+pub struct RateLimitReloader {
     metadata: Metadata,
     limits: RateLimits,
     /// Held from the query until the update, so that an older result never replaces a newer one.
     reading: Mutex<()>,
 }
 
-impl RateLimitKeeper {
-    /// Creates an instance that enforces no limits until [`RateLimitKeeper::read`] is called.
+impl RateLimitReloader {
+    /// Creates an instance that enforces no limits until [`RateLimitReloader::read`] is called.
     #[must_use]
     pub fn new(metadata: Metadata) -> Self {
         Self {

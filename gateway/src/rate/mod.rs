@@ -21,7 +21,7 @@ use holdfast_runtime::TokenBucket;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-pub use self::keeper::RateLimitKeeper;
+pub use self::keeper::RateLimitReloader;
 pub use self::metered::Metered;
 
 /// All rate limits that this process enforces. Cheap to clone, and clones share their state.

@@ -20,7 +20,7 @@ use http::{Response, StatusCode};
 use crate::s3::service::{RequestContext, S3Service};
 
 /// An operation's response or S3 error.
-type Answer = Result<Response<ResponseBody>, S3Error>;
+type OperationResult = Result<Response<ResponseBody>, S3Error>;
 
 /// Everything that dispatch needs besides the operation's own input.
 pub struct Asked<'a> {
@@ -83,7 +83,7 @@ macro_rules! dispatch {
         ///
         /// # Errors
         /// The store's error.
-        pub async fn dispatch(mut asked: Asked<'_>, operation: Operation) -> Answer {
+        pub async fn dispatch(mut asked: Asked<'_>, operation: Operation) -> OperationResult {
             match operation {
                 $(Operation::$name(input) => {
                     answer!(asked, input, $run $method($($body)?) $(=> $answer)?)
@@ -119,7 +119,7 @@ fn no_content<O>(_: &O) -> Response<ResponseBody> {
     response::bare(StatusCode::NO_CONTENT)
 }
 
-async fn post_object(mut asked: Asked<'_>, input: PostObjectInput) -> Answer {
+async fn post_object(mut asked: Asked<'_>, input: PostObjectInput) -> OperationResult {
     let body = asked.body()?;
     let put = asked
         .service
@@ -129,7 +129,7 @@ async fn post_object(mut asked: Asked<'_>, input: PostObjectInput) -> Answer {
 
 /// Runs HeadBucket. If a link sends the replica header, also reports whether the bucket accepts
 /// replicas.
-async fn head_bucket(asked: Asked<'_>, input: HeadBucketInput) -> Answer {
+async fn head_bucket(asked: Asked<'_>, input: HeadBucketInput) -> OperationResult {
     let request = asked.context;
     let mut response = response::head_bucket(&asked.service.head_bucket(request, input).await?);
     let is_versioned = request
@@ -149,7 +149,7 @@ async fn head_bucket(asked: Asked<'_>, input: HeadBucketInput) -> Answer {
     Ok(response)
 }
 
-async fn delete_objects(asked: Asked<'_>, input: DeleteObjectsInput) -> Answer {
+async fn delete_objects(asked: Asked<'_>, input: DeleteObjectsInput) -> OperationResult {
     let quiet = input.quiet;
     let deleted = asked.service.delete_objects(asked.context, input).await?;
     Ok(response::delete_objects(&deleted, quiet))
@@ -158,7 +158,7 @@ async fn delete_objects(asked: Asked<'_>, input: DeleteObjectsInput) -> Answer {
 async fn complete_multipart_upload(
     asked: Asked<'_>,
     input: CompleteMultipartUploadInput,
-) -> Answer {
+) -> OperationResult {
     let completed = asked
         .service
         .complete_multipart_upload(asked.context, input)
@@ -169,7 +169,7 @@ async fn complete_multipart_upload(
     ))
 }
 
-async fn put_bucket_lifecycle(asked: Asked<'_>, input: PutBucketLifecycleInput) -> Answer {
+async fn put_bucket_lifecycle(asked: Asked<'_>, input: PutBucketLifecycleInput) -> OperationResult {
     let minimum = input.configuration.transition_minimum;
     let stored = asked.service.put_bucket_lifecycle(asked.context, input);
     let warnings = stored.await?;
@@ -178,19 +178,19 @@ async fn put_bucket_lifecycle(asked: Asked<'_>, input: PutBucketLifecycleInput) 
     Ok(response)
 }
 
-async fn put_object_tagging(asked: Asked<'_>, input: PutObjectTaggingInput) -> Answer {
+async fn put_object_tagging(asked: Asked<'_>, input: PutObjectTaggingInput) -> OperationResult {
     let tagged = asked.service.put_object_tagging(asked.context, input).await;
     let tagged = tagged.map_err(a_marker_has_no_tags)?;
     Ok(response::put_object_tagging(&tagged))
 }
 
-async fn get_object_tagging(asked: Asked<'_>, input: ObjectTaggingInput) -> Answer {
+async fn get_object_tagging(asked: Asked<'_>, input: ObjectTaggingInput) -> OperationResult {
     let tagged = asked.service.get_object_tagging(asked.context, input).await;
     let tagged = tagged.map_err(a_marker_has_no_tags)?;
     Ok(response::get_object_tagging(&tagged))
 }
 
-async fn delete_object_tagging(asked: Asked<'_>, object: ObjectTaggingInput) -> Answer {
+async fn delete_object_tagging(asked: Asked<'_>, object: ObjectTaggingInput) -> OperationResult {
     let tags = TagSet::default();
     let input = PutObjectTaggingInput { object, tags };
     let tagged = asked.service.put_object_tagging(asked.context, input).await;
@@ -214,13 +214,17 @@ fn a_marker_has_no_tags(error: S3Error) -> S3Error {
 async fn get_object_lock(
     asked: Asked<'_>,
     input: ObjectLockInput,
-    write: fn(&ObjectLock) -> Answer,
-) -> Answer {
+    write: fn(&ObjectLock) -> OperationResult,
+) -> OperationResult {
     write(&asked.service.get_object_lock(asked.context, input).await?)
 }
 
 /// Responds to a request for a bucket configuration that is fixed or unsupported.
-async fn not_configured(asked: Asked<'_>, input: BucketInput, kind: OperationKind) -> Answer {
+async fn not_configured(
+    asked: Asked<'_>,
+    input: BucketInput,
+    kind: OperationKind,
+) -> OperationResult {
     let bucket = input.bucket.clone();
     bucket_is_there(asked.service, asked.context, input).await?;
     response::not_configured(kind).map_err(|error| error.with("BucketName", bucket.as_str()))

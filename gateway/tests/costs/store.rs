@@ -17,7 +17,7 @@ use holdfast_erasure::{Blobs, Config};
 use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{DebtReporter, Gateway, GatewayParts};
-use holdfast_gateway::rate::RateLimitKeeper;
+use holdfast_gateway::rate::RateLimitReloader;
 use holdfast_gateway::s3::pipeline::{Pipeline, PipelineParts};
 use holdfast_metadata::journal::{JournalConfig, JournalSize};
 use holdfast_metadata::model::{AccessKey, Policy};
@@ -27,7 +27,7 @@ use holdfast_s3::address::Addressing;
 use holdfast_s3::sigv4::Verifier;
 use holdfast_sealing::{Keyring, MasterKey};
 use holdfast_storage_node::conformance::Sample;
-use holdfast_storage_node::{DriveConfig, LocalStore, ShelfFolder, StoreConfig, format_drive};
+use holdfast_storage_node::{DriveConfig, FileStoreFolder, LocalStore, StoreConfig, format_drive};
 use holdfast_types::{
     BlobId, ClusterId, DriveId, FailureDomain, FragmentStore, Region, SizeRule, SystemClock,
 };
@@ -226,7 +226,7 @@ async fn open_metadata(folder: &Path, drives: Arc<LocalStore>, hook: Arc<Stateme
     let journal = JournalConfig {
         cluster: CLUSTER,
         size: JournalSize::of("4+2".parse().unwrap()),
-        shelves: Arc::new(move || drives.shelves(ShelfFolder::Metadata)),
+        shelves: Arc::new(move || drives.shelves(FileStoreFolder::Metadata)),
         rebase_bytes: JournalConfig::REBASE_BYTES,
         check_every: JournalConfig::CHECK_EVERY,
     };
@@ -260,7 +260,7 @@ fn pipeline(metadata: &Metadata, drives: Arc<LocalStore>) -> Pipeline {
         host_id: "costs".to_owned(),
         clock,
         metrics,
-        limits: RateLimitKeeper::new(metadata.clone()).limits().clone(),
+        limits: RateLimitReloader::new(metadata.clone()).limits().clone(),
     });
     pipeline.with_read_modes(gateway)
 }

@@ -18,7 +18,7 @@ pub enum ClockDoubt {
 
 /// The data that depends on a drive. The admin API reports this type.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Stake {
+pub struct DriveDependents {
     /// Number of fragments that are placed on the drive.
     pub fragments: u64,
     /// Total size of those fragments.
@@ -28,7 +28,7 @@ pub struct Stake {
     pub blobs_by_spares: BTreeMap<i16, u64>,
 }
 
-impl Stake {
+impl DriveDependents {
     /// Returns the number of blobs that can't be read without the drive.
     #[must_use]
     pub fn lost(&self) -> u64 {

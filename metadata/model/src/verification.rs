@@ -118,7 +118,7 @@ impl fmt::Display for Invariant {
 
 /// An object version, or a part of an upload, that a finding concerns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Concerned {
+pub struct AffectedObject {
     /// The object's bucket.
     pub bucket: String,
     /// The object's key. Invalid UTF-8 is shown as U+FFFD.
@@ -137,7 +137,7 @@ pub struct Finding {
     pub what: String,
     /// The affected objects, or a sample if there are many.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub objects: Vec<Concerned>,
+    pub objects: Vec<AffectedObject>,
     /// The blob.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blob: Option<String>,
@@ -224,7 +224,7 @@ pub struct Looked {
 
 /// The state of a drive during a verification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DriveFound {
+pub struct DriveCheck {
     /// The drive.
     pub drive: String,
     /// The drive's path.
@@ -256,7 +256,7 @@ pub struct Report {
     /// Counts of the examined items.
     pub looked: Looked,
     /// The drives.
-    pub drives: Vec<DriveFound>,
+    pub drives: Vec<DriveCheck>,
     /// Violations of an invariant.
     pub broken: Findings,
     /// Data that is readable, but has less redundancy than it should.

@@ -16,7 +16,7 @@ use crate::engine::postgres::Hosts;
 use crate::error::OpenError;
 use crate::image::{ImageError, ImageInfo, ImageReader, Target, load};
 use crate::journal::{
-    Position, Shelf, create_unsynced, newest_epoch, put_in_place, remove_database,
+    FileStore, Position, create_unsynced, newest_epoch, put_in_place, remove_database,
 };
 use crate::marks::{Claim, EPOCH_ROW};
 use crate::restore_points::rows::{ASYNCHRONOUS_ROW, RESTORED_ROW};
@@ -32,7 +32,7 @@ pub struct Restore {
     /// The target database.
     pub into: RestoreInto,
     /// The file stores of the available drives, which also record the epoch and their cluster.
-    pub shelves: Vec<Arc<dyn Shelf>>,
+    pub shelves: Vec<Arc<dyn FileStore>>,
     /// The cluster that the drives belong to, if there are any drives.
     pub cluster: Option<ClusterId>,
     /// The current time.

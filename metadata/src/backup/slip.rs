@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::image::checksum;
-use crate::journal::Shelf;
+use crate::journal::FileStore;
 
 const MAGIC: &str = "holdfast-backup";
 const VERSION: u32 = 1;
@@ -26,7 +26,7 @@ const MAX_LEN: u64 = 16 << 20;
 /// The manifest of one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Slip {
+pub struct Manifest {
     /// The cluster that the backup belongs to.
     pub cluster: ClusterId,
     /// The backup's id.
@@ -42,26 +42,26 @@ pub struct Slip {
     /// The backup's length, which is the sum of its pieces.
     pub bytes: u64,
     /// The backup's blobs, in order.
-    pub pieces: Vec<SlipPiece>,
+    pub pieces: Vec<ManifestPiece>,
 }
 
 /// One blob of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SlipPiece {
+pub struct ManifestPiece {
     /// The blob.
     pub blob: BlobId,
     /// Length of the content in bytes.
     pub len: u64,
     /// The wrapped data key, if the blob is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seal: Option<SlipSeal>,
+    pub seal: Option<ManifestSeal>,
 }
 
 /// A data key, wrapped by a master key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SlipSeal {
+pub struct ManifestSeal {
     /// The master key's name.
     pub master_key: String,
     /// The wrapped key, in hexadecimal.
@@ -70,14 +70,14 @@ pub struct SlipSeal {
 
 /// The backup manifests found on the drives.
 #[derive(Debug, Default)]
-pub struct Slips {
+pub struct Manifests {
     /// The readable manifests, one per backup, newest first.
-    pub found: Vec<Slip>,
+    pub found: Vec<Manifest>,
     /// A message for each manifest or drive that could not be read.
     pub bad: Vec<String>,
 }
 
-impl Slip {
+impl Manifest {
     /// Serializes the manifest with its header and checksum.
     fn encode(&self) -> Vec<u8> {
         let json = serde_json::to_string(self).expect("a slip is plain data");
@@ -123,7 +123,7 @@ impl Slip {
     ///
     /// Blocks on disk I/O.
     #[must_use]
-    pub fn post(&self, shelves: &[Arc<dyn Shelf>]) -> (usize, Vec<String>) {
+    pub fn post(&self, shelves: &[Arc<dyn FileStore>]) -> (usize, Vec<String>) {
         let (bytes, name) = (self.encode(), name_of(self.backup));
         let mut failed = Vec::new();
         for shelf in shelves {
@@ -135,12 +135,12 @@ impl Slip {
     }
 }
 
-impl Slips {
+impl Manifests {
     /// Reads all manifests from all drives. One valid copy of each is enough.
     ///
     /// Blocks on disk I/O.
     #[must_use]
-    pub fn read(shelves: &[Arc<dyn Shelf>]) -> Self {
+    pub fn read(shelves: &[Arc<dyn FileStore>]) -> Self {
         let (mut found, mut bad) = (BTreeMap::new(), Vec::new());
         for shelf in shelves {
             let names = match shelf.list() {
@@ -164,7 +164,7 @@ impl Slips {
                 }
             }
         }
-        let mut found: Vec<Slip> = found.into_values().collect();
+        let mut found: Vec<Manifest> = found.into_values().collect();
         found.sort_by_key(|slip| (std::cmp::Reverse(slip.taken_ms), slip.backup));
         Self { found, bad }
     }
@@ -173,7 +173,7 @@ impl Slips {
     /// because its content is still accurate.
     ///
     /// Blocks on disk I/O.
-    pub fn remove(shelves: &[Arc<dyn Shelf>], backup: Uuid) {
+    pub fn remove(shelves: &[Arc<dyn FileStore>], backup: Uuid) {
         let name = name_of(backup);
         for shelf in shelves {
             if let Err(error) = shelf.remove(&name) {
@@ -196,7 +196,7 @@ fn id_of(name: &str) -> Option<Uuid> {
     (name == name_of(id)).then_some(id)
 }
 
-fn post(shelf: &dyn Shelf, name: &str, bytes: &[u8]) -> io::Result<()> {
+fn post(shelf: &dyn FileStore, name: &str, bytes: &[u8]) -> io::Result<()> {
     if shelf.list()?.iter().any(|there| there == name) {
         return Ok(());
     }
@@ -205,7 +205,7 @@ fn post(shelf: &dyn Shelf, name: &str, bytes: &[u8]) -> io::Result<()> {
     file.publish(name)
 }
 
-fn read(shelf: &dyn Shelf, name: &str) -> Result<Slip, String> {
+fn read(shelf: &dyn FileStore, name: &str) -> Result<Manifest, String> {
     let words = |error: io::Error| error.to_string();
     let file = shelf.open(name).map_err(words)?;
     let len = file.len_bytes().map_err(words)?;
@@ -220,15 +220,15 @@ fn read(shelf: &dyn Shelf, name: &str) -> Result<Slip, String> {
             read => at += read,
         }
     }
-    Slip::decode(&bytes)
+    Manifest::decode(&bytes)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn slip() -> Slip {
-        Slip {
+    fn slip() -> Manifest {
+        Manifest {
             cluster: ClusterId::from_bytes([0xAB; 16]),
             backup: Uuid::from_bytes([7; 16]),
             taken_ms: 1,
@@ -237,15 +237,15 @@ mod tests {
             key: "a checksum \n".to_owned(),
             bytes: 30,
             pieces: vec![
-                SlipPiece {
+                ManifestPiece {
                     blob: BlobId::from_bytes([1; 16]),
                     len: 20,
                     seal: None,
                 },
-                SlipPiece {
+                ManifestPiece {
                     blob: BlobId::from_bytes([2; 16]),
                     len: 10,
-                    seal: Some(SlipSeal {
+                    seal: Some(ManifestSeal {
                         master_key: "0123".to_owned(),
                         wrapped_key: "00ff".to_owned(),
                     }),
@@ -257,12 +257,12 @@ mod tests {
     #[test]
     fn a_slip_reads_back_and_each_damaged_byte_is_noticed() {
         let bytes = slip().encode();
-        assert_eq!(Slip::decode(&bytes), Ok(slip()));
+        assert_eq!(Manifest::decode(&bytes), Ok(slip()));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
-            assert!(Slip::decode(&damaged).is_err(), "byte {at}");
-            assert!(Slip::decode(&bytes[..at]).is_err(), "cut at {at}");
+            assert!(Manifest::decode(&damaged).is_err(), "byte {at}");
+            assert!(Manifest::decode(&bytes[..at]).is_err(), "cut at {at}");
         }
     }
 
@@ -283,14 +283,14 @@ mod tests {
 
     #[test]
     fn pieces_that_are_not_the_backup_are_refused() {
-        let short = Slip {
+        let short = Manifest {
             bytes: 31,
             ..slip()
         };
-        assert!(Slip::decode(&short.encode()).is_err());
+        assert!(Manifest::decode(&short.encode()).is_err());
         let mut over = slip();
         over.pieces[0].len = u64::MAX;
-        assert!(Slip::decode(&over.encode()).is_err());
+        assert!(Manifest::decode(&over.encode()).is_err());
     }
 
     #[test]

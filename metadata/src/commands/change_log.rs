@@ -15,13 +15,13 @@ use crate::notification::{ChangeConsumer, LogBounds, Trimmed};
 use crate::sql::{Row, Tx, oldest_running, values};
 
 /// Advances a consumer's position. The position never moves backwards.
-pub(crate) struct PassChanges {
+pub(crate) struct AdvanceConsumer {
     pub(crate) consumer: String,
     pub(crate) cursor: ChangeCursor,
 }
 
 #[async_trait]
-impl Apply for PassChanges {
+impl Apply for AdvanceConsumer {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {

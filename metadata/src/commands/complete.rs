@@ -25,7 +25,7 @@ use crate::groups::GroupWrite;
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId};
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::sql::{Reads, Row, Statement, Tx, Writes, values};
 use crate::versions::drop_bytes::ROWS_AT_ONCE;
 use crate::versions::slices;
@@ -119,7 +119,7 @@ impl Apply for CompleteUpload {
             is_owed: !owed.to.is_empty(),
             logged: self.origin.logs(ChangeEvent::Complete),
         };
-        let taken = BytesOf::Upload(self.upload);
+        let taken = StoredBytes::Upload(self.upload);
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
         writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));

@@ -18,7 +18,7 @@ use crate::commands::publish::count_whole;
 use crate::error::{MetadataError, Result};
 use crate::model::{OpId, Part};
 use crate::regions::tables::copies;
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::sql::{Statement, Tx, Writes, values};
 use crate::tables::layout_checks::{check_slices, has_class, has_other_policy};
 use crate::versions::slices::{overlap, overlap_len, take_references};
@@ -75,7 +75,7 @@ impl Apply for CopyPart {
         }
         let early = (
             upload.early_copies(&self.key, part.size),
-            BytesOf::Version(part.uid),
+            StoredBytes::Version(part.uid),
         );
         copies::owe_all(tx, &[early], Turn::Older).await?;
         Ok(part)

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use crate::commands::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::ChangeCursor;
-use crate::notification::{AskedLetter, DeadLetter, LetterEnd, Letters, MAX_DEAD_LETTERS};
+use crate::notification::{DeadLetter, DeadLetterRetry, Letters, MAX_DEAD_LETTERS, RetryOutcome};
 use crate::sql::{Tx, values};
 
 /// Stores an event as a dead letter. This is idempotent.
@@ -47,7 +47,7 @@ pub(crate) async fn put_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()
 
 /// An operator's action on dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LetterOrder {
+pub(crate) enum DeadLetterAction {
     /// Queue them for another delivery attempt.
     Retry,
     /// Delete them.
@@ -55,10 +55,10 @@ pub(crate) enum LetterOrder {
 }
 
 /// Applies an action to specific letters, or to one page of all a webhook's letters.
-pub(crate) struct OrderLetters {
+pub(crate) struct ApplyDeadLetterAction {
     pub(crate) webhook: String,
     pub(crate) letters: Letters,
-    pub(crate) order: LetterOrder,
+    pub(crate) order: DeadLetterAction,
 }
 
 /// The result of an action on dead letters.
@@ -69,7 +69,7 @@ pub(crate) struct Ordered {
 }
 
 #[async_trait]
-impl Apply for OrderLetters {
+impl Apply for ApplyDeadLetterAction {
     type Outcome = Ordered;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Ordered> {
@@ -94,7 +94,7 @@ impl Apply for OrderLetters {
     }
 }
 
-impl OrderLetters {
+impl ApplyDeadLetterAction {
     async fn page(&self, tx: &mut Tx<'_>, after: ChangeCursor) -> Result<Ordered> {
         let rows = tx
             .fetch(
@@ -127,7 +127,7 @@ impl OrderLetters {
         let (from, to) = (after, last);
         match self.order {
             // `asked_ms` identifies the retry request, so it must increase whatever the clock says.
-            LetterOrder::Retry => {
+            DeadLetterAction::Retry => {
                 tx.execute(
                     "UPDATE dead_letters SET asked_ms = \
                      CASE WHEN asked_ms >= $6 THEN asked_ms + 1 ELSE $6 END \
@@ -144,7 +144,7 @@ impl OrderLetters {
                 )
                 .await
             }
-            LetterOrder::Discard => {
+            DeadLetterAction::Discard => {
                 tx.execute(
                     "DELETE FROM dead_letters \
                      WHERE webhook = $1 AND (transaction_id, change_number) > ($2, $3) \
@@ -167,12 +167,12 @@ impl OrderLetters {
 pub(crate) async fn settle_letter(
     tx: &mut Tx<'_>,
     webhook: String,
-    asked: AskedLetter,
-    end: LetterEnd,
+    asked: DeadLetterRetry,
+    end: RetryOutcome,
 ) -> Result<()> {
     let cursor = asked.letter.cursor;
     match &end {
-        LetterEnd::Taken => {
+        RetryOutcome::Taken => {
             tx.execute(
                 "DELETE FROM dead_letters \
                  WHERE webhook = $1 AND transaction_id = $2 AND change_number = $3",
@@ -180,7 +180,7 @@ pub(crate) async fn settle_letter(
             )
             .await?;
         }
-        LetterEnd::Refused { reason } => {
+        RetryOutcome::Refused { reason } => {
             let now_ms = tx.now_ms();
             tx.execute(
                 "UPDATE dead_letters SET asked_ms = NULL, reason = $5, at_ms = $6 \

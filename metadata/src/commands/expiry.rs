@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 use crate::tables::{blobs, group_writes};
-use crate::versions::dating::Dating;
+use crate::versions::dating::LifecycleSchedule;
 use crate::versions::drop_bytes::ROWS_AT_ONCE;
 
 /// Maximum number of uploads aborted in one call, because the sizes of all their parts must be
@@ -103,7 +103,7 @@ async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64> {
     let Some(bucket) = tx.fetch_statement(&bucket).await?.pop() else {
         return Ok(0);
     };
-    let dating = Dating::of(tx, &buckets::read(&bucket)?).await?;
+    let dating = LifecycleSchedule::of(tx, &buckets::read(&bucket)?).await?;
     Ok(match dating.of_upload(&row.bytes(1)?, row.number(2)?) {
         Some(_) => tx.trusted_ms(),
         None => row.optional_number(3)?.unwrap_or(0).min(tx.trusted_ms()),

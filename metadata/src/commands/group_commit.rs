@@ -20,12 +20,12 @@ use crate::groups::{CommitGroup, GroupState, GroupWrite};
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{Owed, Policies};
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::group_writes;
 use crate::tables::heads;
-use crate::versions::dating::Dating;
+use crate::versions::dating::LifecycleSchedule;
 use crate::versions::drop_bytes::Disposal;
 use crate::versions::write::{self, Existing, NewVersion, Writing};
 use crate::versions::{Before, KeyChange, Kind};
@@ -77,7 +77,7 @@ impl Apply for CommitGroup {
             }
             let commit = Commit {
                 policies: Policies::read(policies.map(|read| rows.take(read)))?,
-                dating: Dating::of(tx, &bucket).await?,
+                dating: LifecycleSchedule::of(tx, &bucket).await?,
                 released: release::queue_empty(tx, Place::OfUpload(&self.group)).await?,
                 bucket: &bucket,
                 origin: &self.origin,
@@ -104,7 +104,7 @@ struct Commit<'c> {
     bucket: &'c Bucket,
     origin: &'c Origin,
     policies: Policies,
-    dating: Dating,
+    dating: LifecycleSchedule,
     /// The id of the release queue entry that receives replaced versions.
     released: Uuid,
 }
@@ -116,7 +116,7 @@ struct Locked<'c> {
     null: Option<Existing>,
     new: NewVersion<'c>,
     owed: Owed,
-    bytes: BytesOf,
+    bytes: StoredBytes,
 }
 
 impl<'c> Commit<'c> {
@@ -221,7 +221,7 @@ impl<'c> Commit<'c> {
                 logged: self.origin.logs(event),
             },
             owed,
-            bytes: BytesOf::Version(write.uid),
+            bytes: StoredBytes::Version(write.uid),
         })
     }
 

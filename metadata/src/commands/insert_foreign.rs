@@ -13,7 +13,7 @@ use crate::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId, Origin};
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{self, Policies};
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::forks::inherited_uid;
 use crate::sql::{Counts, Reads, Tx, Writes};
 use crate::tables::heads;
@@ -197,7 +197,7 @@ impl Apply for InsertForeign {
                 len: new.size,
             },
         )?;
-        let parts = complete.map(|it| (it, BytesOf::Upload(it.upload)));
+        let parts = complete.map(|it| (it, StoredBytes::Upload(it.upload)));
         let mut writes = Writes::new();
         let publication = publishing.add_to(&mut writes);
         writes.extend(

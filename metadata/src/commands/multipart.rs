@@ -24,7 +24,7 @@ use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{self, Owed, Policies};
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::storage_class::{self, is_aws_class};
-use crate::versions::dating::Dating;
+use crate::versions::dating::LifecycleSchedule;
 use crate::versions::drop_bytes::Dropped;
 
 /// Begins an upload. The caller supplies the id, so that a retry after a lost reply creates no
@@ -46,7 +46,7 @@ impl Apply for BeginUpload {
         let create = &self.create;
         let bucket = lock_for_upload(tx, create).await?;
         let created_ms = tx.now_ms();
-        let dating = Dating::of(tx, &bucket).await?;
+        let dating = LifecycleSchedule::of(tx, &bucket).await?;
         let attributes = super::json(&create.attributes)?;
         let checksum = create.checksum.as_ref().map(super::json).transpose()?;
         tx.execute(

@@ -139,7 +139,7 @@ impl Apply for PutRetention {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let found = Found::new(tx, &self.bucket, &self.key, &self.version).await?;
+        let found = LockableVersion::new(tx, &self.bucket, &self.key, &self.version).await?;
         let existing = &found.existing;
         let new = self.retention.as_ref();
         if !existing.lock.may_retain(new, tx.trusted_ms(), self.bypass) {
@@ -161,7 +161,7 @@ impl Apply for PutLegalHold {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let found = Found::new(tx, &self.bucket, &self.key, &self.version).await?;
+        let found = LockableVersion::new(tx, &self.bucket, &self.key, &self.version).await?;
         let existing = &found.existing;
         if existing.lock == VersionLock::Unreadable {
             return Err(MetadataError::Locked);
@@ -175,12 +175,12 @@ impl Apply for PutLegalHold {
 
 /// The version that a request selects, read under its key's lock, in a bucket with object lock
 /// enabled.
-struct Found {
+struct LockableVersion {
     opened: Opened,
     existing: Existing,
 }
 
-impl Found {
+impl LockableVersion {
     async fn new(
         tx: &mut Tx<'_>,
         bucket: &str,

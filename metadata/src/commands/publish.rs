@@ -15,7 +15,7 @@ use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, Version, VersionId, V
 use crate::queries::versions;
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{self, Policies};
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{CountHandle, Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::tables::layout_checks::{self, ClassChange};
@@ -264,7 +264,7 @@ impl CopyObject {
             is_owed: !owed.to.is_empty(),
             ..NewVersion::copy(bucket, uid, &found, &self.origin)
         };
-        let taken = BytesOf::Version(*source);
+        let taken = StoredBytes::Version(*source);
         let classes = ClassChange::between(&found.attributes, &self.attributes);
         let mut writes = Writes::new();
         let sharing = Sharing::add(&mut writes, &self.op, (source, slices), &uid, tx.now_ms());

@@ -12,7 +12,7 @@ use crate::commands::Apply;
 use crate::commands::duty;
 use crate::error::{MetadataError, Result};
 use crate::model::DebtKind;
-use crate::reencode::{BeginMove, Begun, SettleLayoutChecks, SwitchPlacement, Switched};
+use crate::reencode::{BeginMove, Begun, SettleLayoutChecks, SwitchOutcome, SwitchPlacement};
 use crate::sql::Tx;
 use crate::tables::placements::{Newest, numbers};
 use crate::tables::{blobs, debts, layout_checks, placements, strays};
@@ -63,10 +63,10 @@ impl Apply for BeginMove {
 
 #[async_trait]
 impl Apply for SwitchPlacement {
-    type Outcome = Switched;
+    type Outcome = SwitchOutcome;
 
     /// Refuses with the error `SourceChanged`, so that all earlier statements are rolled back.
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Switched> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<SwitchOutcome> {
         let region = &self.to.region;
         let current = locked_placement(tx, &self.blob, region).await?;
         let current = current.ok_or(MetadataError::SourceChanged)?;
@@ -87,7 +87,7 @@ impl Apply for SwitchPlacement {
             .await?;
         debts::forget_stale(tx, &self.blob, region).await?;
         self.owe(tx).await?;
-        Ok(Switched::Made)
+        Ok(SwitchOutcome::Made)
     }
 }
 

@@ -183,14 +183,14 @@ pub(crate) async fn queue_empty(tx: &mut Tx<'_>, place: Place<'_>) -> Result<Uui
 }
 
 /// A queued part with its row counts, which are capped at the number of rows that one step removes.
-struct Weighed {
+struct QueuedPart {
     number: u32,
     uid: Uuid,
     slices: u64,
     object_parts: u64,
 }
 
-impl Weighed {
+impl QueuedPart {
     const fn rows(&self) -> u64 {
         1 + self.slices + self.object_parts
     }
@@ -232,7 +232,7 @@ pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, room: u64) -> Result
     Ok(rows + UPLOAD_ROWS)
 }
 
-async fn weighed(tx: &mut Tx<'_>, upload: &Uuid, limit: u64) -> Result<Vec<Weighed>> {
+async fn weighed(tx: &mut Tx<'_>, upload: &Uuid, limit: u64) -> Result<Vec<QueuedPart>> {
     let rows = tx
         .fetch(
             "SELECT parts.part_number, parts.uid, \
@@ -246,7 +246,7 @@ async fn weighed(tx: &mut Tx<'_>, upload: &Uuid, limit: u64) -> Result<Vec<Weigh
         .await?;
     rows.iter()
         .map(|row| {
-            Ok(Weighed {
+            Ok(QueuedPart {
                 number: row.small(0)?,
                 uid: row.uuid(1)?,
                 slices: row.number(2)?,
@@ -257,7 +257,7 @@ async fn weighed(tx: &mut Tx<'_>, upload: &Uuid, limit: u64) -> Result<Vec<Weigh
 }
 
 /// Removes the last rows of a part, and reduces its size to match the remaining slices.
-async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &Weighed) -> Result<()> {
+async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &QueuedPart) -> Result<()> {
     drop_bytes::drop_all(tx, &part.uid).await?;
     tx.execute(
         "UPDATE parts SET size = COALESCE((SELECT slices.start + slices.len FROM slices \
@@ -270,7 +270,7 @@ async fn shorten(tx: &mut Tx<'_>, upload: &Uuid, part: &Weighed) -> Result<()> {
 }
 
 /// Removes consecutive parts and their references.
-async fn drop_parts(tx: &mut Tx<'_>, upload: &Uuid, parts: &[Weighed]) -> Result<()> {
+async fn drop_parts(tx: &mut Tx<'_>, upload: &Uuid, parts: &[QueuedPart]) -> Result<()> {
     let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
         return Ok(());
     };

@@ -21,11 +21,11 @@ use crate::model::{
 use crate::queries::versions;
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::layout_checks;
-use crate::versions::dating::Dating;
+use crate::versions::dating::LifecycleSchedule;
 use crate::versions::drop_bytes::Disposal;
 use crate::versions::write::{Existing, Head, NewVersion, Writing};
 use crate::versions::{Before, KeyChange, Kind};
@@ -125,7 +125,7 @@ impl RenameObject {
             true => policies.owed(bucket, &object),
             false => Policies::default().owed(bucket, &object),
         };
-        let bytes = BytesOf::Version(source.uid);
+        let bytes = StoredBytes::Version(source.uid);
         let renamed = NewVersion {
             lock: object_lock::of_new(bucket, to.head, &LockState::default())?,
             is_owed: source.size > 0 && !owed.to.is_empty(),
@@ -134,7 +134,7 @@ impl RenameObject {
         let no_attributes = Attributes::default();
         let logged = self.origin.logs(ChangeEvent::Marker);
         let marker = NewVersion::marker(bucket, &no_attributes, logged);
-        let (dating, now) = (Dating::of(tx, bucket).await?, Disposal::Now);
+        let (dating, now) = (LifecycleSchedule::of(tx, bucket).await?, Disposal::Now);
         let creation = Kind::Write(&renamed, to.before(), &dating);
         let creation = KeyChange::new(tx, to.writing(bucket, &self.key), creation, now)?;
         let deletion = match (&from.current, bucket.versioning) {

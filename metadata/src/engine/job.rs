@@ -39,7 +39,7 @@ pub(super) trait Job: Send {
     /// Returns the keys in whose queues the command waits. See [`Apply::locked_keys`].
     fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])>;
 
-    /// See [`crate::write_order::WritePlace::exclude_queue_time`].
+    /// See [`crate::write_order::WriteOrder::exclude_queue_time`].
     fn exclude_queue_time(&mut self, time: Duration);
 
     /// See [`Apply::set_key`].

@@ -11,13 +11,13 @@ use super::fair_queue::FairQueue;
 use super::job::{Job, Pending};
 use super::writer::{Journal, Writer};
 use crate::image::schema_of_sqlite;
-use crate::journal::{Capture, JournalBoard, JournalConfig, JournalSize, Keeper};
+use crate::journal::{Capture, JournalConfig, JournalManager, JournalSize, SharedJournalState};
 
 /// A request to the writer about the journal.
-pub(super) enum JournalOrder {
+pub(super) enum JournalRequest {
     /// Starts the journal.
-    Keep(JournalConfig, Reply<Arc<Mutex<JournalBoard>>>),
-    /// Applies the change. The reply is the result of [`Keeper::is_resized`].
+    Keep(JournalConfig, Reply<Arc<Mutex<SharedJournalState>>>),
+    /// Applies the change. The reply is the result of [`JournalManager::is_resized`].
     Change(JournalChange, Reply<bool>),
 }
 
@@ -32,12 +32,12 @@ pub(crate) enum JournalChange {
 
 impl Writer {
     /// Executes a journal request, even if its sender no longer waits for the reply.
-    pub(super) async fn follow(&mut self, order: JournalOrder) {
+    pub(super) async fn follow(&mut self, order: JournalRequest) {
         match order {
-            JournalOrder::Keep(config, reply) => {
+            JournalRequest::Keep(config, reply) => {
                 let _unread = reply.send(self.keep_journal(config).await);
             }
-            JournalOrder::Change(change, reply) => {
+            JournalRequest::Change(change, reply) => {
                 let _unread = reply.send(self.change_journal(change).await);
             }
         }
@@ -46,7 +46,7 @@ impl Writer {
     async fn keep_journal(
         &mut self,
         config: JournalConfig,
-    ) -> Result<Arc<Mutex<JournalBoard>>, String> {
+    ) -> Result<Arc<Mutex<SharedJournalState>>, String> {
         if self.journal.is_some() {
             return Err("the journal is already running".to_owned());
         }
@@ -65,7 +65,7 @@ impl Writer {
         let files = Arc::clone(&self.files);
         // Starting the journal may replay a group.
         files.settings.suspend();
-        let keeper = Keeper::begin(
+        let keeper = JournalManager::begin(
             config,
             Arc::clone(&self.surroundings.clock),
             Arc::new(move || {
@@ -105,7 +105,7 @@ impl Writer {
     }
 
     pub(super) async fn tend_journal(&mut self) {
-        if self.keeper().is_some_and(Keeper::may_start)
+        if self.keeper().is_some_and(JournalManager::may_start)
             && let Ok(mut connection) = self.files.connect().await
         {
             // Starting the journal may replay a group.
@@ -140,7 +140,7 @@ impl Writer {
 
     /// Returns the journal's manager, or `None` while a group waits for the database. A drive that
     /// joined at that point would get neither an image with that group nor the group's record.
-    fn keeper(&mut self) -> Option<&mut Keeper> {
+    fn keeper(&mut self) -> Option<&mut JournalManager> {
         let journal = self.journal.as_mut().filter(|it| it.unsettled.is_none());
         journal.map(|it| &mut it.keeper)
     }

@@ -335,20 +335,20 @@ pub(crate) enum Snapshot {
 /// A connection that a query borrows. It is returned when dropped.
 pub(crate) struct Reader {
     surroundings: Surroundings,
-    lent: Box<dyn Lent>,
+    lent: Box<dyn BorrowedConnection>,
     /// The server that the connection belongs to.
-    bounds: Bounds,
+    bounds: QueryLimits,
 }
 
 /// The limits of a query: its timeout, and the server that must stay usable while it runs.
 #[derive(Clone)]
-pub(crate) enum Bounds {
+pub(crate) enum QueryLimits {
     None,
     Leader(Arc<Leader>, Arc<Silence>),
     Replica(Arc<Replica>),
 }
 
-impl Bounds {
+impl QueryLimits {
     /// Awaits a query within these limits. A server whose machine has died sends nothing, not even
     /// a connection reset.
     pub(crate) async fn keep<T>(
@@ -379,20 +379,20 @@ impl Bounds {
 
 /// A pooled connection, or a transaction on one. This is a trait so that no other crate compiles
 /// the code that returns the connection.
-trait Lent: Send {
+trait BorrowedConnection: Send {
     fn connection(&mut self) -> Connection<'_>;
 
     /// Returns the connection to its pool after a successful query.
     fn finish(self: Box<Self>) {}
 }
 
-impl Lent for Embedded {
+impl BorrowedConnection for Embedded {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Sqlite(self)
     }
 }
 
-impl Lent for Pooled {
+impl BorrowedConnection for Pooled {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Postgres(self)
     }
@@ -434,7 +434,7 @@ impl Reader {
     }
 
     /// Returns the limits that apply to this reader's queries.
-    pub(crate) fn bounds(&self) -> Bounds {
+    pub(crate) fn bounds(&self) -> QueryLimits {
         self.bounds.clone()
     }
 }

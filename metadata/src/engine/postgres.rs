@@ -59,13 +59,13 @@ use self::leader::Seen;
 use self::no_leader::NoLeader;
 use self::read_sets::ReadSets;
 use self::sets::Sets;
-use self::settings::Look;
+use self::settings::ServerSettings;
 use self::transaction::Work;
 use self::watch::{Ask, Watch};
 use super::job::{Job, Pending};
 use super::requester::Requester;
 use super::sole_server::{self, Sharing, SoleServer};
-use super::{Bounds, DEADLINE, Extent, Reader, Snapshot, Surroundings};
+use super::{DEADLINE, Extent, QueryLimits, Reader, Snapshot, Surroundings};
 use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
 use crate::commands::outcomes;
@@ -157,7 +157,7 @@ impl PostgresEngine {
             return Err(NoLeader::Pooler.into());
         }
         let asked = std::time::Instant::now();
-        let look = Look::at(&mut found.connection).await?;
+        let look = ServerSettings::at(&mut found.connection).await?;
         // This machine's clock may be wrong, so sample the database's clock before anything uses
         // the time.
         if let Some(clock) = &surroundings.database_clock {
@@ -381,7 +381,7 @@ impl PostgresEngine {
     fn lend(&self, leader: Arc<Leader>, connection: Pooled) -> Reader {
         Reader {
             surroundings: self.shared.surroundings.clone(),
-            bounds: Bounds::Leader(leader, connection.silent()),
+            bounds: QueryLimits::Leader(leader, connection.silent()),
             lent: Box::new(connection),
         }
     }

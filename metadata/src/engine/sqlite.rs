@@ -18,14 +18,14 @@ use tokio::task::JoinHandle;
 
 use super::fair_queue::{FairQueue, MAX_ARRIVALS};
 use super::job::Job;
-use super::journaling::{JournalChange, JournalOrder};
+use super::journaling::{JournalChange, JournalRequest};
 use super::readers::Readers;
 use super::reserve::{self, Reserve};
 use super::settings_cache::SettingsCache;
 use super::writer::{Room, Writer};
 use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings, room};
 use crate::error::{MetadataError, OpenError, Result};
-use crate::journal::{JournalBoard, JournalConfig, JournalStatus, Position};
+use crate::journal::{JournalConfig, JournalStatus, Position, SharedJournalState};
 use crate::schema;
 use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
 
@@ -39,8 +39,8 @@ const WRITER_CACHE_KIB: usize = 16 << 10;
 pub(crate) struct SqliteEngine {
     surroundings: Surroundings,
     queue: Mutex<Option<mpsc::Sender<Box<dyn Job>>>>,
-    orders: mpsc::Sender<JournalOrder>,
-    journal: Mutex<Option<Arc<Mutex<JournalBoard>>>>,
+    orders: mpsc::Sender<JournalRequest>,
+    journal: Mutex<Option<Arc<Mutex<SharedJournalState>>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
     files: Arc<Files>,
 }
@@ -116,7 +116,7 @@ impl SqliteEngine {
     /// See [`super::Engine::keep_journal`].
     pub(super) async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
         let status = self
-            .order(|reply| JournalOrder::Keep(config, reply))
+            .order(|reply| JournalRequest::Keep(config, reply))
             .await?;
         *self.journal.lock() = Some(status);
         Ok(())
@@ -124,13 +124,13 @@ impl SqliteEngine {
 
     /// Applies a change to the journal, and returns whether it is complete.
     pub(crate) async fn change_journal(&self, change: JournalChange) -> Result<bool, String> {
-        self.order(|reply| JournalOrder::Change(change, reply))
+        self.order(|reply| JournalRequest::Change(change, reply))
             .await
     }
 
     async fn order<T>(
         &self,
-        order: impl FnOnce(oneshot::Sender<Result<T, String>>) -> JournalOrder,
+        order: impl FnOnce(oneshot::Sender<Result<T, String>>) -> JournalRequest,
     ) -> Result<T, String> {
         let closed = || "the metadata is closed".to_owned();
         let (reply, outcome) = oneshot::channel();
@@ -144,7 +144,7 @@ impl SqliteEngine {
     }
 
     /// Returns `None` until the journal is started.
-    pub(crate) fn journal_board(&self) -> Option<Arc<Mutex<JournalBoard>>> {
+    pub(crate) fn journal_board(&self) -> Option<Arc<Mutex<SharedJournalState>>> {
         self.journal.lock().clone()
     }
 
@@ -185,7 +185,7 @@ impl SqliteEngine {
         Reader {
             surroundings: self.surroundings.clone(),
             lent: Box::new(connection),
-            bounds: super::Bounds::None,
+            bounds: super::QueryLimits::None,
         }
     }
 

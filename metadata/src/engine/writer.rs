@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use super::fair_queue::FairQueue;
 use super::job::Job;
-use super::journaling::JournalOrder;
+use super::journaling::JournalRequest;
 use super::reserve::Reserve;
 use super::resume::Stop;
 use super::settings_cache::SettingsCache;
@@ -37,7 +37,7 @@ use super::sqlite::Files;
 use super::{Surroundings, room};
 use crate::clock_guard::ClockGuard;
 use crate::error::{MetadataError, Result};
-use crate::journal::{Capture, Keeper, Position, Record, Savepoint};
+use crate::journal::{Capture, JournalManager, Position, Record, Savepoint};
 use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, Tx, values};
 
@@ -81,7 +81,7 @@ pub(super) struct Room {
 /// The running journal.
 pub(super) struct Journal {
     pub(super) capture: Capture,
-    pub(super) keeper: Keeper,
+    pub(super) keeper: JournalManager,
     /// A group that is on the drives and not yet known to be in the database.
     pub(super) unsettled: Option<Record>,
 }
@@ -134,7 +134,7 @@ impl Writer {
     pub(super) async fn run(
         mut self,
         mut jobs: FairQueue,
-        mut orders: mpsc::Receiver<JournalOrder>,
+        mut orders: mpsc::Receiver<JournalRequest>,
     ) {
         let mut group = Vec::with_capacity(GROUP_LEN);
         self.files.set_trouble(self.room.short.clone());
@@ -251,7 +251,7 @@ impl Writer {
         let Some(connection) = self.connection.as_mut() else {
             return true;
         };
-        let steps = Steps {
+        let steps = GroupPositions {
             before: self.position,
             next: Position {
                 group: self.position.group + 1,
@@ -362,7 +362,7 @@ impl Writer {
 
 impl Journal {
     /// Makes the transaction's changes durable on the journal's drives.
-    async fn write(&mut self, steps: &Steps) -> Result<(), Refused> {
+    async fn write(&mut self, steps: &GroupPositions) -> Result<(), Refused> {
         let captured = self.capture.take();
         let captured = captured.map_err(|error| Refused::Before(error.into()))?;
         let record = Record {
@@ -388,7 +388,7 @@ enum Refused {
 }
 
 /// The positions before and after a group.
-struct Steps {
+struct GroupPositions {
     before: Position,
     next: Position,
 }
@@ -406,7 +406,7 @@ async fn apply_group(
     tx: &mut Tx<'_>,
     group: &mut Vec<Box<dyn Job>>,
     jobs: &mut FairQueue,
-    steps: &Steps,
+    steps: &GroupPositions,
     journal: Option<&mut Journal>,
     GroupContext {
         guard,
@@ -530,7 +530,7 @@ async fn roll_back(tx: &mut Tx<'_>, error: MetadataError) -> End {
     }
 }
 
-async fn commit(tx: &mut Tx<'_>, steps: &Steps) -> End {
+async fn commit(tx: &mut Tx<'_>, steps: &GroupPositions) -> End {
     match tx.control("COMMIT").await {
         Ok(()) => End::Committed,
         // Only BUSY leaves the transaction intact.

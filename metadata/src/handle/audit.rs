@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::audit::{
-    AuditSize, BlobAudit, BlobPage, ChangePage, FoundAudit, LimitAudit, NamedDrive, OwnerName,
+    AuditSize, BlobAudit, BlobPage, ChangePage, FragmentAudit, LimitAudit, NamedDrive, OwnerName,
     PartAudit, UsageAudit, UsagePage, VersionAudit, VersionCursor,
 };
 use crate::model::{BucketId, MOST_COUNTED};
@@ -120,7 +120,11 @@ impl Metadata {
     /// # Errors
     /// See above.
     #[boxed]
-    pub async fn audit_found(&self, drive: DriveId, fragment: &FragmentId) -> Result<FoundAudit> {
+    pub async fn audit_found(
+        &self,
+        drive: DriveId,
+        fragment: &FragmentId,
+    ) -> Result<FragmentAudit> {
         let number = match self.inner.drives.number(drive) {
             Some(number) => number,
             None => {

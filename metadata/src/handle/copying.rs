@@ -6,7 +6,7 @@ use holdfast_types::{BlobId, Generation, Region};
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::error::MetadataError;
 use crate::model::BucketId;
-use crate::reencode::{Begun, Switched};
+use crate::reencode::{Begun, SwitchOutcome};
 use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::regions::commands::bandwidth::{remove_limit, set_limit};
 use crate::regions::commands::copying::{BeginCopies, RenewCopy, SettleCopies};
@@ -115,7 +115,7 @@ impl Metadata {
     /// # Errors
     /// See above. The change may have been committed despite an error.
     #[boxed]
-    pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<Switched>> {
+    pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<SwitchOutcome>> {
         self.run(SettleCopies(copies)).await
     }
 

@@ -3,9 +3,11 @@
 use async_recursion::async_recursion as boxed;
 
 use super::{MAX_ROWS, Metadata, Result};
-use crate::commands::dead_letters::{LetterOrder, OrderLetters, put_letter, settle_letter};
+use crate::commands::dead_letters::{
+    ApplyDeadLetterAction, DeadLetterAction, put_letter, settle_letter,
+};
 use crate::model::ChangeCursor;
-use crate::notification::{AskedLetter, DeadLetter, LetterCount, LetterEnd, Letters};
+use crate::notification::{DeadLetter, DeadLetterRetry, LetterCount, Letters, RetryOutcome};
 use crate::queries::dead_letters;
 
 /// Dead letters.
@@ -65,7 +67,7 @@ impl Metadata {
     /// `NotFound` if one of `These` does not exist; `Unavailable`, `Database`.
     #[boxed]
     pub async fn retry_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
-        self.order_letters(webhook, letters, LetterOrder::Retry)
+        self.order_letters(webhook, letters, DeadLetterAction::Retry)
             .await
     }
 
@@ -75,7 +77,7 @@ impl Metadata {
     /// `NotFound` if one of `These` does not exist; `Unavailable`, `Database`.
     #[boxed]
     pub async fn discard_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
-        self.order_letters(webhook, letters, LetterOrder::Discard)
+        self.order_letters(webhook, letters, DeadLetterAction::Discard)
             .await
     }
 
@@ -83,12 +85,12 @@ impl Metadata {
         &self,
         webhook: &str,
         letters: Letters,
-        order: LetterOrder,
+        order: DeadLetterAction,
     ) -> Result<u64> {
         let mut done = 0;
         let mut next = Some(letters);
         while let Some(letters) = next {
-            let page = OrderLetters {
+            let page = ApplyDeadLetterAction {
                 webhook: webhook.to_owned(),
                 letters,
                 order,
@@ -110,7 +112,7 @@ impl Metadata {
         &self,
         webhook: &str,
         after: ChangeCursor,
-    ) -> Result<Option<AskedLetter>> {
+    ) -> Result<Option<DeadLetterRetry>> {
         query!(self.reader, dead_letters::asked(webhook, after))
     }
 
@@ -123,8 +125,8 @@ impl Metadata {
     pub async fn settle_dead_letter(
         &self,
         webhook: &str,
-        asked: AskedLetter,
-        end: LetterEnd,
+        asked: DeadLetterRetry,
+        end: RetryOutcome,
     ) -> Result<()> {
         command!(self, settle_letter(webhook, asked, end))
     }

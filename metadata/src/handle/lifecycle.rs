@@ -11,8 +11,8 @@ use crate::commands::lifecycle::examine::{ExamineUpload, ExamineVersion};
 use crate::commands::lifecycle::rules::{RestartWalks, SETTING, SetLifecycle};
 use crate::commands::lifecycle::walk::WalkLifecycle;
 use crate::lifecycle::{
-    DueLifecycle, LifecycleBacklog, LifecycleChange, LifecycleDay, LifecycleRules,
-    LifecycleSubject, LifecycleTurn, LifecycleWalk,
+    DueLifecycle, LifecycleBacklog, LifecycleChange, LifecycleDay, LifecycleOutcome,
+    LifecycleRules, LifecycleSubject, LifecycleWalk,
 };
 use crate::model::{Bucket, BucketId};
 use crate::queries::{buckets, lifecycle};
@@ -106,7 +106,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`. The entry then stays due, and the call is safe to
     /// repeat.
     #[boxed]
-    pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleTurn> {
+    pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleOutcome> {
         match due.subject {
             LifecycleSubject::Version => {
                 self.run(ExamineVersion {

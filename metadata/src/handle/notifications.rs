@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 
 use super::{MAX_ROWS, Metadata, Result};
-use crate::commands::change_log::{PassChanges, TrimChanges};
+use crate::commands::change_log::{AdvanceConsumer, TrimChanges};
 use crate::commands::notifications::{
     SetNotifications, create_webhook, delete_webhook, drop_message,
 };
@@ -136,7 +136,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn pass_changes(&self, consumer: &str, cursor: ChangeCursor) -> Result<()> {
-        self.run(PassChanges {
+        self.run(AdvanceConsumer {
             consumer: consumer.to_owned(),
             cursor,
         })

@@ -11,8 +11,8 @@ use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::queries::{owners, reencode};
 use crate::reencode::{
-    BeginMove, Begun, BlobOwners, Cursor, JobKind, JobState, LayoutCheck, MetBlob, ReencodeJob,
-    SaveJob, SettleLayoutChecks, SwitchPlacement, Switched,
+    BeginMove, Begun, BlobOwners, Cursor, JobKind, JobState, LayoutCheck, ReencodeJob, SaveJob,
+    SettleLayoutChecks, SwitchOutcome, SwitchPlacement, VisitedBlob,
 };
 use crate::tables::layout_checks;
 
@@ -31,7 +31,7 @@ impl Metadata {
         prefix: &[u8],
         after: Option<&Cursor>,
         limit: usize,
-    ) -> Result<Vec<MetBlob>> {
+    ) -> Result<Vec<VisitedBlob>> {
         let limit = limit.clamp(1, MAX_ROWS);
         let (region, mut after) = (&self.inner.region, after.cloned());
         let packed = loop {
@@ -49,7 +49,7 @@ impl Metadata {
                 .iter()
                 .filter_map(|met| Some((met, met.blob.as_ref()?)))
                 .map(|(met, blob)| {
-                    Ok(MetBlob {
+                    Ok(VisitedBlob {
                         cursor: met.cursor.clone(),
                         key: met.key.clone(),
                         storage_class: met.storage_class.clone(),
@@ -132,9 +132,9 @@ impl Metadata {
     /// `Unavailable`, `Database`, `OutcomeUnknown`. The switch may have been committed, so read the
     /// placement to find out.
     #[boxed]
-    pub async fn switch_placement(&self, switch: SwitchPlacement) -> Result<Switched> {
+    pub async fn switch_placement(&self, switch: SwitchPlacement) -> Result<SwitchOutcome> {
         match self.run(switch).await {
-            Err(MetadataError::SourceChanged) => Ok(Switched::Not),
+            Err(MetadataError::SourceChanged) => Ok(SwitchOutcome::Not),
             outcome => outcome,
         }
     }

@@ -12,12 +12,13 @@ use crate::model::{BucketId, MOST_COUNTED};
 use crate::regions::commands::fallbacks::{self, review_fallback};
 use crate::regions::commands::forget_region::{await_publishers, forget_region};
 use crate::regions::commands::regions::{
-    ForgetUnwanted, OweEarly, add_region, forget_owed, note_searches, remove_region, search_on,
+    ForgetUnwanted, QueueAwaitedCopies, add_region, forget_owed, note_searches, remove_region,
+    search_on,
 };
 use crate::regions::queries::{lag, regions};
 use crate::regions::tables::copies::Owed;
 use crate::regions::{
-    Forgotten, KnownRegion, Lags, OnlyThere, PendingPlace, PendingVersion, Promise,
+    CommitRequirement, Forgotten, KnownRegion, Lags, OnlyThere, PendingCursor, PendingVersion,
 };
 
 /// Regions. All of these methods fail with `Unavailable` or `Database` if the database cannot be
@@ -81,7 +82,7 @@ impl Metadata {
     /// See above; `Lost` if a promise can never be fulfilled, because its bytes were lost with a
     /// region.
     #[boxed]
-    pub async fn unkept(&self, promises: Vec<Promise>) -> Result<Vec<Promise>> {
+    pub async fn unkept(&self, promises: Vec<CommitRequirement>) -> Result<Vec<CommitRequirement>> {
         query!(self.reader, regions::unkept(&promises))
     }
 
@@ -90,8 +91,8 @@ impl Metadata {
     /// # Errors
     /// See above.
     #[boxed]
-    pub async fn owe_early(&self, bucket: BucketId, promises: &[Promise]) -> Result<()> {
-        let debt = |promise: &Promise| {
+    pub async fn owe_early(&self, bucket: BucketId, promises: &[CommitRequirement]) -> Result<()> {
+        let debt = |promise: &CommitRequirement| {
             let (policy, to) = (promise.policy.clone(), promise.destinations.clone());
             (
                 Owed {
@@ -103,7 +104,7 @@ impl Metadata {
                 promise.bytes,
             )
         };
-        self.run(OweEarly(promises.iter().map(debt).collect()))
+        self.run(QueueAwaitedCopies(promises.iter().map(debt).collect()))
             .await
     }
 
@@ -169,7 +170,7 @@ impl Metadata {
     pub async fn pending_versions(
         &self,
         region: &Region,
-        after: Option<&PendingPlace>,
+        after: Option<&PendingCursor>,
         limit: usize,
     ) -> Result<Vec<PendingVersion>> {
         let limit = limit.min(MAX_ROWS);
@@ -294,7 +295,7 @@ impl Metadata {
     #[boxed]
     pub async fn lost_versions(
         &self,
-        after: Option<&PendingPlace>,
+        after: Option<&PendingCursor>,
         limit: usize,
     ) -> Result<Vec<PendingVersion>> {
         let limit = limit.min(MAX_ROWS);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use holdfast_types::{DriveId, Shelf, ShelfFile};
+use holdfast_types::{DriveId, FileStore, FileWriter};
 use tokio::sync::mpsc;
 
 use super::Position;
@@ -59,13 +59,13 @@ pub(super) async fn on_disk<T: Send + 'static>(
 
 /// A drive that the image is being written to.
 struct Target {
-    shelf: Arc<dyn Shelf>,
-    file: Box<dyn ShelfFile>,
+    shelf: Arc<dyn FileStore>,
+    file: Box<dyn FileWriter>,
     unsynced: u64,
 }
 
 impl Target {
-    async fn begin(shelf: Arc<dyn Shelf>) -> Option<Self> {
+    async fn begin(shelf: Arc<dyn FileStore>) -> Option<Self> {
         let maker = Arc::clone(&shelf);
         match on_disk(move || maker.create()).await {
             Ok(file) => Some(Self {
@@ -117,7 +117,7 @@ impl Target {
     }
 }
 
-fn dropped(shelf: &dyn Shelf, error: &io::Error) {
+fn dropped(shelf: &dyn FileStore, error: &io::Error) {
     tracing::warn!(drive = %shelf.drive(), %error, "can't write a metadata image");
 }
 
@@ -125,7 +125,7 @@ fn dropped(shelf: &dyn Shelf, error: &io::Error) {
 pub(super) async fn write(
     snapshots: Snapshots,
     about: About,
-    shelves: Vec<Arc<dyn Shelf>>,
+    shelves: Vec<Arc<dyn FileStore>>,
     pace: Pace,
 ) -> io::Result<Done> {
     let targets = join_all(shelves.into_iter().map(Target::begin)).await;

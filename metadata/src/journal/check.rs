@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_types::Shelf;
+use holdfast_types::FileStore;
 
 use super::names::Name;
 use super::segment::Segment;
@@ -74,7 +74,7 @@ impl CheckPace {
 ///
 /// # Errors
 /// The drive's folder can't be listed, or the check was stopped.
-pub fn check(shelf: &dyn Shelf, pace: &CheckPace) -> io::Result<JournalCheck> {
+pub fn check(shelf: &dyn FileStore, pace: &CheckPace) -> io::Result<JournalCheck> {
     let mut found = JournalCheck::default();
     for name in shelf.list()? {
         let began = Instant::now();
@@ -98,7 +98,7 @@ pub fn check(shelf: &dyn Shelf, pace: &CheckPace) -> io::Result<JournalCheck> {
     Ok(found)
 }
 
-fn check_records(shelf: &dyn Shelf, name: &str) -> Result<(), String> {
+fn check_records(shelf: &dyn FileStore, name: &str) -> Result<(), String> {
     let file = shelf.open(name).map_err(|error| error.to_string())?;
     let (_, damaged) = Segment::open(file)?
         .scan()
@@ -109,7 +109,7 @@ fn check_records(shelf: &dyn Shelf, name: &str) -> Result<(), String> {
     }
 }
 
-fn is_there(shelf: &dyn Shelf, name: &str) -> bool {
+fn is_there(shelf: &dyn FileStore, name: &str) -> bool {
     match shelf.open(name) {
         Err(error) => error.kind() != io::ErrorKind::NotFound,
         Ok(_) => true,

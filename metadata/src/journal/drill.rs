@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_types::Shelf;
+use holdfast_types::FileStore;
 use sqlx::{AssertSqlSafe, Sqlite, Transaction};
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
@@ -23,7 +23,7 @@ use crate::{Metadata, MetadataError};
 
 pub(crate) struct SqliteSource {
     metadata: Metadata,
-    shelves: Vec<Arc<dyn Shelf>>,
+    shelves: Vec<Arc<dyn FileStore>>,
     schema: Schema,
     /// The last commit group before the first page was read.
     start_group: u64,
@@ -44,7 +44,7 @@ struct Replay {
 impl SqliteSource {
     pub(crate) async fn new(
         metadata: Metadata,
-        shelves: Vec<Arc<dyn Shelf>>,
+        shelves: Vec<Arc<dyn FileStore>>,
     ) -> Result<Self, DrillError> {
         let mut snapshot = snapshot(&metadata).await?;
         let schema = schema_of_sqlite(&mut snapshot).await?;
@@ -134,7 +134,7 @@ impl Source for SqliteSource {
 
 impl Replay {
     fn open(
-        shelves: &[Arc<dyn Shelf>],
+        shelves: &[Arc<dyn FileStore>],
         start_group: u64,
         end: Position,
     ) -> Result<Self, DrillError> {

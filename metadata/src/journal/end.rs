@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
-use holdfast_types::{ClusterId, Shelf};
+use holdfast_types::{ClusterId, FileStore};
 
 use super::base::on_disk;
 use super::names::Name;
@@ -18,7 +18,7 @@ use super::notice::{Notice, post};
 /// `epoch` on. Returns one error message for each drive that could not be notified. The caller must
 /// retry those drives.
 #[boxed]
-pub async fn end(shelves: Vec<Arc<dyn Shelf>>, cluster: ClusterId, epoch: u64) -> Vec<String> {
+pub async fn end(shelves: Vec<Arc<dyn FileStore>>, cluster: ClusterId, epoch: u64) -> Vec<String> {
     let listed = shelves.iter().map(|shelf| {
         let shelf = Arc::clone(shelf);
         async move { on_disk(move || shelf.list()).await }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_types::{DriveId, Shelf};
+use holdfast_types::{DriveId, FileStore};
 use tokio::task::JoinHandle;
 
 use super::check::{CheckGuard, CheckPace, check};
@@ -59,7 +59,7 @@ impl HolderChecks {
     }
 
     /// Starts checking the files in `shelf`.
-    pub(super) fn begin(&mut self, shelf: Arc<dyn Shelf>) {
+    pub(super) fn begin(&mut self, shelf: Arc<dyn FileStore>) {
         let drive = shelf.drive();
         let (pace, guard) = CheckPace::beside_requests();
         let reading = tokio::task::spawn_blocking(move || {

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use holdfast_runtime::{Backoff, Cooldowns};
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{Clock, DriveId, Shelf};
+use holdfast_types::{Clock, DriveId, FileStore};
 use parking_lot::Mutex;
 
 use self::hand_over::SlowHolders;
@@ -39,7 +39,7 @@ use super::notice::{Notice, post};
 use super::quorum::Quorums;
 use super::record::Record;
 use super::segment::{About, SegmentWriter};
-use super::status::{JournalBoard, JournalState, JournalStatus};
+use super::status::{JournalState, JournalStatus, SharedJournalState};
 use super::{JournalConfig, Position};
 use crate::image::Schema;
 
@@ -65,10 +65,10 @@ struct Seat {
 }
 
 /// The manager of the journal's holders, terms and images.
-pub(crate) struct Keeper {
+pub(crate) struct JournalManager {
     config: JournalConfig,
     /// The file store of each drive.
-    shelves: Vec<Arc<dyn Shelf>>,
+    shelves: Vec<Arc<dyn FileStore>>,
     /// The drives that existed when the term began.
     drives: BTreeSet<DriveId>,
     quorums: Quorums,
@@ -95,15 +95,15 @@ pub(crate) struct Keeper {
     image_bytes: u64,
     image_ms: Option<u64>,
     last_complaint: String,
-    board: Arc<Mutex<JournalBoard>>,
+    board: Arc<Mutex<SharedJournalState>>,
     /// The mutant's last append. The next append waits for it, because records out of order would
     /// be a different fault.
     late_append: Option<std::thread::JoinHandle<()>>,
 }
 
-impl Keeper {
+impl JournalManager {
     /// Returns the shared board on which [`JournalStatus`] is kept up to date.
-    pub(crate) fn status(&self) -> Arc<Mutex<JournalBoard>> {
+    pub(crate) fn status(&self) -> Arc<Mutex<SharedJournalState>> {
         Arc::clone(&self.board)
     }
 
@@ -122,7 +122,7 @@ impl Keeper {
         counting.map(|(drive, _)| *drive).collect()
     }
 
-    fn shelf(&self, drive: DriveId) -> Option<Arc<dyn Shelf>> {
+    fn shelf(&self, drive: DriveId) -> Option<Arc<dyn FileStore>> {
         let mut shelves = self.shelves.iter();
         shelves.find(|shelf| shelf.drive() == drive).cloned()
     }

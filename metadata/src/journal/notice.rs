@@ -8,7 +8,7 @@
 use std::fmt::Write as _;
 use std::io;
 
-use holdfast_types::{ClusterId, DriveId, Shelf};
+use holdfast_types::{ClusterId, DriveId, FileStore};
 
 use super::names::Name;
 use super::survey::read_notice;
@@ -126,7 +126,7 @@ impl Notice {
 
 /// Writes `notice` to a drive and removes older notices. Fails if the drive has a newer notice. If
 /// `stale` is set, also removes the drive's images and segments.
-pub(super) fn post(shelf: &dyn Shelf, notice: &Notice, stale: bool) -> io::Result<()> {
+pub(super) fn post(shelf: &dyn FileStore, notice: &Notice, stale: bool) -> io::Result<()> {
     let ours = Name::Notice {
         epoch: notice.epoch,
         term: notice.term,

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 use holdfast_runtime::durable;
-use holdfast_types::{DriveId, Shelf};
+use holdfast_types::{DriveId, FileStore};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection};
 use uuid::Uuid;
@@ -52,7 +52,7 @@ pub struct Recovery {
     /// The embedded database's file.
     pub database: PathBuf,
     /// The available drives.
-    pub shelves: Vec<Arc<dyn Shelf>>,
+    pub shelves: Vec<Arc<dyn FileStore>>,
     /// The allowed actions.
     pub permission: Permission,
 }

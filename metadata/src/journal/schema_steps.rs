@@ -19,7 +19,7 @@ use super::notice::Notice;
 use super::record::Record;
 use super::segment::{About, SegmentWriter};
 use super::{
-    Capture, Permission, Position, Recovered, Recovery, Shelf, ShelfFile, ShelfRead, recover,
+    Capture, FileReader, FileStore, FileWriter, Permission, Position, Recovered, Recovery, recover,
 };
 use crate::backup::{Restore, RestoreInto, Revocations, restore};
 use crate::engine::Snapshot;
@@ -43,7 +43,7 @@ struct Open {
     file: File,
 }
 
-impl Shelf for Drive {
+impl FileStore for Drive {
     fn drive(&self) -> DriveId {
         DRIVE
     }
@@ -56,14 +56,14 @@ impl Shelf for Drive {
         Ok(self.0.lock().unwrap().keys().cloned().collect())
     }
 
-    fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let file = self.0.lock().unwrap().get(name).cloned();
         let file = file.ok_or(io::ErrorKind::NotFound)?;
         let drive = Arc::clone(&self.0);
         Ok(Box::new(Open { drive, file }))
     }
 
-    fn create(&self) -> io::Result<Box<dyn ShelfFile>> {
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         let drive = Arc::clone(&self.0);
         let file = File::default();
         Ok(Box::new(Open { drive, file }))
@@ -75,7 +75,7 @@ impl Shelf for Drive {
     }
 }
 
-impl ShelfRead for Open {
+impl FileReader for Open {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let file = self.file.lock().unwrap();
         let rest = file.get(offset as usize..).unwrap_or_default();
@@ -89,7 +89,7 @@ impl ShelfRead for Open {
     }
 }
 
-impl ShelfFile for Open {
+impl FileWriter for Open {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.lock().unwrap().extend_from_slice(bytes);
         Ok(())
@@ -128,7 +128,7 @@ async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
         let snapshot = async move { Ok(Snapshot::Sqlite(pool.begin().await?)) };
         Box::pin(snapshot) as futures::future::BoxFuture<'static, _>
     });
-    let shelves = vec![Arc::clone(drive) as Arc<dyn Shelf>];
+    let shelves = vec![Arc::clone(drive) as Arc<dyn FileStore>];
     let done = base::write(snapshots, about, shelves, Pace::Full).await;
     done.map(|done| done.name).unwrap()
 }

@@ -16,7 +16,7 @@
 use std::io;
 use std::sync::Arc;
 
-use holdfast_types::{ClusterId, DriveId, ShelfFile, ShelfRead};
+use holdfast_types::{ClusterId, DriveId, FileReader, FileWriter};
 use uuid::Uuid;
 
 use super::record::{HEAD_LEN, Head, PAGE, Record};
@@ -43,7 +43,7 @@ pub(super) struct About {
 
 /// A segment that this process appends to.
 pub(super) struct SegmentWriter {
-    file: Box<dyn ShelfFile>,
+    file: Box<dyn FileWriter>,
     id: Uuid,
     len: u64,
 }
@@ -51,7 +51,7 @@ pub(super) struct SegmentWriter {
 impl SegmentWriter {
     /// Creates a segment under `name`, durably.
     pub(super) fn create(
-        mut file: Box<dyn ShelfFile>,
+        mut file: Box<dyn FileWriter>,
         name: &str,
         about: &About,
     ) -> io::Result<Self> {
@@ -98,7 +98,7 @@ fn encode_head(about: &About, id: &Uuid) -> Vec<u8> {
 /// A segment that is open for reading.
 #[derive(Clone)]
 pub(super) struct Segment {
-    pub(super) file: Arc<dyn ShelfRead>,
+    pub(super) file: Arc<dyn FileReader>,
     pub(super) about: About,
     id: Uuid,
     first: u64,
@@ -113,7 +113,7 @@ pub(super) struct Place {
 
 impl Segment {
     /// Reads a segment's header, or describes what is wrong with it.
-    pub(super) fn open(file: Box<dyn ShelfRead>) -> Result<Self, String> {
+    pub(super) fn open(file: Box<dyn FileReader>) -> Result<Self, String> {
         let failed = |error: io::Error| error.to_string();
         let mut bytes = vec![0; FIXED_LEN];
         let read = file.read_at(&mut bytes, 0).map_err(failed)?;

@@ -55,7 +55,7 @@ pub struct JournalStatus {
 /// The state that the journal's manager shares with readers of the status and with reporters of
 /// damage.
 #[derive(Debug)]
-pub(crate) struct JournalBoard {
+pub(crate) struct SharedJournalState {
     pub(crate) status: JournalStatus,
     /// Drives whose damaged files are not replaced yet, each with a description of the damage.
     pub(super) damaged: BTreeMap<DriveId, String>,
@@ -66,7 +66,7 @@ pub(crate) struct JournalBoard {
     pub(crate) wants_image: bool,
 }
 
-impl JournalBoard {
+impl SharedJournalState {
     /// Records damage, which the journal's next maintenance repairs.
     pub(crate) fn note_damage(&mut self, drive: DriveId, damage: String, now_ms: u64) {
         self.damaged.insert(drive, damage);

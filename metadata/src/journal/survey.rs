@@ -7,7 +7,7 @@ use std::time::Instant;
 use std::{io, iter};
 
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{ClusterId, DriveId, Shelf, ShelfRead};
+use holdfast_types::{ClusterId, DriveId, FileReader, FileStore};
 use uuid::Uuid;
 
 use super::Position;
@@ -22,7 +22,7 @@ use crate::image::{ImageError, ImageReader, Schema};
 /// An image on a drive.
 #[derive(Clone)]
 pub(super) struct Base {
-    pub(super) shelf: Arc<dyn Shelf>,
+    pub(super) shelf: Arc<dyn FileStore>,
     pub(super) name: String,
     pub(super) position: Position,
     pub(super) term: u64,
@@ -31,7 +31,7 @@ pub(super) struct Base {
 }
 
 /// A record on a drive.
-struct Found {
+struct RecordLocation {
     /// The segment is shared, because there may be a million records and each segment carries its
     /// schema.
     segment: Arc<Segment>,
@@ -52,7 +52,7 @@ pub(super) struct Survey {
     named: BTreeSet<(u64, u64)>,
     bases: Vec<Base>,
     /// Every copy of every record, by its mark.
-    records: HashMap<Uuid, Vec<Found>>,
+    records: HashMap<Uuid, Vec<RecordLocation>>,
     /// The marks of the records on each drive.
     on_drive: BTreeMap<DriveId, BTreeSet<Uuid>>,
     /// Unreadable segments, by drive and file name.
@@ -119,7 +119,7 @@ impl Survey {
 
     /// Reads the journal files in `shelves`. Blocks on the disks. An unreadable drive is recorded
     /// in `complaints`.
-    pub(super) fn take(shelves: &[Arc<dyn Shelf>]) -> Self {
+    pub(super) fn take(shelves: &[Arc<dyn FileStore>]) -> Self {
         let mut survey = Self::default();
         for shelf in shelves {
             if let Err(error) = survey.read(shelf) {
@@ -132,7 +132,7 @@ impl Survey {
         survey
     }
 
-    fn read(&mut self, shelf: &Arc<dyn Shelf>) -> io::Result<()> {
+    fn read(&mut self, shelf: &Arc<dyn FileStore>) -> io::Result<()> {
         let names = shelf.list()?;
         for name in names {
             let parsed = Name::parse(&name);
@@ -167,7 +167,7 @@ impl Survey {
         }
     }
 
-    fn read_notice(&mut self, shelf: &Arc<dyn Shelf>, name: &str) -> Result<(), String> {
+    fn read_notice(&mut self, shelf: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
         let notice = read_notice(&**shelf, name)?;
         self.check_cluster(notice.cluster)?;
         self.present.insert(shelf.drive());
@@ -182,7 +182,12 @@ impl Survey {
         Ok(())
     }
 
-    fn read_base(&mut self, shelf: &Arc<dyn Shelf>, name: &str, term: u64) -> Result<(), String> {
+    fn read_base(
+        &mut self,
+        shelf: &Arc<dyn FileStore>,
+        name: &str,
+        term: u64,
+    ) -> Result<(), String> {
         let image = open_image(&**shelf, name).map_err(|error| error.to_string())?;
         let header = image.header();
         let position = Position {
@@ -202,7 +207,7 @@ impl Survey {
         Ok(())
     }
 
-    fn read_segment(&mut self, shelf: &Arc<dyn Shelf>, name: &str) -> Result<(), String> {
+    fn read_segment(&mut self, shelf: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
         let file = shelf.open(name).map_err(|error| error.to_string())?;
         let segment = Segment::open(file)?;
         if segment.about.drive != shelf.drive() {
@@ -221,7 +226,7 @@ impl Survey {
         for place in places {
             let mark = place.head.position.mark;
             marks.insert(mark);
-            self.records.entry(mark).or_default().push(Found {
+            self.records.entry(mark).or_default().push(RecordLocation {
                 segment: Arc::clone(&segment),
                 place,
             });
@@ -489,7 +494,7 @@ fn further<'a>(
 }
 
 /// Reads a notice.
-pub(super) fn read_notice(shelf: &dyn Shelf, name: &str) -> Result<Notice, String> {
+pub(super) fn read_notice(shelf: &dyn FileStore, name: &str) -> Result<Notice, String> {
     let failed = |error: io::Error| error.to_string();
     let file = shelf.open(name).map_err(failed)?;
     let mut bytes = vec![0; MAX_LEN + 1];
@@ -502,13 +507,13 @@ pub(super) fn read_notice(shelf: &dyn Shelf, name: &str) -> Result<Notice, Strin
 }
 
 /// Opens an image on a drive.
-pub(super) fn open_image(shelf: &dyn Shelf, name: &str) -> Result<ImageReader, ImageError> {
+pub(super) fn open_image(shelf: &dyn FileStore, name: &str) -> Result<ImageReader, ImageError> {
     open_image_with(shelf, name, &CheckPace::default())
 }
 
 /// Opens an image on a drive, with reads throttled by `pace`.
 pub(super) fn open_image_with(
-    shelf: &dyn Shelf,
+    shelf: &dyn FileStore,
     name: &str,
     pace: &CheckPace,
 ) -> Result<ImageReader, ImageError> {
@@ -527,7 +532,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// A sequential reader of a journal file.
 struct Sequential {
-    file: Box<dyn ShelfRead>,
+    file: Box<dyn FileReader>,
     at: u64,
     pace: CheckPace,
 }

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::extra_keys::LISTING;
 use super::routes::{self, RouteChange};
 use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
-use crate::commands::change_log::{PassChanges, read_consumer};
+use crate::commands::change_log::{AdvanceConsumer, read_consumer};
 use crate::commands::{Apply, json, notifications};
 use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, Change, ChangeCursor, Version};
@@ -77,7 +77,7 @@ impl Apply for Feed {
         let changes = housekeeping::changes(tx, consumer.cursor, ROWS_AT_ONCE).await?;
         enqueue_changes(tx, &changes, |_| true).await?;
         if let Some(last) = changes.last() {
-            PassChanges {
+            AdvanceConsumer {
                 consumer: consumer.name,
                 cursor: last.cursor,
             }

@@ -6,7 +6,7 @@
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
 use crate::audit::{
-    AuditSize, BlobAudit, DebtAudit, FoundAudit, NamedDrive, OwnerName, PlacementAudit, Span,
+    AuditSize, BlobAudit, DebtAudit, FragmentAudit, NamedDrive, OwnerName, PlacementAudit, Span,
     VersionAudit, VersionCursor,
 };
 use crate::commands::object_lock;
@@ -372,7 +372,7 @@ pub(crate) async fn found(
     tx: &mut Tx<'_>,
     number: u32,
     fragment: &FragmentId,
-) -> Result<FoundAudit> {
+) -> Result<FragmentAudit> {
     let state = blobs::state(tx, &fragment.blob).await?;
     let drives =
         placements::drives_of(tx, &fragment.blob, &fragment.region, fragment.generation).await?;
@@ -380,7 +380,7 @@ pub(crate) async fn found(
         let mut numbers = drives.chunks(NUMBER_LEN).map(number_of);
         numbers.nth(usize::from(fragment.index.0))
     });
-    Ok(FoundAudit {
+    Ok(FragmentAudit {
         state,
         placed: placed.map(|it| named(tx.drives(), it)),
         is_stray: strays::is_noted(tx, number, fragment).await?,

@@ -2,7 +2,7 @@
 
 use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, ChangeCursor};
-use crate::notification::{AskedLetter, DeadLetter, LetterCount};
+use crate::notification::{DeadLetter, DeadLetterRetry, LetterCount};
 use crate::sql::{Row, Tx, values};
 
 /// Returns a webhook's dead letters, newest first.
@@ -47,7 +47,7 @@ pub(crate) async fn asked(
     tx: &mut Tx<'_>,
     webhook: &str,
     after: ChangeCursor,
-) -> Result<Option<AskedLetter>> {
+) -> Result<Option<DeadLetterRetry>> {
     let row = tx
         .fetch_one(
             "SELECT transaction_id, change_number, bucket_id, bucket_name, key, event, body, \
@@ -67,7 +67,7 @@ pub(crate) async fn asked(
     Ok(letter.and_then(|letter| {
         letter
             .asked_ms
-            .map(|asked_ms| AskedLetter { letter, asked_ms })
+            .map(|asked_ms| DeadLetterRetry { letter, asked_ms })
     }))
 }
 

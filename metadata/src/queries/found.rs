@@ -101,7 +101,7 @@ macro_rules! found_anywhere {
 }
 
 /// The requested version (an object or a delete marker) and its bucket.
-pub(crate) struct PackedFound {
+pub(crate) struct PackedLookup {
     pub(crate) bucket: Bucket,
     pub(crate) version: Version,
     /// The slice that contains byte `at`, if a slice was requested and the version is long enough.
@@ -134,7 +134,7 @@ pub(crate) async fn with_slice(
     at: i64,
     detail: Detail,
     region: &Region,
-) -> Result<PackedFound> {
+) -> Result<PackedLookup> {
     let has_regions = tx.has_regions();
     let with_status = has_regions && detail == Detail::WithRegions;
     let rows = match selector {
@@ -157,7 +157,7 @@ pub(crate) async fn with_slice(
             tx.fetch(sql, values).await?
         }
     };
-    let (mut found, row) = PackedFound::read(rows, selector)?;
+    let (mut found, row) = PackedLookup::read(rows, selector)?;
     if row.optional_number(0)?.is_some() {
         found.slice = Some(slices::placed(tx, &row, &found.version.uid, region).await?);
     }
@@ -178,7 +178,7 @@ pub(crate) async fn without_slice(
     selector: &VersionSelector,
     detail: Detail,
     hint: &ReplicationHint,
-) -> Result<PackedFound> {
+) -> Result<PackedLookup> {
     if !tx.has_regions() {
         return Ok(fetch(tx, bucket, key, selector, Extra::Nothing).await?.0);
     }
@@ -200,7 +200,7 @@ async fn fetch(
     key: &[u8],
     selector: &VersionSelector,
     extra: Extra,
-) -> Result<(PackedFound, Row)> {
+) -> Result<(PackedLookup, Row)> {
     let dialect = tx.dialect();
     macro_rules! of_version {
         ($version:literal) => {
@@ -221,10 +221,10 @@ async fn fetch(
     // The status takes $3 as the first byte that is read.
     let id = selector.exact().map(|id| id.0.as_str());
     let rows = tx.fetch(sql, values![bucket, key, 0_u64, id]).await?;
-    PackedFound::read(rows, selector)
+    PackedLookup::read(rows, selector)
 }
 
-impl PackedFound {
+impl PackedLookup {
     /// Reads the bucket and the version, and returns the remaining columns.
     fn read(mut rows: Vec<Row>, selector: &VersionSelector) -> Result<(Self, Row)> {
         let row = rows.pop().ok_or(MetadataError::NoSuchBucket)?;

@@ -15,8 +15,8 @@ use crate::sql::{Row, Tx, values};
 use crate::tables::placements::{self, PackedBlob};
 use crate::tables::reencode_regions;
 
-/// A blob found by the walk: the packed form of [`crate::reencode::MetBlob`].
-pub(crate) struct PackedMet {
+/// A blob found by the walk: the packed form of [`crate::reencode::VisitedBlob`].
+pub(crate) struct PackedVisitedBlob {
     pub(crate) cursor: Cursor,
     pub(crate) key: Vec<u8>,
     pub(crate) storage_class: Option<String>,
@@ -57,7 +57,7 @@ pub(crate) async fn page(
     prefix: &[u8],
     after: Option<&Cursor>,
     limit: usize,
-) -> Result<Vec<PackedMet>> {
+) -> Result<Vec<PackedVisitedBlob>> {
     let mut found = Vec::new();
     if !matches!(after, Some(Cursor::Version { .. })) {
         found = parts(tx, region, bucket, prefix, after, limit).await?;
@@ -79,7 +79,7 @@ async fn parts(
     prefix: &[u8],
     after: Option<&Cursor>,
     limit: usize,
-) -> Result<Vec<PackedMet>> {
+) -> Result<Vec<PackedVisitedBlob>> {
     let (upload, number, start) = match after {
         Some(Cursor::Part {
             upload,
@@ -203,7 +203,7 @@ async fn versions(
     prefix: &[u8],
     after: Option<&Cursor>,
     limit: usize,
-) -> Result<Vec<PackedMet>> {
+) -> Result<Vec<PackedVisitedBlob>> {
     let mut found = BTreeMap::new();
     for walk in [walk!("versions"), walk!("kept_versions")] {
         for row in walk.page(tx, region, bucket, prefix, after, limit).await? {
@@ -258,11 +258,17 @@ impl Walk {
     }
 }
 
-/// Reads a `PackedMet` from a row whose column `at` is the slice's start.
-fn met(row: &Row, at: usize, region: &Region, key: Vec<u8>, cursor: Cursor) -> Result<PackedMet> {
+/// Reads a `PackedVisitedBlob` from a row whose column `at` is the slice's start.
+fn met(
+    row: &Row,
+    at: usize,
+    region: &Region,
+    key: Vec<u8>,
+    cursor: Cursor,
+) -> Result<PackedVisitedBlob> {
     let attributes: Attributes = row.json(at + 7)?;
     let made_by = row.optional_number(at + 6)?;
-    Ok(PackedMet {
+    Ok(PackedVisitedBlob {
         cursor,
         key,
         storage_class: attributes.storage_class,

@@ -57,7 +57,7 @@ pub(crate) struct Floors {
 /// The last values of the sequences. Only transactions below `next_transaction` have drawn values
 /// up to these.
 #[derive(Debug, Clone, Copy, Default)]
-struct Drawn {
+struct SequenceValues {
     changed_blobs: u64,
     usage_deltas: u64,
     next_transaction: u64,
@@ -68,7 +68,7 @@ pub(crate) struct Observation {
     /// The first row of each queue, or `u64::MAX` for an empty queue.
     first: Floors,
     oldest_running: u64,
-    drawn: Drawn,
+    drawn: SequenceValues,
     times: Sighting,
 }
 
@@ -78,8 +78,8 @@ pub(crate) struct FloorTracker {
     pub(crate) floors: Floors,
     pub(crate) times: TimeFloorTracker,
     /// Sequence values whose transactions have all ended.
-    settled: Drawn,
-    unsettled: Drawn,
+    settled: SequenceValues,
+    unsettled: SequenceValues,
     since: Option<Instant>,
 }
 
@@ -95,7 +95,7 @@ impl Observation {
                 history: row.signed(8)?,
             },
             oldest_running: row.number(4)?,
-            drawn: Drawn {
+            drawn: SequenceValues {
                 changed_blobs: row.number(5)?,
                 usage_deltas: row.number(6)?,
                 next_transaction: row.number(7)?,

@@ -122,7 +122,7 @@ pub struct SettleCopy {
 
 /// Stored bytes that are about to become part of a new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BytesOf {
+pub enum StoredBytes {
     /// The bytes of a version that is being copied.
     Version(Uuid),
     /// The parts of an upload that is being completed.
@@ -131,9 +131,9 @@ pub enum BytesOf {
 
 /// A requirement that stored bytes be in several regions before a request is acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Promise {
+pub struct CommitRequirement {
     /// The bytes.
-    pub bytes: BytesOf,
+    pub bytes: StoredBytes,
     /// The numbers of an upload's parts that the object will not contain, sorted. They are not waited for.
     pub unlisted_parts: Vec<u32>,
     /// The regions that count towards `least`.
@@ -146,7 +146,7 @@ pub struct Promise {
     pub destinations: Vec<Destination>,
 }
 
-impl Promise {
+impl CommitRequirement {
     /// Whether the requirement is met if `holders` have all the bytes.
     #[must_use]
     pub fn is_kept_by(&self, holders: &[Region]) -> bool {
@@ -218,7 +218,7 @@ pub struct Lags {
 }
 
 /// A cursor in a list of pending versions: the blob and version of the last entry.
-pub type PendingPlace = (BlobId, Uuid);
+pub type PendingCursor = (BlobId, Uuid);
 
 /// An object version of which a region does not have all bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -238,7 +238,7 @@ pub struct PendingVersion {
     /// For a lost version, the write time of the object that a recovery would restore in its place.
     pub fallback_ms: Option<u64>,
     /// The cursor of this entry.
-    pub place: PendingPlace,
+    pub place: PendingCursor,
 }
 
 /// The result of forgetting one page of a region's blobs.

@@ -201,7 +201,7 @@ impl SegmentWriter {
     /// set up as a new cluster by the first process that starts. A running worker can still write
     /// to the drives until it next compares their marks. A recovery would then choose the newer,
     /// empty state.
-    fn check_cluster(&self, moment: &Moment) -> Result<()> {
+    fn check_cluster(&self, moment: &SnapshotInfo) -> Result<()> {
         #[derive(serde::Deserialize)]
         struct Setting {
             cluster: ClusterId,
@@ -215,7 +215,7 @@ impl SegmentWriter {
         }
     }
 
-    fn name(&self, last: &RegionJournal, moment: &Moment, newest_stamp: u64) -> FileName {
+    fn name(&self, last: &RegionJournal, moment: &SnapshotInfo, newest_stamp: u64) -> FileName {
         FileName {
             segment: SegmentId {
                 epoch: moment.position.epoch,
@@ -231,7 +231,7 @@ impl SegmentWriter {
 }
 
 /// The properties of the snapshot that a segment is read from.
-struct Moment {
+struct SnapshotInfo {
     snapshot: Snapshot,
     /// The server's time just after the snapshot was taken. The snapshot contains no later commit.
     taken_ms: u64,
@@ -243,13 +243,13 @@ struct Moment {
     cluster_setting: String,
 }
 
-async fn read_state(reader: &mut Reader) -> Result<(Moment, Vec<RegionJournal>)> {
+async fn read_state(reader: &mut Reader) -> Result<(SnapshotInfo, Vec<RegionJournal>)> {
     let (bounds, mut tx) = (reader.bounds(), reader.tx());
     let both = pin!(async { Ok((read_moment(&mut tx).await?, state::all(&mut tx).await?)) });
     bounds.keep(both).await
 }
 
-async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment> {
+async fn read_moment(tx: &mut Tx<'_>) -> Result<SnapshotInfo> {
     let sql = concat!(
         "SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT), \
         CAST(ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())) AS TEXT), (SELECT last_value FROM journal_numbers), \
@@ -264,7 +264,7 @@ async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment> {
     let row = row.ok_or_else(|| {
         MetadataError::Unavailable("the drives are not assigned to this database".to_owned())
     })?;
-    Ok(Moment {
+    Ok(SnapshotInfo {
         snapshot: Snapshot::read(&row)?,
         taken_ms: row.number(3)?,
         now_ms: tx.now_ms(),
@@ -311,7 +311,7 @@ impl Segment<'_> {
     async fn write(
         mut self,
         last: RegionJournal,
-        moment: Moment,
+        moment: SnapshotInfo,
         cluster: ClusterId,
         walk_rows: usize,
     ) -> Result<Confirmation, JournalError> {
@@ -479,7 +479,7 @@ impl Segment<'_> {
     /// Stores the last file. The others are durable by now, so a last file without them means that they were lost.
     async fn finish(
         &mut self,
-        moment: &Moment,
+        moment: &SnapshotInfo,
         cluster: ClusterId,
         base: u64,
     ) -> Result<(), JournalError> {

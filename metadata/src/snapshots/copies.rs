@@ -23,7 +23,7 @@ use crate::regions::destinations::{Candidate, Destination};
 use crate::regions::queries::regions::region;
 use crate::regions::tables::copies::{self, Policies};
 use crate::regions::tables::intact::is_complete;
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
 const OBJECTS_AT_ONCE: usize = 200;
@@ -204,7 +204,7 @@ pub(super) async fn queue(
             region: region.clone(),
             objective_seconds: None,
         }];
-        debts.push((owed, BytesOf::Version(object.uid)));
+        debts.push((owed, StoredBytes::Version(object.uid)));
     }
     copies::owe_all(tx, &debts, Turn::Older).await
 }

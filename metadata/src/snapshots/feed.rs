@@ -8,7 +8,7 @@
 use super::histories::HistoryRow;
 use super::{FeedCursor, FeedPage, HistoryError};
 use crate::commands::Apply as _;
-use crate::commands::change_log::PassChanges;
+use crate::commands::change_log::AdvanceConsumer;
 use crate::commands::notifications::register;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, ChangeCursor};
@@ -96,7 +96,7 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
         .take_while(|it| it.at_ms < horizon_ms)
         .count();
     if let Some(last) = changes[..expired].last() {
-        PassChanges {
+        AdvanceConsumer {
             consumer: consumer(&start),
             cursor: last.cursor,
         }

@@ -22,7 +22,7 @@ use crate::model::{Bucket, BucketId, Bypass, OpId, Origin, Version, VersionSelec
 use crate::protection;
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::sql::{Row, Tx, Writes, values};
 use crate::versions::drop_bytes::Disposal;
 use crate::versions::slices;
@@ -225,7 +225,7 @@ async fn copy_in(
         writing.bucket,
         &candidate.written_at(object.last_modified_ms),
     );
-    let bytes = BytesOf::Version(object.uid);
+    let bytes = StoredBytes::Version(object.uid);
     let mut writes = Writes::new();
     writes.extend(slices::copy(&object.uid, &new.uid));
     writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));

@@ -25,7 +25,7 @@ use super::{Connection, Tx};
 use crate::error::{MetadataError, Result};
 
 /// The reason why a member prevents its set from committing.
-pub(crate) enum Dropout {
+pub(crate) enum MemberFailure {
     Failed(MetadataError),
     /// One of the member's statements can't be merged.
     Unmergeable,
@@ -37,7 +37,7 @@ pub(crate) async fn run<C: Send>(
     tx: &mut Tx<'_>,
     commands: &mut [C],
     apply: for<'a, 'c> fn(&'a mut C, &'a mut Tx<'c>) -> BoxFuture<'a, Result<()>>,
-) -> Result<Vec<(usize, Dropout)>> {
+) -> Result<Vec<(usize, MemberFailure)>> {
     let (sender, mut requests) = mpsc::unbounded_channel();
     let mut running = FuturesUnordered::new();
     for (index, command) in commands.iter_mut().enumerate() {
@@ -53,14 +53,14 @@ pub(crate) async fn run<C: Send>(
         while reads.len() + writes.len() + unmergeable.len() < running.len() {
             tokio::select! {
                 Some((index, result)) = running.next() => {
-                    dropouts.extend(result.err().map(|error| (index, Dropout::Failed(error))));
+                    dropouts.extend(result.err().map(|error| (index, MemberFailure::Failed(error))));
                 }
                 Some((index, request)) = requests.recv() => match request {
                     Request::Read(read) if read.is_mergeable() => reads.push(read),
                     Request::Write(write) if write.is_mergeable() => writes.push(write),
                     request => {
                         unmergeable.push(request);
-                        dropouts.push((index, Dropout::Unmergeable));
+                        dropouts.push((index, MemberFailure::Unmergeable));
                     }
                 },
             }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::dating::Dating;
+use super::dating::LifecycleSchedule;
 use super::drop_bytes::{Disposal, Dropped};
 use super::write::{Existing, NewVersion, Writing};
 use super::{effects, rows};
@@ -18,7 +18,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Bypass, Logged, RemovedLock, Retention, Version, Versioning};
 use crate::queries::row_check::{self, Columns};
 use crate::regions::tables::copies::{Owed, Policies};
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
 use crate::tables::layout_checks::ClassChange;
@@ -29,7 +29,7 @@ use holdfast_identity::ObjectAccess;
 #[derive(Clone, Copy)]
 pub(crate) enum Kind<'c> {
     /// Adds the current version. Unless versioning is enabled, it replaces the null version.
-    Write(&'c NewVersion<'c>, Before<'c>, &'c Dating),
+    Write(&'c NewVersion<'c>, Before<'c>, &'c LifecycleSchedule),
     /// Removes a version, if its lock allows that. The next newest becomes current.
     Remove(&'c Existing, Bypass, Logged<'c>),
     /// An import removes its own outdated copy.
@@ -106,7 +106,7 @@ pub(crate) struct KeyChange<'c> {
     pub(super) removed_lock: Option<String>,
     removed: Option<(Unlocked, Disposal)>,
     classes: Option<(ClassChange, Uuid)>,
-    pub(super) copies: Option<(Owed, BytesOf, Turn)>,
+    pub(super) copies: Option<(Owed, StoredBytes, Turn)>,
 }
 
 impl<'c> KeyChange<'c> {

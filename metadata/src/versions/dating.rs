@@ -43,12 +43,12 @@ pub(crate) async fn rules_of(
 }
 
 /// Computes due times from a bucket's rules for the versions that a write affects.
-pub(crate) struct Dating {
+pub(crate) struct LifecycleSchedule {
     rules: Option<Arc<LifecycleRules>>,
     day: LifecycleDay,
 }
 
-impl Dating {
+impl LifecycleSchedule {
     /// Loads the rules of a bucket that the transaction has locked.
     pub(crate) async fn of(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Self> {
         Ok(Self {

@@ -7,7 +7,7 @@ use super::Edit::{Acl, Class, SourceTags, Tags};
 use super::Kind::{
     Adopt, Hide, Inherit, Lock, Remove, Reorder, Retract, SourceLock, Update, Write,
 };
-use super::dating::Dating;
+use super::dating::LifecycleSchedule;
 use super::write::Writing;
 use super::{Edit, KeyChange, Position, rows};
 use crate::commands::quota::Growth;
@@ -17,7 +17,7 @@ use crate::model::{Attributes, Bucket, ChangeEvent, Logged, Version, Versioning}
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{self, Owed};
 use crate::regions::tables::fallbacks;
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{Statement, Tx, values};
 use crate::tables::heads;
@@ -239,15 +239,15 @@ impl KeyChange<'_> {
         let Writing { bucket, key, .. } = self.writing;
         match self.kind {
             Remove(old, ..) => {
-                let dating = Dating::of(tx, bucket).await?;
+                let dating = LifecycleSchedule::of(tx, bucket).await?;
                 dating.one_less(tx, bucket.id, key, old).await
             }
             Update(old, Tags(tags, ..)) => {
-                let dating = Dating::of(tx, bucket).await?;
+                let dating = LifecycleSchedule::of(tx, bucket).await?;
                 dating.other_tags(tx, key, old, tags).await
             }
             Adopt(new, _) if bucket.lifecycle_generation != 0 && !bucket.mode.is_importing() => {
-                let dating = Dating::of(tx, bucket).await?;
+                let dating = LifecycleSchedule::of(tx, bucket).await?;
                 let mut due = dating.one_more_noncurrent(tx, bucket.id, key);
                 due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
                 tx.fetch_in_turn(&due).await.map(drop)
@@ -270,7 +270,7 @@ pub(super) fn further_copies(
     old: &Version,
     new: &Attributes,
     edit: Edit<'_>,
-) -> Option<(Owed, BytesOf, Turn)> {
+) -> Option<(Owed, StoredBytes, Turn)> {
     let (policies, written_ms, turn) = match edit {
         Tags(_, policies, _) => (policies, Some(old.last_modified_ms), Turn::Written),
         // An imported version counts as a new write, whatever its date.
@@ -288,5 +288,5 @@ pub(super) fn further_copies(
     });
     owed.to
         .retain(|to| before.to.iter().all(|it| it.region != to.region));
-    Some((owed, BytesOf::Version(old.uid), turn))
+    Some((owed, StoredBytes::Version(old.uid), turn))
 }

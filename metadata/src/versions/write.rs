@@ -17,7 +17,7 @@ use crate::pin::Pin;
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Counts, Row, Statement, Tx, Writes, values};
 use crate::tables::heads::first_sequence;
-use crate::versions::dating::Dating;
+use crate::versions::dating::LifecycleSchedule;
 use crate::versions::drop_bytes::Disposal;
 use crate::versions::{Before, KeyChange, Kind};
 
@@ -221,7 +221,7 @@ pub(crate) async fn replace(
         // The null version, if any, is noncurrent.
         null = exact(tx, bucket.id, key, &VersionId::null()).await?;
     }
-    let dating = Dating::of(tx, bucket).await?;
+    let dating = LifecycleSchedule::of(tx, bucket).await?;
     let before = Before {
         current,
         null: null.as_ref(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::command::SweepOutcome;
 use holdfast_metadata::inventory::{FoundFragment, NoteFound};
-use holdfast_metadata::lifecycle::LifecycleTurn;
+use holdfast_metadata::lifecycle::LifecycleOutcome;
 use holdfast_metadata::model::{
     Bypass, ChangeCursor, LockState, Retention, RetentionMode, VersionId,
 };
@@ -129,10 +129,10 @@ async fn decay(world: &World, things: &Perishable) -> Vec<(&'static str, bool)> 
         Err(error) => panic!("{error}"),
     };
     vec![
-        ("expired", lifecycle.contains(&LifecycleTurn::Expired)),
+        ("expired", lifecycle.contains(&LifecycleOutcome::Expired)),
         (
             "aborted by a rule",
-            lifecycle.contains(&LifecycleTurn::UploadAborted),
+            lifecycle.contains(&LifecycleOutcome::UploadAborted),
         ),
         ("abandoned", metadata.expire_uploads(100).await.unwrap() > 0),
         (

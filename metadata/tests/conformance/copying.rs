@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Detail, PolicyRegion, StoredChecksum, VersionSelector};
-use holdfast_metadata::reencode::{Begun, Switched};
+use holdfast_metadata::reencode::{Begun, SwitchOutcome};
 use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_types::{DriveId, FragmentIndex, Generation, Placement, Region};
@@ -77,7 +77,7 @@ fn a_batch_of_copies_takes_eight_round_trips() {
         let begun = metadata.begin_copies(all.iter().map(|it| begin(it, drive)).collect());
         assert_eq!(begun.await.unwrap(), [Begun::Generation(Generation(1)); 20]);
         let settled = metadata.settle_copies(all.iter().map(|it| settle(it, drive)).collect());
-        assert_eq!(settled.await.unwrap(), [Switched::Made; 20]);
+        assert_eq!(settled.await.unwrap(), [SwitchOutcome::Made; 20]);
         assert_eq!(watch.statements().len(), 8);
         let statements = watch.statements().join("; ").split("; ").count();
         assert!(statements < 30, "{statements} statements for 20 copies");
@@ -113,12 +113,12 @@ fn a_copy_that_is_refused_does_not_fail_its_batch() {
         }
         let settles = [0, 1, 3, 2, 2].map(|at| settle(&all[at], world.drives[at]));
         let mut settled = metadata.settle_copies(settles.to_vec()).await.unwrap();
-        assert_eq!(settled.pop(), Some(Switched::Made));
-        assert_eq!(settled, [Switched::Not; 4]);
+        assert_eq!(settled.pop(), Some(SwitchOutcome::Made));
+        assert_eq!(settled, [SwitchOutcome::Not; 4]);
         // Repeat the command, as after a lost response.
         assert_eq!(
             metadata.settle_copies(settles.to_vec()).await.unwrap(),
-            [Switched::Not; 5]
+            [SwitchOutcome::Not; 5]
         );
         let again = metadata.begin_copies(begins.to_vec()).await.unwrap();
         assert_eq!(

@@ -14,7 +14,7 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::command::{CompleteUpload, PutObject, PutPart, ReportDebts};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Debt, DebtKind, Upload};
-use holdfast_metadata::reencode::{BeginMove, Begun, SwitchPlacement, Switched};
+use holdfast_metadata::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, Placement};
 use rand::rngs::StdRng;
@@ -181,7 +181,7 @@ async fn shift(drives: &[DriveId], metadata: &Metadata, scene: &Scene, cue: &Cue
     };
     cue.wait().await;
     let switched = metadata.switch_placement(switch).await.unwrap();
-    scene.note_made(switched == Switched::Made);
+    scene.note_made(switched == SwitchOutcome::Made);
 }
 
 /// Runs a repair that rebuilds a fragment on the drive.

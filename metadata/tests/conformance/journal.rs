@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use holdfast_metadata::image::{ImageInfo, ImageReader};
 use holdfast_metadata::journal::{
-    JournalConfig, JournalSize, JournalState, Permission, RecoverError, Recovered, Recovery, Shelf,
-    ShelfFile, ShelfRead, recover,
+    FileReader, FileStore, FileWriter, JournalConfig, JournalSize, JournalState, Permission,
+    RecoverError, Recovered, Recovery, recover,
 };
 use holdfast_metadata::{Metadata, MetadataConfig, MetadataError};
 use holdfast_types::{ClusterId, DriveId, SystemClock};
@@ -114,7 +114,7 @@ impl FolderShelf {
 /// store.
 pub(crate) struct Handle(pub(crate) Arc<FolderShelf>);
 
-impl Shelf for Handle {
+impl FileStore for Handle {
     fn drive(&self) -> DriveId {
         self.0.drive
     }
@@ -128,12 +128,12 @@ impl Shelf for Handle {
         Ok(self.0.names())
     }
 
-    fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         self.0.check_there()?;
         Ok(Box::new(FolderRead(File::open(self.0.folder.join(name))?)))
     }
 
-    fn create(&self) -> io::Result<Box<dyn ShelfFile>> {
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         self.0.check()?;
         let path = self.0.folder.join(format!(".{}", uuid::Uuid::new_v4()));
         Ok(Box::new(FolderFile {
@@ -149,7 +149,7 @@ impl Shelf for Handle {
     }
 }
 
-impl ShelfRead for FolderRead {
+impl FileReader for FolderRead {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
@@ -166,7 +166,7 @@ impl ShelfRead for FolderRead {
     }
 }
 
-impl ShelfFile for FolderFile {
+impl FileWriter for FolderFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.shelf.check()?;
         self.file.write_all(bytes)
@@ -210,10 +210,10 @@ pub(crate) fn config(shelves: &[Arc<FolderShelf>], may_lose: usize) -> JournalCo
     }
 }
 
-pub(crate) fn handles(shelves: &[Arc<FolderShelf>]) -> Vec<Arc<dyn Shelf>> {
+pub(crate) fn handles(shelves: &[Arc<FolderShelf>]) -> Vec<Arc<dyn FileStore>> {
     shelves
         .iter()
-        .map(|shelf| Arc::new(Handle(Arc::clone(shelf))) as Arc<dyn Shelf>)
+        .map(|shelf| Arc::new(Handle(Arc::clone(shelf))) as Arc<dyn FileStore>)
         .collect()
 }
 
@@ -379,7 +379,7 @@ impl Journaled {
         }
     }
 
-    pub(crate) fn handles(&self) -> Vec<Arc<dyn Shelf>> {
+    pub(crate) fn handles(&self) -> Vec<Arc<dyn FileStore>> {
         handles(&self.shelves)
     }
 

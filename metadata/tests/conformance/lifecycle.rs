@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::command::{PutLegalHold, PutTags};
 use holdfast_metadata::lifecycle::{
-    Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules, LifecycleTurn,
+    Expiration, LifecycleChange, LifecycleFilter, LifecycleOutcome, LifecycleRule, LifecycleRules,
     NoncurrentExpiration,
 };
 use holdfast_metadata::model::{
@@ -86,7 +86,7 @@ pub(crate) async fn set_rules(metadata: &Metadata, bucket: &str, rules: Vec<Life
 
 /// Runs walks and examines due entries until no work is left at this time. Returns the actions
 /// taken.
-pub(crate) async fn turn(metadata: &Metadata) -> Vec<LifecycleTurn> {
+pub(crate) async fn turn(metadata: &Metadata) -> Vec<LifecycleOutcome> {
     let mut turns = Vec::new();
     loop {
         while metadata.walk_lifecycle(3).await.unwrap().is_some() {}
@@ -103,9 +103,9 @@ pub(crate) async fn turn(metadata: &Metadata) -> Vec<LifecycleTurn> {
 }
 
 /// Like `turn`, without the examinations that did nothing.
-pub(crate) async fn done(world: &World) -> Vec<LifecycleTurn> {
+pub(crate) async fn done(world: &World) -> Vec<LifecycleOutcome> {
     let mut turns = turn(&world.metadata).await;
-    turns.retain(|turn| *turn != LifecycleTurn::Nothing);
+    turns.retain(|turn| *turn != LifecycleOutcome::Nothing);
     turns
 }
 
@@ -136,7 +136,7 @@ async fn an_object_goes_at_midnight_after_its_days_and_not_before(world: World) 
     let backlog = world.metadata.lifecycle_backlog().await.unwrap();
     assert_eq!(backlog.overdue, 1);
     assert_eq!(backlog.oldest_due_ms, Some(FIRST_MIDNIGHT + 3 * DAY_MS));
-    assert_eq!(done(&world).await, [LifecycleTurn::Expired]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Expired]);
     assert_eq!(versions(&world, &bucket).await, ["kept"]);
     super::invariants::check(&world).await;
     let backlog = world.metadata.lifecycle_backlog().await.unwrap();
@@ -156,7 +156,7 @@ async fn a_version_is_covered_then_removed_and_its_marker_last(world: World) {
     set_rules(&world.metadata, "b", vec![expires(1), drops(2, 0)]).await;
     world.put("b", "k", 10, "a").await;
     world.clock.set_ms(FIRST_MIDNIGHT + DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::MarkerPut]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::MarkerPut]);
     assert_eq!(versions(&world, &bucket).await, ["k@2!", "k@1"]);
     // Noncurrent since the marker was written, at midnight: two days and the next midnight.
     world.clock.set_ms(FIRST_MIDNIGHT + 4 * DAY_MS - 1);
@@ -166,8 +166,8 @@ async fn a_version_is_covered_then_removed_and_its_marker_last(world: World) {
     assert_eq!(
         done(&world).await,
         [
-            LifecycleTurn::NoncurrentRemoved,
-            LifecycleTurn::MarkerRemoved
+            LifecycleOutcome::NoncurrentRemoved,
+            LifecycleOutcome::MarkerRemoved
         ]
     );
     assert_eq!(versions(&world, &bucket).await, [""; 0]);
@@ -223,11 +223,11 @@ async fn what_was_there_before_the_rules_is_dated_by_a_walk(world: World) {
     assert_eq!(
         turns,
         [
-            LifecycleTurn::MarkerPut,
-            LifecycleTurn::MarkerPut,
-            LifecycleTurn::MarkerPut,
-            LifecycleTurn::MarkerRemoved,
-            LifecycleTurn::UploadAborted,
+            LifecycleOutcome::MarkerPut,
+            LifecycleOutcome::MarkerPut,
+            LifecycleOutcome::MarkerPut,
+            LifecycleOutcome::MarkerRemoved,
+            LifecycleOutcome::UploadAborted,
         ]
     );
     let found = world
@@ -274,8 +274,8 @@ async fn a_walk_goes_on_where_it_was_cut(world: World) {
     assert!(pages >= 8, "{pages}");
     let turns = done(&world).await;
     let count = |turn| turns.iter().filter(|one| **one == turn).count();
-    assert_eq!(count(LifecycleTurn::NoncurrentRemoved), 14);
-    assert_eq!(count(LifecycleTurn::UploadAborted), 5);
+    assert_eq!(count(LifecycleOutcome::NoncurrentRemoved), 14);
+    assert_eq!(count(LifecycleOutcome::UploadAborted), 5);
     assert_eq!(versions(&world, &bucket).await.len(), 7);
 }
 
@@ -292,7 +292,7 @@ async fn rules_that_change_count_as_they_are_at_the_look(world: World) {
     let look = world.metadata.examine_lifecycle(due[0].clone()).await;
     assert_eq!(
         look.unwrap(),
-        LifecycleTurn::Nothing,
+        LifecycleOutcome::Nothing,
         "the new rule is slower"
     );
     assert_eq!(done(&world).await, []);
@@ -309,10 +309,10 @@ async fn rules_that_change_count_as_they_are_at_the_look(world: World) {
     assert_eq!(document.as_deref(), Some("as the edge wrote it"));
 
     set_rules(&world.metadata, "b", vec![expires(1)]).await;
-    assert_eq!(done(&world).await, [LifecycleTurn::Expired]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Expired]);
     // The due version is gone, and examining it again is harmless.
     let look = world.metadata.examine_lifecycle(due[0].clone()).await;
-    assert_eq!(look.unwrap(), LifecycleTurn::Nothing);
+    assert_eq!(look.unwrap(), LifecycleOutcome::Nothing);
 }
 
 fn tags(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -358,9 +358,9 @@ async fn tags_and_sizes_count_as_they_are_at_the_look(world: World) {
     world.clock.advance_ms(3 * DAY_MS);
     let due = world.metadata.due_versions(None, 9).await.unwrap();
     assert_eq!(due.len(), 1, "the others were never due: {due:?}");
-    assert_eq!(done(&world).await, [LifecycleTurn::Expired]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Expired]);
     tag(&world, "lost", &[("keep", "no")]).await;
-    assert_eq!(done(&world).await, [LifecycleTurn::Expired]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Expired]);
     assert_eq!(versions(&world, &bucket).await, ["large", "saved", "small"]);
 }
 
@@ -375,18 +375,18 @@ async fn newer_noncurrent_versions_are_counted(world: World) {
     assert_eq!(done(&world).await, [], "two are kept, however old");
     assert_eq!(world.metadata.lifecycle_backlog().await.unwrap().overdue, 0);
     world.put("b", "k", 4, "e").await;
-    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::NoncurrentRemoved]);
     assert_eq!(versions(&world, &bucket).await, ["k", "k@3", "k@2"]);
     for number in 5..=8 {
         world.put("b", "k", number, "e").await;
     }
     assert_eq!(
         done(&world).await,
-        [LifecycleTurn::NoncurrentRemoved],
+        [LifecycleOutcome::NoncurrentRemoved],
         "only what has been noncurrent for its days"
     );
     world.clock.advance_ms(5 * DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved; 3]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::NoncurrentRemoved; 3]);
     assert_eq!(versions(&world, &bucket).await.len(), 3);
     // With versioning suspended, the first write makes one more version noncurrent. The second only
     // replaces the null version.
@@ -396,7 +396,7 @@ async fn newer_noncurrent_versions_are_counted(world: World) {
         .await
         .unwrap();
     world.put("b", "k", 9, "e").await;
-    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::NoncurrentRemoved]);
     world.put("b", "k", 10, "e").await;
     assert_eq!(
         done(&world).await,
@@ -419,7 +419,7 @@ async fn what_becomes_current_again_is_dated_anew(world: World) {
     world.clock.advance_ms(1);
     assert_eq!(
         done(&world).await,
-        [LifecycleTurn::MarkerPut],
+        [LifecycleOutcome::MarkerPut],
         "days since it was written"
     );
     world.clock.advance_ms(DAY_MS);
@@ -429,7 +429,7 @@ async fn what_becomes_current_again_is_dated_anew(world: World) {
         "and a day since it became noncurrent again"
     );
     world.clock.advance_ms(DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::NoncurrentRemoved]);
     assert_eq!(versions(&world, &bucket).await, ["k@4!"]);
 }
 
@@ -444,9 +444,9 @@ async fn a_marker_that_becomes_alone_goes(world: World) {
     world.delete("b", "twice").await;
     assert_eq!(done(&world).await, [], "not on the day it was written");
     world.clock.advance_ms(DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::MarkerRemoved]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::MarkerRemoved]);
     world.delete_version("b", "k", &version).await;
-    assert_eq!(done(&world).await, [LifecycleTurn::MarkerRemoved]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::MarkerRemoved]);
     assert_eq!(versions(&world, &bucket).await, ["twice@2!", "twice@1!"]);
 }
 
@@ -465,7 +465,7 @@ async fn uploads_that_stay_open_are_aborted(world: World) {
     let complete = complete_of("b", &completed, &[&part]);
     world.metadata.complete_upload(complete).await.unwrap();
     world.clock.advance_ms(1);
-    assert_eq!(done(&world).await, [LifecycleTurn::UploadAborted]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::UploadAborted]);
     let found = world
         .metadata
         .upload(bucket.id, b"open", open.id)
@@ -494,7 +494,7 @@ async fn a_locked_version_stays_and_is_looked_at_again(world: World) {
     world.put("b", "k", 2, "e").await;
     for _ in 0..3 {
         world.clock.advance_ms(3 * DAY_MS);
-        assert_eq!(done(&world).await, [LifecycleTurn::Locked]);
+        assert_eq!(done(&world).await, [LifecycleOutcome::Locked]);
         assert_eq!(versions(&world, &bucket).await, ["k", "k@1"]);
     }
     let off = PutLegalHold {
@@ -503,7 +503,7 @@ async fn a_locked_version_stays_and_is_looked_at_again(world: World) {
     };
     world.metadata.put_legal_hold(off).await.unwrap();
     world.clock.advance_ms(DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::NoncurrentRemoved]);
     assert_eq!(versions(&world, &bucket).await, ["k"]);
 }
 
@@ -522,7 +522,7 @@ async fn rules_go_with_their_bucket(world: World) {
     world.metadata.delete_bucket("b").await.unwrap();
     assert_eq!(turn(&world.metadata).await, []);
     let look = world.metadata.examine_lifecycle(due).await;
-    assert_eq!(look.unwrap(), LifecycleTurn::Nothing);
+    assert_eq!(look.unwrap(), LifecycleOutcome::Nothing);
     let again = world.bucket("b").await;
     assert_ne!(again.id, bucket.id);
     assert_eq!(again.lifecycle_generation, 0);
@@ -565,7 +565,7 @@ async fn days_of_another_length_are_dated_anew(world: World) {
     world.clock.advance_ms(179_999);
     assert_eq!(turn(&short).await, []);
     world.clock.advance_ms(1);
-    assert_eq!(turn(&short).await, [LifecycleTurn::Expired]);
+    assert_eq!(turn(&short).await, [LifecycleOutcome::Expired]);
     let put = world.put_of("b", "again", 0, "e");
     short.put_object(put).await.unwrap();
     short.close().await;
@@ -577,9 +577,9 @@ async fn days_of_another_length_are_dated_anew(world: World) {
         .unwrap();
     assert_eq!(real.restart_lifecycle_walks().await.unwrap(), 1);
     world.clock.advance_ms(HOUR_MS);
-    assert_eq!(turn(&real).await, [LifecycleTurn::Nothing]);
+    assert_eq!(turn(&real).await, [LifecycleOutcome::Nothing]);
     world.clock.advance_ms(3 * DAY_MS);
-    assert_eq!(turn(&real).await, [LifecycleTurn::Expired]);
+    assert_eq!(turn(&real).await, [LifecycleOutcome::Expired]);
     let left = real.list_versions(&query(&bucket, 9)).await.unwrap();
     assert!(left.entries.is_empty());
 }
@@ -635,7 +635,10 @@ async fn what_is_due_costs_what_is_due(world: World) {
     let world = world.reopened(watch.clone()).await;
     world.clock.set_ms(FIRST_MIDNIGHT + DAY_MS);
     watch.reset();
-    assert_eq!(done(&world).await, [LifecycleTurn::Expired; DUE as usize]);
+    assert_eq!(
+        done(&world).await,
+        [LifecycleOutcome::Expired; DUE as usize]
+    );
     let rows = watch.rows();
     // The queue is read twice. Each expiring object needs the rows of its bucket, key, version and
     // log entry.
@@ -698,5 +701,5 @@ async fn keeping_noncurrent_versions_does_not_keep_the_current_one(world: World)
     set_rules(&world.metadata, "b", vec![both]).await;
     world.put("b", "k", 1, "e").await;
     world.clock.set_ms(FIRST_MIDNIGHT + DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::MarkerPut]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::MarkerPut]);
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
 use holdfast_metadata::imports::{ImportJob, ImportPhase, Pass};
-use holdfast_metadata::lifecycle::LifecycleTurn;
+use holdfast_metadata::lifecycle::LifecycleOutcome;
 use holdfast_metadata::links::{
     Choice, Comparison, Destination, Difference, DifferenceKind, LinkRule, LinkSettings, Pair,
     QueuedKey, Receipt, Route, RoutePlan, Subject,
@@ -378,14 +378,14 @@ async fn lifecycle_keeps_a_version_until_it_is_sent(world: World) {
         .unwrap();
     assert!(versions[0].last_modified_ms < versions[1].last_modified_ms);
     world.clock.advance_ms(2 * DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::Locked]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Locked]);
     world
         .metadata
         .set_receipts(&queued, vec![(versions[0].uid, Some(Receipt::default()))])
         .await
         .unwrap();
     world.clock.advance_ms(DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::NoncurrentRemoved]);
 }
 
 async fn a_mirror_has_seen_only_imports_that_became_current(world: World) {

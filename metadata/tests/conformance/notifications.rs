@@ -11,8 +11,8 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CompleteUpload;
 use holdfast_metadata::model::{BucketId, Change, ChangeCursor, Versioning};
 use holdfast_metadata::notification::{
-    AskedLetter, ChangeConsumer, DeadLetter, LetterEnd, Letters, LogBounds, NotificationRule,
-    Webhook, WebhookDetail, webhook_consumer,
+    ChangeConsumer, DeadLetter, DeadLetterRetry, Letters, LogBounds, NotificationRule,
+    RetryOutcome, Webhook, WebhookDetail, webhook_consumer,
 };
 
 use super::hooks::Stop;
@@ -460,11 +460,11 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
 
     let first = metadata.asked_dead_letter(&hook, start).await.unwrap();
     let first = first.unwrap();
-    let settle = async |asked: &AskedLetter, end: LetterEnd| {
+    let settle = async |asked: &DeadLetterRetry, end: RetryOutcome| {
         let settled = metadata.settle_dead_letter(&hook, asked.clone(), end);
         settled.await.unwrap();
     };
-    let refused = || LetterEnd::Refused {
+    let refused = || RetryOutcome::Refused {
         reason: "still 400".to_owned(),
     };
     // The letter is requested again during its delivery. The refusal applies only to the earlier
@@ -498,8 +498,8 @@ async fn letters_are_posted_again_when_asked_for_and_in_order(world: World) {
 
     let second = metadata.asked_dead_letter(&hook, start).await.unwrap();
     let second = second.unwrap();
-    settle(&second, LetterEnd::Taken).await;
-    settle(&second, LetterEnd::Taken).await;
+    settle(&second, RetryOutcome::Taken).await;
+    settle(&second, RetryOutcome::Taken).await;
     settle(&second, refused()).await;
     assert_eq!(letters(&world, &hook).await, (3, 2));
     // A delivery that restarts from an earlier cursor parks the event again. It is the same letter,

@@ -9,8 +9,8 @@ use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::inventory::{FoundFragment, FoundVerdict, NoteFound};
 use holdfast_metadata::model::{Bucket, Debt, DebtKind};
 use holdfast_metadata::reencode::{
-    BeginMove, Begun, Cursor, JobKind, JobProgress, JobState, MetBlob, SaveJob, SwitchPlacement,
-    Switched,
+    BeginMove, Begun, Cursor, JobKind, JobProgress, JobState, SaveJob, SwitchOutcome,
+    SwitchPlacement, VisitedBlob,
 };
 use holdfast_metadata::repair::{
     ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayVerdict,
@@ -36,8 +36,8 @@ super::on_both! {
 
 const GRACE_MS: u64 = GARBAGE_GRACE.as_millis() as u64;
 
-async fn walk(world: &World, bucket: &Bucket, prefix: &[u8], limit: usize) -> Vec<MetBlob> {
-    let mut met: Vec<MetBlob> = Vec::new();
+async fn walk(world: &World, bucket: &Bucket, prefix: &[u8], limit: usize) -> Vec<VisitedBlob> {
+    let mut met: Vec<VisitedBlob> = Vec::new();
     loop {
         let after = met.last().map(|met| met.cursor.clone());
         let page = world
@@ -54,7 +54,7 @@ async fn walk(world: &World, bucket: &Bucket, prefix: &[u8], limit: usize) -> Ve
 }
 
 /// Formats the visited blobs as `key:len`, in order. Parts of open uploads get a `+`.
-fn shown(met: &[MetBlob]) -> Vec<String> {
+fn shown(met: &[VisitedBlob]) -> Vec<String> {
     met.iter()
         .map(|met| {
             let key = String::from_utf8_lossy(&met.key);
@@ -175,7 +175,7 @@ fn switch_of(blob: BlobId, from: u32, to: u32, kept: &str, drives: &[DriveId]) -
     }
 }
 
-async fn switch(world: &World, switch: SwitchPlacement) -> Switched {
+async fn switch(world: &World, switch: SwitchPlacement) -> SwitchOutcome {
     world.metadata.switch_placement(switch).await.unwrap()
 }
 
@@ -212,7 +212,7 @@ async fn a_new_generation_takes_the_old_ones_place(world: World) {
         Begun::Generation(Generation(1))
     );
     let made = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
-    assert_eq!(made, Switched::Made);
+    assert_eq!(made, SwitchOutcome::Made);
 
     let now = placement(&world, blob).await;
     assert_eq!(
@@ -255,11 +255,11 @@ async fn what_changed_meanwhile_is_not_switched(world: World) {
     assert_eq!(first, Begun::Generation(Generation(1)));
     assert_eq!(second, Begun::Generation(Generation(2)));
     let made = switch(&world, switch_of(blob, 0, 2, "copies:3", two)).await;
-    assert_eq!(made, Switched::Made);
+    assert_eq!(made, SwitchOutcome::Made);
     let late = switch(&world, switch_of(blob, 0, 1, "copies:3", one)).await;
-    assert_eq!(late, Switched::Not);
+    assert_eq!(late, SwitchOutcome::Not);
     let again = switch(&world, switch_of(blob, 0, 2, "copies:3", two)).await;
-    assert_eq!(again, Switched::Not, "it is done");
+    assert_eq!(again, SwitchOutcome::Not, "it is done");
     assert_eq!(begin(&world, blob, 0, one).await, Begun::Gone);
     assert_eq!(
         placement(&world, blob).await.drives,
@@ -284,7 +284,7 @@ async fn no_attempt_gets_a_generation_twice(world: World) {
         assert_eq!(begun, Begun::Generation(Generation(generation)));
     }
     let made = switch(&world, switch_of(blob, 0, 3, "copies:3", &to)).await;
-    assert_eq!(made, Switched::Made);
+    assert_eq!(made, SwitchOutcome::Made);
     let begun = begin(&world, blob, 3, &to).await;
     assert_eq!(begun, Begun::Generation(Generation(4)));
     world
@@ -306,7 +306,7 @@ async fn a_doomed_fragment_is_never_switched_to(world: World) {
     let one = stray(blob, 1, 1, to[1]);
     assert_eq!(judge(&world, &one).await, StrayVerdict::Doomed);
     let late = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
-    assert_eq!(late, Switched::Not);
+    assert_eq!(late, SwitchOutcome::Not);
     assert_eq!(placement(&world, blob).await.generation, Generation(0));
     assert_eq!(
         world.metadata.stray_count().await.unwrap(),
@@ -329,7 +329,7 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     let mut switch_to = switch_of(id, 0, 1, "copies:3", &to);
     switch_to.to.drives[1] = None;
     switch_to.debts = vec![(FragmentIndex(1), Some(to[1]))];
-    assert_eq!(switch(&world, switch_to).await, Switched::Made);
+    assert_eq!(switch(&world, switch_to).await, SwitchOutcome::Made);
 
     let owed = world.metadata.owed_page(None, 100).await.unwrap();
     assert_eq!(owed.len(), 1);
@@ -404,7 +404,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
     let under_way = find(1, 0, to[0]).await.unwrap();
     assert_eq!(under_way, FoundVerdict::Known, "the attempt has noted it");
     let made = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
-    assert_eq!(made, Switched::Made);
+    assert_eq!(made, SwitchOutcome::Made);
     assert_eq!(find(1, 0, to[0]).await.unwrap(), FoundVerdict::Placed);
     assert_eq!(find(0, 4, elsewhere).await.unwrap(), FoundVerdict::Noted);
     assert_eq!(find(0, 4, elsewhere).await.unwrap(), FoundVerdict::Known);

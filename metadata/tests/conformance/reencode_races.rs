@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use holdfast_metadata::command::{ReportDebts, SweepOutcome};
 use holdfast_metadata::model::{Bucket, Debt, DebtKind, Version};
-use holdfast_metadata::reencode::{BeginMove, Begun, SwitchPlacement, Switched};
+use holdfast_metadata::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, StrayVerdict};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{
@@ -46,7 +46,7 @@ const ACTORS: [&str; 7] = [
 ];
 
 /// A fragment on a drive: the drive, its generation, its index.
-type Lying = (DriveId, u32, u8);
+type StoredFragment = (DriveId, u32, u8);
 
 struct Scene {
     bucket: Bucket,
@@ -55,7 +55,7 @@ struct Scene {
     blob: BlobId,
     /// A drive that initially has no fragment of the blob.
     seventh: DriveId,
-    on_drives: Mutex<BTreeSet<Lying>>,
+    on_drives: Mutex<BTreeSet<StoredFragment>>,
     outcomes: Mutex<Outcomes>,
 }
 
@@ -222,8 +222,8 @@ async fn shift(
     };
     cue.wait().await;
     match metadata.switch_placement(switch).await.unwrap() {
-        Switched::Made => scene.note(|outcomes| outcomes.moved += 1),
-        Switched::Not => {
+        SwitchOutcome::Made => scene.note(|outcomes| outcomes.moved += 1),
+        SwitchOutcome::Not => {
             scene.note(|outcomes| outcomes.refused += 1);
             cue.wait().await;
             metadata.abandon_move(scene.blob, generation).await.unwrap();

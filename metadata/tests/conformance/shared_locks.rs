@@ -26,14 +26,14 @@ use super::seals::{OLD, admit, seal, sealed_put};
 use super::world::{HOUR_MS, Place, World, complete_of, copy_of, on_postgres, policy, region};
 
 /// Two processes. The second starts while the first is paused before its COMMIT.
-pub(super) struct Meeting {
+pub(super) struct PausedPair {
     gate: Arc<Gate>,
     pub(super) first: Metadata,
     pub(super) second: Metadata,
     monitor: PgConnection,
 }
 
-impl Meeting {
+impl PausedPair {
     pub(super) async fn new(world: &World) -> Self {
         let gate = Arc::new(Gate::closed());
         gate.set(true);
@@ -102,7 +102,7 @@ fn a_write_that_waits_for_a_change_of_its_bucket_sees_it() {
     on_postgres(|world| async move {
         world.bucket("b").await;
         world.metadata.create_policy(policy("video")).await.unwrap();
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
         let put = |key: &str| {
             let (put, second) = (world.put_of("b", key, 10, "e"), second.clone());
@@ -162,7 +162,7 @@ fn a_write_that_waits_for_a_change_of_its_bucket_sees_it() {
 fn a_change_of_a_bucket_waits_for_the_writes_before_it() {
     on_postgres(|world| async move {
         world.bucket("b").await;
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
         let put = world.put_of("b", "k", 10, "e");
         let deleting = second.clone();
@@ -192,7 +192,7 @@ fn a_change_of_a_bucket_waits_for_the_writes_before_it() {
 fn writes_do_not_wait_for_a_change_that_waits_for_a_frozen_process() {
     on_postgres(|world| async move {
         world.bucket("b").await;
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         meeting.hold();
         let (frozen, changing) = (meeting.first.clone(), meeting.second.clone());
         let put = world.put_of("b", "frozen", 10, "e");
@@ -214,7 +214,7 @@ fn writes_do_not_wait_for_a_change_that_waits_for_a_frozen_process() {
 fn a_part_comes_before_the_end_of_its_upload_or_not_at_all() {
     on_postgres(|world| async move {
         let bucket = world.bucket("b").await;
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
 
         let upload = world.upload("b", "k").await;
@@ -262,7 +262,7 @@ fn a_master_key_is_retired_before_a_write_or_after_it() {
     on_postgres(|world| async move {
         world.bucket("b").await;
         admit(&world).await;
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
         let put = sealed_put(&world, "k", seal(Some(OLD), 10));
         let (one, other) = (first.clone(), second.clone());
@@ -295,7 +295,7 @@ fn the_bytes_of_a_source_stay_while_it_is_copied() {
         world.put("b", "k", 10, "e").await;
         let source = world.current(&bucket, "k").await.unwrap();
         let blob = world.slices(&source).await[0].blob.blob;
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
         let (copy, deleting) = (copy_of(&source, "b", "copy"), world.metadata.clone());
         let clock = world.clock.clone();
@@ -346,7 +346,7 @@ fn a_sweeper_that_stands_still_delays_no_copy_and_the_next_one_deletes_no_copied
         );
         world.delete("b", garbage).await;
         world.clock.advance_ms(1000 * HOUR_MS);
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let gate = Arc::new(Gate::closed());
         gate.set(true);
         let third = world.handle("third", Some(gate.clone())).await;
@@ -383,7 +383,7 @@ fn a_sweeper_that_stands_still_delays_no_copy_and_the_next_one_deletes_no_copied
 fn a_policy_is_deleted_before_a_bucket_follows_it_or_not_at_all() {
     on_postgres(|world| async move {
         world.metadata.create_policy(policy("video")).await.unwrap();
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
         let (one, other) = (first.clone(), second.clone());
         let (made, deleted) = meeting
@@ -423,7 +423,7 @@ fn a_policy_is_deleted_before_an_upload_names_it_or_not_at_all() {
             checksum: None,
             lock: Default::default(),
         };
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
         let (one, other, again) = (first.clone(), second.clone(), upload.clone());
         let (begun, deleted) = meeting
@@ -463,7 +463,7 @@ async fn standing(monitor: &mut PgConnection, application: &str) -> i64 {
 fn who_stands_still_with_a_lock_alone_loses_it_long_before_others_are_ended() {
     on_postgres(|world| async move {
         world.bucket("b").await;
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let gate = Arc::new(Gate::closed());
         gate.set(true);
         let earlier = world.handle("earlier", Some(gate.clone())).await;

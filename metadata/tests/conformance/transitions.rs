@@ -2,7 +2,7 @@
 
 use holdfast_metadata::command::{CopyPart, PutLegalHold};
 use holdfast_metadata::lifecycle::{
-    Expiration, LifecycleRule, LifecycleTurn, Transition, TransitionTime,
+    Expiration, LifecycleOutcome, LifecycleRule, Transition, TransitionTime,
 };
 use holdfast_metadata::model::{
     Bucket, ChangeEvent, OpId, Origin, Version, VersionId, VersionSelector,
@@ -73,7 +73,7 @@ async fn a_version_passes_through_its_classes_and_then_expires(world: World) {
         world.clock.set_ms(FIRST_MIDNIGHT + days * DAY_MS - 1);
         assert_eq!(done(&world).await, []);
         world.clock.advance_ms(1);
-        assert_eq!(done(&world).await, [LifecycleTurn::Transitioned]);
+        assert_eq!(done(&world).await, [LifecycleOutcome::Transitioned]);
         let mut expected = before.clone();
         expected.attributes.storage_class = Some(class.to_owned());
         assert_eq!(world.current(&bucket, "k").await.unwrap(), expected);
@@ -95,7 +95,7 @@ async fn a_version_passes_through_its_classes_and_then_expires(world: World) {
     );
     invariants::check(&world).await;
     world.clock.set_ms(FIRST_MIDNIGHT + 5 * DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::Expired]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Expired]);
 }
 
 async fn small_versions_and_colder_ones_keep_their_class(world: World) {
@@ -118,7 +118,7 @@ async fn small_versions_and_colder_ones_keep_their_class(world: World) {
         world.metadata.put_object(put).await.unwrap();
     }
     world.clock.advance_ms(9 * DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::Transitioned; 2]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Transitioned; 2]);
     for (key, _, _, class) in cases {
         assert_eq!(class_of(&world, &bucket, key, None).await, class, "{key}");
     }
@@ -142,7 +142,7 @@ async fn noncurrent_versions_transition_beyond_those_that_are_kept(world: World)
     world.clock.advance_ms(3 * DAY_MS);
     assert_eq!(
         done(&world).await,
-        [LifecycleTurn::Transitioned],
+        [LifecycleOutcome::Transitioned],
         "not the marker"
     );
     for (id, class) in [(first, "GLACIER"), (second, "STANDARD"), (None, "STANDARD")] {
@@ -175,16 +175,16 @@ async fn a_transition_precedes_a_delete_marker_and_ignores_a_lock(world: World) 
     world.clock.advance_ms(5 * DAY_MS);
     assert_eq!(
         done(&world).await,
-        [LifecycleTurn::Transitioned, LifecycleTurn::MarkerPut]
+        [LifecycleOutcome::Transitioned, LifecycleOutcome::MarkerPut]
     );
     world.clock.advance_ms(5 * DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::Transitioned]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Transitioned]);
     assert_eq!(
         class_of(&world, &bucket, "k", id.as_ref()).await,
         "DEEP_ARCHIVE"
     );
     world.clock.advance_ms(DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::Locked]);
+    assert_eq!(done(&world).await, [LifecycleOutcome::Locked]);
 }
 
 async fn copies_and_deletes_queue_the_blobs_that_they_share(world: World) {

@@ -5,7 +5,7 @@ use holdfast_metadata::cluster::{ClusterProcess, MasterKeysInUse, ProcessRole};
 use uuid::Uuid;
 
 use super::seals::{OLD, admit, seal, sealed_put};
-use super::shared_locks::Meeting;
+use super::shared_locks::PausedPair;
 use super::world::{World, on_postgres};
 
 super::on_both! {
@@ -148,7 +148,7 @@ async fn a_key_that_wraps_is_retired_only_when_it_is_lost(world: World) {
 fn who_joins_is_waited_for_by_the_decision() {
     on_postgres(|world| async move {
         assert_eq!(wraps(&world, 1, &[OLD]).await, some(OLD));
-        let mut meeting = Meeting::new(&world).await;
+        let mut meeting = PausedPair::new(&world).await;
         let (first, second) = (meeting.first.clone(), meeting.second.clone());
         let (joined, changed) = meeting
             .of(

@@ -10,8 +10,8 @@ use std::time::Duration;
 use holdfast_metadata::command::{DeleteObject, NewBlob, PutObject, WriteCondition};
 use holdfast_metadata::image::ImageReader;
 use holdfast_metadata::journal::{
-    JournalConfig, JournalSize, JournalState, Permission, Position, RecoverError, Recovered,
-    Recovery, Shelf, ShelfFile, ShelfRead, recover,
+    FileReader, FileStore, FileWriter, JournalConfig, JournalSize, JournalState, Permission,
+    Position, RecoverError, Recovered, Recovery, recover,
 };
 use holdfast_metadata::model::{
     Attributes, Bypass, LockState, OpId, Origin, Policy, VersionSelector,
@@ -19,7 +19,8 @@ use holdfast_metadata::model::{
 use holdfast_metadata::{Metadata, MetadataConfig, MetadataError};
 use holdfast_storage_node::disk::{Disk, Fault, SimDisk, SimOp, Survival};
 use holdfast_storage_node::{
-    DriveConfig, DriveIdentity, LocalStore, ReadShelf, ShelfFolder, StoreConfig, format_disk,
+    DriveConfig, DriveIdentity, FileStoreFolder, LocalStore, ReadOnlyFileStore, StoreConfig,
+    format_disk,
 };
 use holdfast_types::{
     BlobId, ClusterId, DriveId, FailureDomain, Generation, Placement, Region, SizeRule, SystemClock,
@@ -277,10 +278,11 @@ impl Lab {
     /// `--restore-from-drives`.
     pub(crate) async fn restore(&self, insists: bool) -> Result<Recovered, RecoverError> {
         let disks = self.disks.iter();
-        let read = disks.filter_map(|disk| ReadShelf::on(disk, ShelfFolder::Metadata).ok());
+        let read =
+            disks.filter_map(|disk| ReadOnlyFileStore::on(disk, FileStoreFolder::Metadata).ok());
         let recovery = Recovery {
             database: self.database(),
-            shelves: read.map(|s| Arc::new(s) as Arc<dyn Shelf>).collect(),
+            shelves: read.map(|s| Arc::new(s) as Arc<dyn FileStore>).collect(),
             permission: match insists {
                 true => Permission::RestoreFromDrives,
                 false => Permission::Careful,
@@ -483,21 +485,21 @@ impl Process {
 }
 
 /// The file store of an open drive, which blocks images until the gate opens.
-struct Gated(Arc<dyn Shelf>, Arc<Gate>);
+struct Gated(Arc<dyn FileStore>, Arc<Gate>);
 
 impl Gated {
     /// Wraps the metadata file stores of all drives of `store`.
-    fn all(store: &LocalStore, gate: &Arc<Gate>) -> Vec<Arc<dyn Shelf>> {
-        let shelves = store.shelves(ShelfFolder::Metadata).into_iter();
+    fn all(store: &LocalStore, gate: &Arc<Gate>) -> Vec<Arc<dyn FileStore>> {
+        let shelves = store.shelves(FileStoreFolder::Metadata).into_iter();
         shelves
-            .map(|shelf| Arc::new(Self(shelf, Arc::clone(gate))) as Arc<dyn Shelf>)
+            .map(|shelf| Arc::new(Self(shelf, Arc::clone(gate))) as Arc<dyn FileStore>)
             .collect()
     }
 }
 
-struct Writing(Box<dyn ShelfFile>, Arc<Gate>);
+struct Writing(Box<dyn FileWriter>, Arc<Gate>);
 
-impl Shelf for Gated {
+impl FileStore for Gated {
     fn drive(&self) -> DriveId {
         self.0.drive()
     }
@@ -510,11 +512,11 @@ impl Shelf for Gated {
         self.0.list()
     }
 
-    fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         self.0.open(name)
     }
 
-    fn create(&self) -> io::Result<Box<dyn ShelfFile>> {
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         Ok(Box::new(Writing(self.0.create()?, Arc::clone(&self.1))))
     }
 
@@ -523,7 +525,7 @@ impl Shelf for Gated {
     }
 }
 
-impl ShelfFile for Writing {
+impl FileWriter for Writing {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.append(bytes)
     }

@@ -6,10 +6,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use holdfast_metadata::journal::{
-    JournalConfig, JournalSize, Permission, Recovery, Shelf, recover,
+    FileStore, JournalConfig, JournalSize, Permission, Recovery, recover,
 };
 use holdfast_storage_node::{
-    DriveConfig, LocalStore, ReadShelf, ShelfFolder, StoreConfig, format_drive, read_identity,
+    DriveConfig, FileStoreFolder, LocalStore, ReadOnlyFileStore, StoreConfig, format_drive,
+    read_identity,
 };
 use sqlx::Connection as _;
 use sqlx::sqlite::SqliteConnectOptions;
@@ -73,7 +74,7 @@ async fn fill(folder: &Path) {
     let config = JournalConfig {
         cluster: CLUSTER,
         size: JournalSize::of(format!("copies:{DRIVES}").parse().unwrap()),
-        shelves: Arc::new(move || store.shelves(ShelfFolder::Metadata)),
+        shelves: Arc::new(move || store.shelves(FileStoreFolder::Metadata)),
         rebase_bytes: u64::MAX,
         check_every: JournalConfig::CHECK_EVERY,
     };
@@ -101,7 +102,8 @@ fn the_process_that_restores() {
         let shelves = (0..DRIVES).map(|number| {
             let path = folder.join(number.to_string());
             assert_eq!(read_identity(&path).unwrap().drive, id(number));
-            Arc::new(ReadShelf::at(&path, ShelfFolder::Metadata).unwrap()) as Arc<dyn Shelf>
+            Arc::new(ReadOnlyFileStore::at(&path, FileStoreFolder::Metadata).unwrap())
+                as Arc<dyn FileStore>
         });
         let recovery = Recovery {
             database: folder.join("metadata.db"),

@@ -37,6 +37,6 @@ pub use journal_store::JournalStore;
 pub use layout::{Block, Layout, LayoutError, SizeRule};
 pub use location::BlobLocation;
 pub use pool::{DriveClass, Pool, Scheme};
-pub use shelf::{Shelf, ShelfFile, ShelfRead};
+pub use shelf::{FileReader, FileStore, FileWriter};
 pub use shell::shell_word;
 pub use topology::{Drive, DriveState, FailureDomain, Placement, Topology, ZoneTraffic};

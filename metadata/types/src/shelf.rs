@@ -8,7 +8,7 @@ use std::io;
 use crate::id::DriveId;
 
 /// The files kept for one purpose on one drive.
-pub trait Shelf: Send + Sync + 'static {
+pub trait FileStore: Send + Sync + 'static {
     /// The drive.
     fn drive(&self) -> DriveId;
 
@@ -26,13 +26,13 @@ pub trait Shelf: Send + Sync + 'static {
     ///
     /// # Errors
     /// `NotFound`, or any I/O error of the disk.
-    fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>>;
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>>;
 
     /// Creates a file that has no name yet.
     ///
     /// # Errors
     /// Any I/O error of the disk.
-    fn create(&self) -> io::Result<Box<dyn ShelfFile>>;
+    fn create(&self) -> io::Result<Box<dyn FileWriter>>;
 
     /// Removes a file durably. A missing file is not an error.
     ///
@@ -42,7 +42,7 @@ pub trait Shelf: Send + Sync + 'static {
 }
 
 /// An open file.
-pub trait ShelfRead: Send + Sync {
+pub trait FileReader: Send + Sync {
     /// Reads into `buffer` from `offset`. The read is short only at the end of the file.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ pub trait ShelfRead: Send + Sync {
 }
 
 /// A file that is being written sequentially.
-pub trait ShelfFile: Send {
+pub trait FileWriter: Send {
     /// Appends bytes.
     ///
     /// # Errors

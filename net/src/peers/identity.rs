@@ -47,12 +47,12 @@ enum Proof {
 struct SecretProof {
     me: Peer,
     file: PathBuf,
-    held: RwLock<Held>,
+    held: RwLock<LoadedSecrets>,
     replays: Mutex<Replays>,
 }
 
 /// The last valid contents of the secret file.
-struct Held {
+struct LoadedSecrets {
     secrets: Arc<Secrets>,
     content: [u8; 32],
 }
@@ -249,7 +249,7 @@ impl PeerIdentity {
 
 impl SecretProof {
     fn load(file: &Path, me: Peer) -> Result<Self, PeerError> {
-        let held = Held::read(file, &me)?;
+        let held = LoadedSecrets::read(file, &me)?;
         Ok(Self {
             me,
             file: file.to_owned(),
@@ -284,7 +284,7 @@ impl SecretProof {
     }
 
     fn reload(&self) -> Result<(), PeerError> {
-        let found = Held::read(&self.file, &self.me)?;
+        let found = LoadedSecrets::read(&self.file, &self.me)?;
         let mut held = self.held.write();
         if held.content != found.content {
             *held = found;
@@ -308,7 +308,7 @@ impl fmt::Debug for SecretProof {
     }
 }
 
-impl Held {
+impl LoadedSecrets {
     fn read(file: &Path, me: &Peer) -> Result<Self, PeerError> {
         let text = std::fs::read_to_string(file).map_err(|source| PeerError::Unreadable {
             path: file.to_owned(),

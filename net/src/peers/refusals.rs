@@ -72,10 +72,10 @@ pub(super) enum Cause {
 
 /// The rate limit's state, with at most one entry for each kind of cause.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Mutex<HashMap<Discriminant<Cause>, Said>>);
+pub(super) struct Refusals(Mutex<HashMap<Discriminant<Cause>, LogThrottle>>);
 
 #[derive(Debug)]
-struct Said {
+struct LogThrottle {
     last: Instant,
     unsaid: u64,
 }
@@ -105,7 +105,7 @@ impl Refusals {
                 Some(std::mem::take(&mut said.unsaid))
             }
             None => {
-                let first = Said {
+                let first = LogThrottle {
                     last: now,
                     unsaid: 0,
                 };

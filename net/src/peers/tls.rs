@@ -48,13 +48,13 @@ pub(super) struct TlsProof {
 /// The certificates that a client presented when it connected. Each of its requests carries them as
 /// an extension.
 #[derive(Debug)]
-pub(crate) struct ShownCertificates {
+pub(crate) struct ClientCertificates {
     chain: Vec<CertificateDer<'static>>,
     /// The cached result of validation, with the generation of the credentials that it used.
     proven: Mutex<Option<(u64, Peer, PeerCertificate)>>,
 }
 
-impl ShownCertificates {
+impl ClientCertificates {
     pub(crate) fn new(chain: &[CertificateDer<'static>]) -> Self {
         Self {
             chain: chain.to_vec(),
@@ -115,7 +115,7 @@ impl TlsProof {
     }
 
     pub(super) fn admit(&self, head: &Parts) -> Result<Peer, Cause> {
-        let shown = head.extensions.get::<Arc<ShownCertificates>>();
+        let shown = head.extensions.get::<Arc<ClientCertificates>>();
         let shown = shown.ok_or(Cause::NoProof)?;
         // Read the generation before the credentials. If they change in between, the only cost is
         // another validation.

@@ -26,7 +26,7 @@ use tracing::{Instrument, Level, debug, error, info};
 
 use super::abort::AbortReason;
 use super::activity::{Activity, Verdict};
-use super::crowd::{ClientKey, ConnectionPlace, Connections, Requests};
+use super::crowd::{ClientKey, ConnectionSlot, Connections, Requests};
 use super::dates::Dates;
 use super::exchange::{Exchange, Place};
 use super::freezes::ArrivedAt;
@@ -230,7 +230,7 @@ async fn drive<S: HttpService>(
     peer: Peer,
     shared: &Arc<Shared<S>>,
     activity: &Arc<Activity>,
-    place: Option<&ConnectionPlace>,
+    place: Option<&ConnectionSlot>,
 ) {
     let has_place = place.is_some();
     let taken = async {

@@ -91,7 +91,7 @@ pub(super) struct Requests {
 
 /// A request's slot, which is released when dropped.
 #[derive(Debug)]
-pub(super) struct RequestPlace {
+pub(super) struct RequestSlot {
     requests: Arc<Requests>,
     client: Option<ClientKey>,
 }
@@ -105,7 +105,7 @@ impl Requests {
     }
 
     /// Acquires a slot, if one is free. `client` is `None` if no per-client limit applies.
-    pub(super) fn enter(self: &Arc<Self>, client: Option<ClientKey>) -> Option<RequestPlace> {
+    pub(super) fn enter(self: &Arc<Self>, client: Option<ClientKey>) -> Option<RequestSlot> {
         let mut tally = self.tally.lock();
         let too_many_of_it =
             client.is_some_and(|client| tally.of(client) >= share_of_one(self.max));
@@ -113,14 +113,14 @@ impl Requests {
             return None;
         }
         tally.add(client);
-        Some(RequestPlace {
+        Some(RequestSlot {
             requests: Arc::clone(self),
             client,
         })
     }
 }
 
-impl Drop for RequestPlace {
+impl Drop for RequestSlot {
     fn drop(&mut self) {
         self.requests.tally.lock().remove(self.client);
     }
@@ -149,7 +149,7 @@ struct Open {
 
 /// A connection's slot, which is released when dropped.
 #[derive(Debug)]
-pub(super) struct ConnectionPlace {
+pub(super) struct ConnectionSlot {
     connections: Arc<Connections>,
     id: u64,
     give_way: CancellationToken,
@@ -173,7 +173,7 @@ impl Connections {
         self: &Arc<Self>,
         client: Option<ClientKey>,
         activity: &Arc<Activity>,
-    ) -> Option<ConnectionPlace> {
+    ) -> Option<ConnectionSlot> {
         let mut table = self.table.lock();
         if !table.make_room(client, self.max) {
             return None;
@@ -190,7 +190,7 @@ impl Connections {
                 give_way: give_way.clone(),
             },
         );
-        Some(ConnectionPlace {
+        Some(ConnectionSlot {
             connections: Arc::clone(self),
             id,
             give_way,
@@ -240,14 +240,14 @@ impl Table {
     }
 }
 
-impl ConnectionPlace {
+impl ConnectionSlot {
     /// Completes when this connection has been evicted and has lost its slot.
     pub(super) async fn taken(&self) {
         self.give_way.cancelled().await;
     }
 }
 
-impl Drop for ConnectionPlace {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.connections.table.lock().remove(self.id);
     }
@@ -278,7 +278,7 @@ mod tests {
         activity
     }
 
-    fn is_taken(place: &ConnectionPlace) -> bool {
+    fn is_taken(place: &ConnectionSlot) -> bool {
         place.give_way.is_cancelled()
     }
 

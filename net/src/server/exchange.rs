@@ -13,7 +13,7 @@ use tracing::{Level, Span, debug, field, info, span};
 use super::abort::AbortReason;
 use super::activity::Activity;
 use super::backlog::Backlog;
-use super::crowd::RequestPlace;
+use super::crowd::RequestSlot;
 use super::request_body::BodyState;
 use super::service::{Outcome, RequestId, Routine};
 
@@ -34,16 +34,16 @@ pub(super) struct Exchange {
     /// The request's slots. `None` for a refused request.
     place: Option<Place>,
     abort_reason: Option<AbortReason>,
-    answer: Answer,
+    answer: ResponseProgress,
     observer: Option<Observer>,
 }
 
 /// A request's slot among all requests, and its slot among the writes if it is one.
-pub(super) type Place = (RequestPlace, Option<RequestPlace>);
+pub(super) type Place = (RequestSlot, Option<RequestSlot>);
 
 /// The progress of the response.
 #[derive(Debug, Default)]
-struct Answer {
+struct ResponseProgress {
     /// `None` until the service has answered.
     status: Option<StatusCode>,
     /// `None` if the body's length is unknown.
@@ -102,7 +102,7 @@ impl Exchange {
             level,
             place: None,
             abort_reason: None,
-            answer: Answer::default(),
+            answer: ResponseProgress::default(),
             observer: Some(observer),
         }
     }
@@ -183,7 +183,7 @@ impl Exchange {
     }
 
     fn outcome(&self, status: StatusCode) -> Outcome {
-        let Answer {
+        let ResponseProgress {
             expected_bytes,
             sent_bytes,
             ended,

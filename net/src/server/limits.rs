@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::pace::Slowest;
+use super::pace::MinimumRate;
 use super::pressure::Pressure;
 
 /// Limits of one listener.
@@ -81,8 +81,8 @@ impl Limits {
     }
 
     /// Returns the minimum rate at which a client must read a response.
-    pub(super) fn slowest_taker(&self) -> Slowest {
-        Slowest {
+    pub(super) fn slowest_taker(&self) -> MinimumRate {
+        MinimumRate {
             idle_timeout: self.write_timeout,
             window: self.write_rate_window,
             bytes_per_sec: MIN_ANSWER_BYTES_PER_SEC,

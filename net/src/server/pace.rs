@@ -12,7 +12,7 @@ use super::limits::{PRESSED_BYTES_PER_SEC, PRESSED_WINDOW};
 
 /// The thresholds below which a client is too slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Slowest {
+pub(super) struct MinimumRate {
     /// Maximum time without progress.
     pub(super) idle_timeout: Duration,
     /// The waiting time over which the rate is averaged.
@@ -21,7 +21,7 @@ pub(super) struct Slowest {
     pub(super) bytes_per_sec: u64,
 }
 
-impl Slowest {
+impl MinimumRate {
     /// Returns the thresholds for an upload while other uploads wait for memory.
     pub(super) const fn under_pressure() -> Self {
         Self {
@@ -76,7 +76,7 @@ impl Pace {
     }
 
     /// Checks the rate. Returns `None` if we are not waiting.
-    pub(super) fn judge(&mut self, now: Instant, slowest: Slowest) -> Option<Judgement> {
+    pub(super) fn judge(&mut self, now: Instant, slowest: MinimumRate) -> Option<Judgement> {
         let (idle_since, counted_from) = (self.idle_since?, self.counted_from?);
         let idle_at = idle_since + slowest.idle_timeout;
         let mut waited = self.waited + now.duration_since(counted_from);
@@ -101,7 +101,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    const SLOWEST: Slowest = Slowest {
+    const SLOWEST: MinimumRate = MinimumRate {
         idle_timeout: Duration::from_secs(60),
         window: Duration::from_secs(60),
         bytes_per_sec: 1024,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::abort::AbortReason;
 use super::limits::{JUDGED_EVERY, Limits, MIN_BODY_BYTES_PER_SEC};
-use super::pace::{Judgement, Pace, Slowest};
+use super::pace::{Judgement, MinimumRate, Pace};
 use super::pressure::Pressure;
 
 /// Why a body ended early.
@@ -63,7 +63,7 @@ impl RequestBody {
             .store(incoming.is_end_stream(), Ordering::Relaxed);
         let pace = TimedPace {
             pressure: limits.pressure.clone(),
-            usually: Slowest {
+            usually: MinimumRate {
                 idle_timeout: limits.body_idle_timeout,
                 window: limits.body_rate_window,
                 bytes_per_sec: MIN_BODY_BYTES_PER_SEC,
@@ -172,7 +172,7 @@ impl Drop for RequestBody {
 struct TimedPace {
     pressure: Pressure,
     /// The thresholds that apply without memory pressure.
-    usually: Slowest,
+    usually: MinimumRate,
     pace: Pace,
     timer: Option<Pin<Box<Sleep>>>,
 }
@@ -184,7 +184,7 @@ impl TimedPace {
             let now = Instant::now();
             self.pace.waiting(now);
             let (slowest, reason) = if self.pressure.is_there() {
-                (Slowest::under_pressure(), AbortReason::UploadEvicted)
+                (MinimumRate::under_pressure(), AbortReason::UploadEvicted)
             } else {
                 (self.usually, AbortReason::SlowUpload)
             };

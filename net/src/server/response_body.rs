@@ -10,7 +10,7 @@ use http_body::{Body, Frame, SizeHint};
 use super::abort::AbortReason;
 use super::exchange::Exchange;
 use super::limits::H2_PIECE_BYTES;
-use super::streams::Taking;
+use super::streams::StreamReadRate;
 
 /// Forwards the service's body, counts its bytes, and ends the exchange when dropped.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct ResponseBody<B> {
 /// client is reading.
 #[derive(Debug)]
 struct Stream {
-    taking: Arc<Taking>,
+    taking: Arc<StreamReadRate>,
     /// The unsent rest of the service's last piece.
     held: Bytes,
 }
@@ -41,7 +41,7 @@ impl<B: Body> ResponseBody<B> {
         Self {
             inner: Box::pin(inner),
             exchange,
-            stream: Taking::of_this_stream().map(|taking| Stream {
+            stream: StreamReadRate::of_this_stream().map(|taking| Stream {
                 taking,
                 held: Bytes::new(),
             }),

@@ -16,12 +16,12 @@ use super::pace::{Judgement, Pace};
 
 tokio::task_local! {
     /// The read rate of the stream that this task serves.
-    static TAKING: Arc<Taking>;
+    static TAKING: Arc<StreamReadRate>;
 }
 
 /// The rate at which a client reads one response.
 #[derive(Debug, Default)]
-pub(super) struct Taking {
+pub(super) struct StreamReadRate {
     pace: Mutex<(Pace, Handed)>,
     is_starved: AtomicBool,
 }
@@ -29,7 +29,7 @@ pub(super) struct Taking {
 /// Bytes that were handed to hyper, and that the client is not yet known to have accepted.
 type Handed = u64;
 
-impl Taking {
+impl StreamReadRate {
     /// Returns the state of this task's stream. Returns `None` on HTTP/1, where the socket shows
     /// the client's progress.
     pub(super) fn of_this_stream() -> Option<Arc<Self>> {
@@ -82,7 +82,7 @@ where
 {
     fn execute(&self, stream: F) {
         let limits = self.0.clone();
-        let taking = Arc::new(Taking::default());
+        let taking = Arc::new(StreamReadRate::default());
         let answering = TAKING.scope(Arc::clone(&taking), stream);
         tokio::spawn(async move {
             tokio::select! {

@@ -11,7 +11,7 @@ use tokio_rustls::server::TlsStream;
 use super::activity::Activity;
 use super::socket::Socket;
 use crate::buffered::Buffered;
-use crate::peers::ShownCertificates;
+use crate::peers::ClientCertificates;
 
 /// The plaintext HTTP stream of a connection. Reports received bytes to the connection's activity.
 #[derive(Debug)]
@@ -55,12 +55,12 @@ impl Wire {
     }
 
     /// Returns the certificates that the client presented in the handshake.
-    pub(super) fn shown_certificates(&self) -> Option<Arc<ShownCertificates>> {
+    pub(super) fn shown_certificates(&self) -> Option<Arc<ClientCertificates>> {
         let Stream::Tls(tls) = &self.stream else {
             return None;
         };
         let chain = tls.get_ref().1.peer_certificates()?;
-        Some(Arc::new(ShownCertificates::new(chain)))
+        Some(Arc::new(ClientCertificates::new(chain)))
     }
 }
 

@@ -29,8 +29,8 @@ fn helper(world: &World) -> MoveWorker {
 
 /// Returns a queue that has repaired four of eight damaged blobs, and posted a task with the
 /// others.
-async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> Crew {
-    let mut crew = Crew::new(
+async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> TaskQueue {
+    let mut crew = TaskQueue::new(
         mover(world, world.take_lease(MOVING).await),
         "repair",
         Kind::Repair,
@@ -65,7 +65,7 @@ async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> Crew {
     crew
 }
 
-async fn written(crew: &mut Crew) -> u64 {
+async fn written(crew: &mut TaskQueue) -> u64 {
     let outcomes = crew.step().await.unwrap();
     assert!(outcomes.iter().all(|it| it.blocked == 0), "{outcomes:?}");
     outcomes.iter().map(Outcome::written).sum()

@@ -32,7 +32,7 @@ const TASKS_AT_ONCE: usize = 4;
 const RUNS_PER_ROUND: usize = 256;
 
 /// Maintains the journal files of one region.
-pub struct JournalUpkeep {
+pub struct JournalMaintenance {
     region: JournalDrives,
     /// How long one daily recovery state is kept.
     daily_ms: u64,
@@ -74,7 +74,7 @@ enum Trouble {
     Refused(DriveId, io::Error),
 }
 
-impl JournalUpkeep {
+impl JournalMaintenance {
     /// Creates the worker for one region. It keeps one recovery state a day for as long as the
     /// inventory keeps unknown fragments.
     #[must_use]
@@ -326,7 +326,7 @@ impl JournalUpkeep {
 }
 
 #[async_trait]
-impl Worker for JournalUpkeep {
+impl Worker for JournalMaintenance {
     fn name(&self) -> &'static str {
         "journal-upkeep"
     }

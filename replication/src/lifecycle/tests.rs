@@ -66,7 +66,7 @@ async fn what_is_due_goes_and_is_counted() {
     assert!(worker.doing().ends_with("; 5 due"), "{}", worker.doing());
     round(&mut worker).await;
     assert_eq!(objects(&world).await, 1);
-    assert_eq!(report.borrow().count(LifecycleTurn::Expired), 5);
+    assert_eq!(report.borrow().count(LifecycleOutcome::Expired), 5);
     assert_eq!(report.borrow().backlog, LifecycleBacklog::default());
     assert!(worker.doing().starts_with("5 objects expired, "));
     assert_eq!(round(&mut worker).await, 0, "nothing is looked at twice");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::Metadata;
 use holdfast_storage_node::LocalStore;
-use holdfast_storage_node::folders::{FileSystems, Whereabouts};
+use holdfast_storage_node::folders::{DriveLocator, FileSystems};
 use holdfast_types::{Drive, DriveId, DriveState, FragmentStore};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ impl DriveWatch {
     pub async fn start(
         store: Arc<LocalStore>,
         metadata: Metadata,
-        whereabouts: Whereabouts,
+        whereabouts: DriveLocator,
         file_systems: Arc<FileSystems>,
     ) -> Self {
         let stop = CancellationToken::new();
@@ -59,7 +59,7 @@ impl DriveWatch {
 }
 
 /// Searches for unreadable drives in other folders, and switches to their new paths.
-async fn follow(store: &Arc<LocalStore>, whereabouts: &Whereabouts) {
+async fn follow(store: &Arc<LocalStore>, whereabouts: &DriveLocator) {
     let drives = store.drives();
     if drives.iter().all(|drive| drive.state.readable()) {
         return;

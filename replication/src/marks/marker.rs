@@ -73,7 +73,7 @@ pub struct RunningMarker {
 }
 
 /// The marks of the drives that responded. `None` means that the drive was never marked.
-type Found = BTreeMap<DriveId, Option<Mark>>;
+type DriveMarks = BTreeMap<DriveId, Option<Mark>>;
 
 /// Which drives a round reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -242,7 +242,7 @@ impl Marker {
     pub(super) async fn mark(
         &mut self,
         records: &MarkRecords,
-        found: &Found,
+        found: &DriveMarks,
     ) -> Result<(), MetadataError> {
         if found.is_empty() {
             return Ok(());
@@ -334,7 +334,7 @@ impl Marker {
     async fn keep_lost_state(
         &self,
         records: &MarkRecords,
-        found: &Found,
+        found: &DriveMarks,
         number: u64,
     ) -> Result<(), MetadataError> {
         let (Some(files), metadata) = (&self.marks.journal, &self.marks.metadata) else {
@@ -367,7 +367,7 @@ impl Marker {
     }
 
     /// Reads the marks of the readable drives that `is_wanted` selects.
-    async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> Found {
+    async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> DriveMarks {
         let known = self.marks.fragments.known_drives();
         let drives = known
             .iter()
@@ -384,7 +384,7 @@ impl Marker {
 impl Observation {
     /// Returns whether another database is marking the drives. One change proves nothing: a counter
     /// that this database issued before its rollback may still arrive.
-    fn is_in_use(&mut self, found: &Found) -> bool {
+    fn is_in_use(&mut self, found: &DriveMarks) -> bool {
         for (drive, mark) in found {
             let now = counter(*mark);
             let (last, changes) = self.counters.entry(*drive).or_insert((now, 0));
@@ -396,13 +396,13 @@ impl Observation {
     }
 }
 
-fn marked(found: &Found) -> impl Iterator<Item = (DriveId, Mark)> {
+fn marked(found: &DriveMarks) -> impl Iterator<Item = (DriveId, Mark)> {
     let marks = found.iter();
     marks.filter_map(|(drive, mark)| Some((*drive, (*mark)?)))
 }
 
 /// Names a drive that a later or foreign epoch has marked, if there is one.
-fn superseded(records: &MarkRecords, found: &Found) -> Option<String> {
+fn superseded(records: &MarkRecords, found: &DriveMarks) -> Option<String> {
     let (drive, mark) = marked(found).find(|(_, mark)| !records.epoch.may_use(mark.epoch))?;
     Some(format!("drive {drive} is in epoch {}", mark.epoch))
 }

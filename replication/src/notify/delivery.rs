@@ -23,7 +23,7 @@ use std::time::Duration;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
 use holdfast_metadata::notification::{
-    AskedLetter, DeadLetter, Notifications, TestMessage, webhook_consumer,
+    DeadLetter, DeadLetterRetry, Notifications, TestMessage, webhook_consumer,
 };
 use holdfast_types::Clock;
 use tokio::sync::watch;
@@ -34,7 +34,7 @@ use self::letters::LetterBox;
 use super::EventFacts;
 use super::event::{body, name, rule_for, test_body};
 use super::log::{Begin, Log};
-use super::status::Telling;
+use super::status::StatusCell;
 use super::target::{Answer, Refusal, Target};
 use super::window::{Event, Slot, Window};
 use crate::worker::RETRY;
@@ -44,7 +44,7 @@ pub(super) struct Delivery<L, T> {
     log: Arc<L>,
     target: Arc<T>,
     facts: Arc<EventFacts>,
-    telling: Arc<Telling>,
+    telling: Arc<StatusCell>,
     clock: Arc<dyn Clock>,
     window: Window,
     /// The cursor that was last saved.
@@ -73,7 +73,7 @@ pub(super) struct Delivery<L, T> {
 /// The context that a delivery gets from its worker.
 pub(super) struct Surroundings {
     pub(super) facts: Arc<EventFacts>,
-    pub(super) telling: Arc<Telling>,
+    pub(super) telling: Arc<StatusCell>,
     pub(super) clock: Arc<dyn Clock>,
     /// Whether an operator paused all deliveries.
     pub(super) paused: watch::Receiver<bool>,
@@ -85,7 +85,7 @@ pub(super) struct Surroundings {
 enum Post {
     Event(Slot, Arc<Event>),
     Message(TestMessage),
-    Letter(AskedLetter),
+    Letter(DeadLetterRetry),
 }
 
 /// The state of test messages, which are posted one at a time alongside the events.

@@ -9,7 +9,7 @@ use holdfast_metadata::identity::{Author, AuthoredKey, BucketContext};
 use holdfast_metadata::links::RuleAuthor;
 use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
 use holdfast_metadata::notification::{
-    AskedLetter, Backlog, ChangeConsumer, DeadLetter, LetterCount, LetterEnd, Notifications,
+    Backlog, ChangeConsumer, DeadLetter, DeadLetterRetry, LetterCount, Notifications, RetryOutcome,
     TestMessage, Webhook,
 };
 use holdfast_metadata::{Metadata, MetadataError};
@@ -63,11 +63,17 @@ pub(super) trait Log: Send + Sync + 'static {
     async fn put_aside(&self, letter: DeadLetter) -> Result<(), MetadataError>;
 
     /// Returns the first dead letter after a cursor whose retry an operator has requested.
-    async fn asked_letter(&self, after: ChangeCursor)
-    -> Result<Option<AskedLetter>, MetadataError>;
+    async fn asked_letter(
+        &self,
+        after: ChangeCursor,
+    ) -> Result<Option<DeadLetterRetry>, MetadataError>;
 
     /// Records the result of retrying a dead letter.
-    async fn settle_letter(&self, asked: AskedLetter, end: LetterEnd) -> Result<(), MetadataError>;
+    async fn settle_letter(
+        &self,
+        asked: DeadLetterRetry,
+        end: RetryOutcome,
+    ) -> Result<(), MetadataError>;
 
     /// Counts the dead letters.
     async fn letter_count(&self) -> Result<LetterCount, MetadataError>;
@@ -199,11 +205,15 @@ impl Log for MetadataLog {
     async fn asked_letter(
         &self,
         after: ChangeCursor,
-    ) -> Result<Option<AskedLetter>, MetadataError> {
+    ) -> Result<Option<DeadLetterRetry>, MetadataError> {
         self.metadata.asked_dead_letter(&self.consumer, after).await
     }
 
-    async fn settle_letter(&self, asked: AskedLetter, end: LetterEnd) -> Result<(), MetadataError> {
+    async fn settle_letter(
+        &self,
+        asked: DeadLetterRetry,
+        end: RetryOutcome,
+    ) -> Result<(), MetadataError> {
         self.metadata
             .settle_dead_letter(&self.consumer, asked, end)
             .await

@@ -17,9 +17,9 @@ use super::target::{Answer, HttpTarget, Target};
 
 /// One webhook's status, written by its delivery.
 #[derive(Debug)]
-pub(super) struct Telling(Mutex<WebhookStatus>);
+pub(super) struct StatusCell(Mutex<WebhookStatus>);
 
-impl Telling {
+impl StatusCell {
     pub(super) fn new(webhook: &Webhook) -> Self {
         Self(Mutex::new(WebhookStatus {
             name: webhook.name.clone(),
@@ -79,20 +79,20 @@ impl Telling {
 /// The statuses of all webhooks, by name.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Board {
-    tellings: Arc<Mutex<BTreeMap<String, Arc<Telling>>>>,
+    tellings: Arc<Mutex<BTreeMap<String, Arc<StatusCell>>>>,
     paused: Arc<AtomicBool>,
 }
 
 impl Board {
     /// Returns a new status for a webhook. If its delivery has already failed to start, returns the
     /// existing status, so that the failure is not reported as new.
-    pub(super) fn of(&self, webhook: &Webhook) -> Arc<Telling> {
+    pub(super) fn of(&self, webhook: &Webhook) -> Arc<StatusCell> {
         let mut board = self.tellings.lock();
         let known = board.get(&webhook.name).filter(|telling| {
             let status = telling.get();
             status.failing_since_ms.is_some() && status.sent == 0
         });
-        let telling = known.map_or_else(|| Arc::new(Telling::new(webhook)), Arc::clone);
+        let telling = known.map_or_else(|| Arc::new(StatusCell::new(webhook)), Arc::clone);
         board.insert(webhook.name.clone(), Arc::clone(&telling));
         telling
     }

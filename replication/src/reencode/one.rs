@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use holdfast_erasure::{Blobs, GetError, PutError, PutSpec, Receipt};
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::reencode::{BeginMove, Begun, SwitchPlacement, Switched};
+use holdfast_metadata::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, BlobLocation, Generation, Placement, Region, Scheme};
 
@@ -113,7 +113,12 @@ impl Rewrite<BlobLocation, Outcome> for Move<'_> {
         Ok(receipt)
     }
 
-    async fn commit(&self, old: &BlobLocation, to: Placement, debts: Debts) -> Result<Switched> {
+    async fn commit(
+        &self,
+        old: &BlobLocation,
+        to: Placement,
+        debts: Debts,
+    ) -> Result<SwitchOutcome> {
         if mutant::active(Mutant::RemoveBeforeSwitch) {
             self.blobs.delete(old.fragments()).await;
         }

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::protection::protects;
-use holdfast_metadata::reencode::{BlobOwner, BlobOwners, MetBlob};
+use holdfast_metadata::reencode::{BlobOwner, BlobOwners, VisitedBlob};
 use holdfast_metadata::storage_class;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, BlobLocation, Drive, Layout, Pool, Region, Scheme};
@@ -74,18 +74,18 @@ impl Policies {
 
     /// Returns the scheme that each known owner requires, or `None` if an owner's policy is
     /// missing.
-    fn wishes(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<Wishes> {
+    fn wishes(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<OwnerRequirements> {
         let wish = |owner: &BlobOwner| {
             let class = owner.storage_class.as_deref();
             let policy = self.storing(class, &owner.bucket_policy)?;
-            Some(Wish {
+            Some(OwnerRequirement {
                 target: scheme_of(policy, &owner.key, region, len),
                 is_hottest: owners.is_hottest(class),
             })
         };
-        let all: Vec<Wish> = owners.known.iter().map(wish).collect::<Option<_>>()?;
+        let all: Vec<OwnerRequirement> = owners.known.iter().map(wish).collect::<Option<_>>()?;
         let parity = all.iter().map(|it| it.target.layout.m()).max().unwrap_or(0);
-        Some(Wishes { all, parity })
+        Some(OwnerRequirements { all, parity })
     }
 
     /// Returns the scheme for a blob's first copy in a region, or `None` if the owners don't
@@ -139,19 +139,19 @@ impl Policies {
 }
 
 /// The scheme that one owner requires for a blob.
-struct Wish {
+struct OwnerRequirement {
     target: Scheme,
     is_hottest: bool,
 }
 
 /// The requirements of all known owners, oldest owner first.
-struct Wishes {
-    all: Vec<Wish>,
+struct OwnerRequirements {
+    all: Vec<OwnerRequirement>,
     /// The highest number of losses that any owner needs the blob to survive.
     parity: u8,
 }
 
-impl Wishes {
+impl OwnerRequirements {
     /// Returns those schemes of the hottest owners that have enough redundancy for all owners.
     fn of_hottest(&self) -> impl Iterator<Item = &Scheme> {
         let hottest = self.all.iter().filter(|wish| wish.is_hottest);
@@ -194,7 +194,7 @@ impl JobTargets {
         drives: Vec<Drive>,
         bucket_policy: String,
         job: u64,
-        page: &[MetBlob],
+        page: &[VisitedBlob],
     ) -> Result<Self, MetadataError> {
         let mut targets = Self {
             policies: Policies::read(metadata).await?,
@@ -216,7 +216,7 @@ impl JobTargets {
     /// Returns the blob's target scheme. Returns `None` if the blob already has that layout and
     /// class, this job has already moved it, or it suits an owner that is hotter or needs more
     /// redundancy.
-    pub(super) fn of(&self, met: &MetBlob) -> Option<Scheme> {
+    pub(super) fn of(&self, met: &VisitedBlob) -> Option<Scheme> {
         let (blob, class) = (&met.blob, met.storage_class.as_deref());
         let (region, now) = (&blob.placement.region, blob.placement.layout);
         let policy = self.policies.storing(class, &self.bucket_policy)?;
@@ -241,7 +241,7 @@ impl JobTargets {
     }
 
     /// Describes a blob's move for the job's plan, such as `4+2 on nvme -> 8+3 on hdd`.
-    pub(super) fn change_of(&self, met: &MetBlob) -> Option<String> {
+    pub(super) fn change_of(&self, met: &VisitedBlob) -> Option<String> {
         let (target, now) = (self.of(met)?, &met.blob.placement);
         let from = describe(now.layout, &Pool::of(now, &self.drives));
         Some(format!(

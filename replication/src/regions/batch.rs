@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_erasure::Blobs;
-use holdfast_metadata::reencode::{Begun, Switched};
+use holdfast_metadata::reencode::{Begun, SwitchOutcome};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
 use holdfast_types::BlobLocation;
@@ -28,7 +28,7 @@ type Outcome<T> = Result<T, MetadataError>;
 /// Batches and limits the metadata commands of one worker's copies.
 pub(super) struct Batches {
     pub(super) begins: Batcher<BeginCopy, Begun>,
-    pub(super) settles: Batcher<SettleCopy, Switched>,
+    pub(super) settles: Batcher<SettleCopy, SwitchOutcome>,
     singles: Semaphore,
 }
 
@@ -49,7 +49,11 @@ impl Batches {
             .await
     }
 
-    pub(super) async fn settle(&self, metadata: &Metadata, copy: SettleCopy) -> Outcome<Switched> {
+    pub(super) async fn settle(
+        &self,
+        metadata: &Metadata,
+        copy: SettleCopy,
+    ) -> Outcome<SwitchOutcome> {
         self.settles
             .submit(copy, |batch| metadata.settle_copies(batch))
             .await

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
-use holdfast_metadata::reencode::{Begun, BlobOwners, Switched};
+use holdfast_metadata::reencode::{Begun, BlobOwners, SwitchOutcome};
 use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_metadata::regions::{BeginCopy, SettleCopy, Turn};
@@ -306,7 +306,7 @@ impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
         }
     }
 
-    async fn commit(&self, copy: &OwedCopy, to: Placement, debts: Debts) -> Result<Switched> {
+    async fn commit(&self, copy: &OwedCopy, to: Placement, debts: Debts) -> Result<SwitchOutcome> {
         let blob = copy.blob;
         let settle = SettleCopy { blob, to, debts };
         self.copying

@@ -19,7 +19,7 @@ use holdfast_types::{
 };
 
 use super::*;
-use crate::chore::Chore;
+use crate::chore::MetadataMaintenance;
 use crate::repair::Repairer;
 use crate::sweep::Sweeper;
 use crate::testing::{HOUR_MS, WEST, World, rounds};
@@ -404,8 +404,14 @@ async fn overwritten(world: &World) -> (BlobId, BlobId) {
 /// Advances the clock by some hours and removes all data that is no longer needed.
 async fn clean_up(world: &World) {
     world.clock.advance_ms(HOUR_MS);
-    rounds(&mut Chore::review_fallbacks(world.metadata.clone())).await;
-    rounds(&mut Chore::expire_uploads(world.metadata.clone())).await;
+    rounds(&mut MetadataMaintenance::review_fallbacks(
+        world.metadata.clone(),
+    ))
+    .await;
+    rounds(&mut MetadataMaintenance::expire_uploads(
+        world.metadata.clone(),
+    ))
+    .await;
     world.clock.advance_ms(3 * HOUR_MS);
     let (metadata, blobs) = (world.metadata.clone(), world.blobs.clone());
     rounds(&mut Sweeper::new(metadata, blobs, west())).await;

@@ -10,7 +10,7 @@ use holdfast_metadata::MetadataError;
 use holdfast_types::DriveId;
 
 use crate::moves::Mover;
-use crate::sweep::{Cutoff, Haste};
+use crate::sweep::{Cutoff, SweepPolicy};
 
 /// A drive is low on space if less than a tenth is free. The status reports it as nearly full at
 /// the same point.
@@ -20,13 +20,13 @@ const LOW_SPACE_DIVISOR: u64 = 10;
 const STAYS_LOW_MS: u64 = 10 * 60_000;
 
 pub(super) struct SpacePressure {
-    haste: Haste,
+    haste: SweepPolicy,
     /// When each drive was last low on space.
     low_ms: HashMap<DriveId, u64>,
 }
 
 impl SpacePressure {
-    pub(super) fn new(haste: Haste) -> Self {
+    pub(super) fn new(haste: SweepPolicy) -> Self {
         Self {
             haste,
             low_ms: HashMap::new(),

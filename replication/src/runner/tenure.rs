@@ -13,7 +13,7 @@ use crate::lease::{Lease, Leases, Standing};
 use crate::worker::Worker;
 
 /// One worker's lease and the term that the worker currently runs under.
-pub(super) struct Tenure {
+pub(super) struct LeaseGuard {
     leases: Leases,
     lease: Lease,
     /// The worker's original handle, without a fence.
@@ -32,7 +32,7 @@ pub(super) enum Turn {
     Unknown(MetadataError),
 }
 
-impl Tenure {
+impl LeaseGuard {
     /// Returns `None` unless leases are in use and the worker needs one. The worker can't change
     /// any metadata until it first acquires the lease.
     pub(super) fn new(leases: Option<&Leases>, worker: &mut dyn Worker) -> Option<Self> {
@@ -148,7 +148,7 @@ fn show_standby(seat: &Seat<'_>, lease: Option<LeaseStatus>) {
 }
 
 /// Returns once the lease is lost. Never returns for a worker without a lease.
-pub(super) async fn lost(tenure: Option<&Tenure>) {
+pub(super) async fn lost(tenure: Option<&LeaseGuard>) {
     match tenure {
         Some(tenure) => tenure.lease.lost().await,
         None => std::future::pending().await,

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 /// The policy that decides when garbage may be deleted.
 #[derive(Clone)]
-pub struct Haste {
+pub struct SweepPolicy {
     blobs: Blobs,
     grace: Duration,
     was_short: bool,
@@ -42,7 +42,7 @@ pub(crate) struct Cutoff {
     pub(super) being_read: Arc<BTreeSet<Uuid>>,
 }
 
-impl Haste {
+impl SweepPolicy {
     /// Creates the policy for a grace period of `grace`. `blobs` provides the drives and the reads
     /// of this process.
     #[must_use]

@@ -373,7 +373,7 @@ impl Run<'_> {
     }
 }
 
-fn is_known(found: &holdfast_metadata::audit::FoundAudit, drive: DriveId) -> bool {
+fn is_known(found: &holdfast_metadata::audit::FragmentAudit, drive: DriveId) -> bool {
     found.is_stray
         || found.is_owed_there
         || found.placed.and_then(|named| named.drive()) == Some(drive)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_metadata::journal::{CheckPace, JournalCheck, Shelf, check};
+use holdfast_metadata::journal::{CheckPace, FileStore, JournalCheck, check};
 use holdfast_model::verification::{Depth, Finding, Invariant};
 use holdfast_types::DriveId;
 
@@ -54,7 +54,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn read(&self, shelf: Arc<dyn Shelf>) -> Option<JournalCheck> {
+    async fn read(&self, shelf: Arc<dyn FileStore>) -> Option<JournalCheck> {
         let (pace, until_dropped) = match self.of.is_live {
             true => {
                 let (pace, guard) = CheckPace::beside_requests();

@@ -4,7 +4,7 @@
 use holdfast_erasure::MemoryUse;
 use holdfast_metadata::audit::{ChangeAudit, OwnerName, Totals, UsageAudit};
 use holdfast_metadata::model::BucketId;
-use holdfast_model::verification::{Concerned, Invariant};
+use holdfast_model::verification::{AffectedObject, Invariant};
 
 use super::progress::Phase;
 use super::{Run, VerifyError, concerned};
@@ -224,7 +224,7 @@ impl Run<'_> {
     }
 }
 
-fn whom(change: &ChangeAudit) -> Concerned {
+fn whom(change: &ChangeAudit) -> AffectedObject {
     concerned(&OwnerName {
         bucket: None,
         key: change.key.clone(),

@@ -11,7 +11,7 @@ use holdfast_admin_api::backups::{BackupView, BackupsView};
 use holdfast_admin_cli::backups::{backups_table, restore_points_table};
 use holdfast_admin_cli::out;
 use holdfast_admin_cli::progress::{Position, Progress};
-use holdfast_metadata::backup::{Slip, Slips};
+use holdfast_metadata::backup::{Manifest, Manifests};
 use holdfast_metadata::image::ImageInfo;
 use holdfast_metadata::restore_points::{Cause, RestorePoint};
 use holdfast_metadata::row_journal::{RebuildProgress, Survey, rebuild, rfc3339};
@@ -83,7 +83,7 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
     }
     let until_ms = args.until.unwrap_or(u64::MAX);
     let is_wanted =
-        |slip: &&Slip| args.id.is_none_or(|id| id == slip.backup) && slip.taken_ms <= until_ms;
+        |slip: &&Manifest| args.id.is_none_or(|id| id == slip.backup) && slip.taken_ms <= until_ms;
     let slip = slips
         .found
         .iter()
@@ -270,12 +270,12 @@ fn warn_of_unread_nodes(drives: &Drives, info: &ImageInfo) {
     }
 }
 
-fn place_of(slip: &Slip) -> String {
+fn place_of(slip: &Manifest) -> String {
     format!("s3://{}/{}", slip.bucket, slip.key)
 }
 
 fn list(
-    slips: &Slips,
+    slips: &Manifests,
     survey: &Survey,
     points: &[RestorePoint],
     as_json: bool,

@@ -68,7 +68,7 @@ impl Store {
         let prepared = retried(async || prepare(&settings, Some(key.clone())).await).await?;
         let metadata = &prepared.metadata;
         if in_postgres {
-            let shelves = prepared.store.shelves(ShelfFolder::Metadata);
+            let shelves = prepared.store.shelves(FileStoreFolder::Metadata);
             let (cluster, epoch) = (prepared.fixed.cluster, metadata.epoch().await?);
             assert_eq!(drives_journal::end(shelves, cluster, epoch).await, [""; 0]);
         }

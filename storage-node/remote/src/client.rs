@@ -524,8 +524,10 @@ impl FragmentStore for RemoteStore {
         let asked = link.ask(Method::POST, &path, |_| {}, Sent::Whole(sent.into()));
         let answer = match asked.await {
             Ok(answer) => answer,
-            Err(AskError::Failed(failure)) => return Err(io_error(drive, format!("{failure:?}"))),
-            Err(AskError::Unreached(error)) => return Err(io_error(drive, error)),
+            Err(RequestError::Failed(failure)) => {
+                return Err(io_error(drive, format!("{failure:?}")));
+            }
+            Err(RequestError::Unreached(error)) => return Err(io_error(drive, error)),
         };
         let lens = headers.iter().map(|header| header.block_len(0));
         let blocks = take_blocks(answer, 0, lens.collect(), drive).await?;
@@ -549,7 +551,7 @@ impl FragmentStore for RemoteStore {
         let link = self.link(drive)?;
         let mut dated = HeaderMap::new();
         let dating = link.date(&mut dated).await;
-        dating.map_err(|error| AskError::Unreached(error).into_store_error(drive, id))?;
+        dating.map_err(|error| RequestError::Unreached(error).into_store_error(drive, id))?;
         let describe = |headers: &mut HeaderMap| {
             headers.extend(dated);
             name_generation(self.generation, headers);
@@ -690,7 +692,7 @@ fn name_generation(generation: Option<u64>, headers: &mut HeaderMap) {
 
 /// Converts the error of a request for a fragment into a store error.
 fn answered<T>(
-    answer: Result<T, AskError>,
+    answer: Result<T, RequestError>,
     drive: DriveId,
     id: &FragmentId,
 ) -> Result<T, StoreError> {
@@ -699,14 +701,14 @@ fn answered<T>(
 
 /// Why a request to a node failed.
 #[derive(Debug, Clone)]
-pub(crate) enum AskError {
+pub(crate) enum RequestError {
     /// The node responded with an error.
     Failed(Failure),
     /// The node gave no usable response.
     Unreached(Unreached),
 }
 
-impl AskError {
+impl RequestError {
     fn into_store_error(self, drive: DriveId, id: &FragmentId) -> StoreError {
         match self {
             Self::Failed(failure) => failure.into_store_error(drive, id),

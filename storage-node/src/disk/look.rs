@@ -13,9 +13,9 @@ use super::{Disk, DiskFile, Stamp, Volume, VolumeSpace};
 
 /// A read-only view of a disk.
 #[derive(Debug)]
-pub struct LookDisk<D>(D);
+pub struct ReadOnlyDisk<D>(D);
 
-impl<D: Disk> LookDisk<D> {
+impl<D: Disk> ReadOnlyDisk<D> {
     /// Wraps `disk` so that it cannot be modified.
     #[must_use]
     pub const fn new(disk: D) -> Self {
@@ -27,9 +27,9 @@ fn refused() -> io::Error {
     Errno::ROFS.into()
 }
 
-impl<D: Disk> Disk for LookDisk<D> {
+impl<D: Disk> Disk for ReadOnlyDisk<D> {
     fn attach(&self) -> io::Result<Arc<dyn Volume>> {
-        Ok(Arc::new(LookVolume(self.0.attach()?)))
+        Ok(Arc::new(ReadOnlyVolume(self.0.attach()?)))
     }
 
     fn place(&self) -> String {
@@ -37,15 +37,15 @@ impl<D: Disk> Disk for LookDisk<D> {
     }
 }
 
-struct LookVolume(Arc<dyn Volume>);
+struct ReadOnlyVolume(Arc<dyn Volume>);
 
-impl Volume for LookVolume {
+impl Volume for ReadOnlyVolume {
     fn create_new(&self, _path: &str) -> io::Result<Arc<dyn DiskFile>> {
         Err(refused())
     }
 
     fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(LookFile(self.0.open(path)?)))
+        Ok(Arc::new(ReadOnlyFile(self.0.open(path)?)))
     }
 
     fn rename_no_replace(&self, _from: &str, _to: &str) -> io::Result<()> {
@@ -83,9 +83,9 @@ impl Volume for LookVolume {
     }
 }
 
-struct LookFile(Arc<dyn DiskFile>);
+struct ReadOnlyFile(Arc<dyn DiskFile>);
 
-impl DiskFile for LookFile {
+impl DiskFile for ReadOnlyFile {
     fn write_at(&self, _bytes: &[u8], _offset: u64) -> io::Result<()> {
         Err(refused())
     }

@@ -15,7 +15,7 @@ use super::SEGMENTS;
 use super::index::{Packed, Slot};
 use super::log::Appender;
 use super::scan::Scanner;
-use super::usage::{self, Grave, Segment};
+use super::usage::{self, Segment, TombstoneRange};
 use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, Record, Tombstone};
 
@@ -180,7 +180,7 @@ impl Appender {
         compaction: &mut Compaction,
         record: &Record,
         moves: &mut Vec<Move>,
-        graves: &mut Vec<Grave>,
+        graves: &mut Vec<TombstoneRange>,
     ) -> Result<(), StoreError> {
         match &record.body {
             Body::Put { header, table } => {

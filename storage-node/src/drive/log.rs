@@ -26,7 +26,7 @@ use super::compact::Compaction;
 use super::index::{IndexWriter, Packed, Reservation};
 use super::lanes::Held;
 use super::recover::Recovered;
-use super::usage::{Grave, Segment};
+use super::usage::{Segment, TombstoneRange};
 use super::{Core, SEGMENTS};
 use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
@@ -171,16 +171,16 @@ enum Effect {
         done: Option<oneshot::Sender<Result<(), StoreError>>>,
     },
     Bury {
-        grave: Option<Buried>,
+        grave: Option<DeletedRecord>,
         done: Option<oneshot::Sender<Result<Deleted, StoreError>>>,
     },
     Note(oneshot::Sender<Result<(), StoreError>>),
 }
 
-struct Buried {
+struct DeletedRecord {
     id: FragmentId,
     was: Packed,
-    grave: Grave,
+    grave: TombstoneRange,
 }
 
 impl Appender {
@@ -342,7 +342,7 @@ impl Appender {
         })
     }
 
-    fn bury(&mut self, id: FragmentId, was: Packed) -> Buried {
+    fn bury(&mut self, id: FragmentId, was: Packed) -> DeletedRecord {
         let place = self.next_place();
         let (oldest, newest) = (was.oldest, was.at.segment);
         let tombstone = Tombstone {
@@ -353,13 +353,13 @@ impl Appender {
             killed_len: was.len,
         };
         let grave = self.add_tombstone(place, &tombstone);
-        Buried { id, was, grave }
+        DeletedRecord { id, was, grave }
     }
 
     /// Puts a tombstone into the buffer.
-    pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) -> Grave {
+    pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) -> TombstoneRange {
         self.buffer.add_tombstone(place, tombstone);
-        Grave {
+        TombstoneRange {
             oldest: tombstone.oldest,
             newest: tombstone.newest,
         }

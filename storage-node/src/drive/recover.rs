@@ -14,7 +14,7 @@ use holdfast_types::FragmentId;
 use super::health::{Health, is_the_disks_fault};
 use super::index::{self, Index, IndexWriter, Owner, Packed, Slot, WriteError};
 use super::scan::{self, Unusable};
-use super::usage::{self, Grave, Segment};
+use super::usage::{self, Segment, TombstoneRange};
 use super::{FRAGMENTS, large};
 use crate::failure::{Context, Failure, Op};
 use crate::format::segment::{Body, FileNote, Position, Tombstone};
@@ -295,7 +295,7 @@ impl<'r> Replay<'r> {
     fn tombstone(&mut self, tombstone: Tombstone, at: Position) -> Result<(), Failure> {
         let (oldest, newest) = (tombstone.oldest, tombstone.newest);
         if let Some(segment) = self.segments.get_mut(&at.segment) {
-            segment.graves.add(Grave { oldest, newest });
+            segment.graves.add(TombstoneRange { oldest, newest });
         }
         if let Some((segment, len)) = self.killed_by(&tombstone, at)? {
             self.remove_live(segment, len);

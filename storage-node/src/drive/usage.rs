@@ -19,7 +19,7 @@ pub(crate) struct Segment {
     pub(crate) generation: Option<u64>,
     pub(crate) live_bytes: u64,
     pub(crate) live_records: u64,
-    pub(crate) graves: Graves,
+    pub(crate) graves: TombstoneSample,
     /// The segment belongs to another drive and is never modified.
     pub(crate) is_foreign: bool,
     /// Part of the segment was unreadable or corrupt when it was indexed, so the index may lack
@@ -31,12 +31,12 @@ pub(crate) struct Segment {
 
 /// A tombstone that is needed while a segment in `oldest..=newest` exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Grave {
+pub(crate) struct TombstoneRange {
     pub(crate) oldest: u64,
     pub(crate) newest: u64,
 }
 
-impl Grave {
+impl TombstoneRange {
     /// Marks a tombstone that is no longer needed. No segment has the number 0.
     const IDLE: Self = Self {
         oldest: 0,
@@ -46,14 +46,14 @@ impl Grave {
 
 /// The tombstones of a segment.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Graves {
+pub(crate) struct TombstoneSample {
     pub(crate) count: u64,
     /// An evenly spaced sample of the tombstones.
-    pub(crate) sample: Vec<Grave>,
+    pub(crate) sample: Vec<TombstoneRange>,
 }
 
-impl Graves {
-    pub(crate) fn add(&mut self, grave: Grave) {
+impl TombstoneSample {
+    pub(crate) fn add(&mut self, grave: TombstoneRange) {
         let stride = (self.count / SAMPLE + 1).next_power_of_two();
         if self.count.is_multiple_of(stride) {
             if self.sample.len() as u64 == SAMPLE {
@@ -65,7 +65,11 @@ impl Graves {
     }
 
     fn estimated_bytes(&self) -> u64 {
-        let needed = self.sample.iter().filter(|it| **it != Grave::IDLE).count();
+        let needed = self
+            .sample
+            .iter()
+            .filter(|it| **it != TombstoneRange::IDLE)
+            .count();
         let bytes = self.count * TOMBSTONE_RECORD_LEN as u64 * needed as u64;
         bytes.checked_div(self.sample.len() as u64).unwrap_or(0)
     }
@@ -79,7 +83,7 @@ impl Segment {
             generation,
             live_bytes: 0,
             live_records: 0,
-            graves: Graves::default(),
+            graves: TombstoneSample::default(),
             is_foreign: false,
             is_damaged: false,
             pinned: false,
@@ -122,7 +126,7 @@ impl Segment {
 /// the tombstones whose range includes that segment.
 pub(super) fn drop_idle_graves(segments: &mut BTreeMap<u64, Segment>, removed: Option<u64>) {
     let numbers: Vec<u64> = segments.keys().copied().collect();
-    let is_idle = |grave: &Grave| {
+    let is_idle = |grave: &TombstoneRange| {
         let range = grave.oldest..=grave.newest;
         removed.is_none_or(|removed| range.contains(&removed))
             && (numbers.get(numbers.partition_point(|number| *number < grave.oldest)))
@@ -130,7 +134,7 @@ pub(super) fn drop_idle_graves(segments: &mut BTreeMap<u64, Segment>, removed: O
     };
     let sampled = segments.values_mut().flat_map(|it| &mut it.graves.sample);
     for grave in sampled.filter(|grave| is_idle(grave)) {
-        *grave = Grave::IDLE;
+        *grave = TombstoneRange::IDLE;
     }
 }
 
@@ -143,7 +147,7 @@ mod tests {
         let mut segment = Segment::new(0, None, None);
         for number in 0..1024 {
             let (oldest, newest) = (1 + number / 512, 1 + number / 512);
-            segment.graves.add(Grave { oldest, newest });
+            segment.graves.add(TombstoneRange { oldest, newest });
             assert!(segment.graves.sample.len() as u64 <= SAMPLE);
         }
         let mut segments = BTreeMap::from([(2, Segment::new(0, None, None)), (3, segment)]);

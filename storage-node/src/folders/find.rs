@@ -124,7 +124,7 @@ pub fn find(
     last_served: &LastServed,
 ) -> Result<Vec<FoundDrive>, FindError> {
     let drives = data.join(DRIVES);
-    let mut places = Places::look(data, cluster, known)?;
+    let mut places = DriveFolders::look(data, cluster, known)?;
     places.warn_of_unknown(known);
     let taken: HashSet<PathBuf> = places.paths().cloned().collect();
     let originals = match last_served {
@@ -250,9 +250,9 @@ impl Place {
 }
 
 /// The folders with a drive identity of one cluster, by drive id.
-struct Places(BTreeMap<DriveId, Vec<Place>>);
+struct DriveFolders(BTreeMap<DriveId, Vec<Place>>);
 
-impl Places {
+impl DriveFolders {
     fn look(data: &Path, cluster: ClusterId, known: &[Drive]) -> Result<Self, FindError> {
         let mut identities = identities(data)?;
         // A drive that was added later may be at any path, and two drives may have been swapped.

@@ -15,12 +15,12 @@ use crate::identity::read_identity;
 
 /// The folders to search for moved drives.
 #[derive(Debug, Clone)]
-pub struct Whereabouts {
+pub struct DriveLocator {
     cluster: ClusterId,
     folder: PathBuf,
 }
 
-impl Whereabouts {
+impl DriveLocator {
     /// Searches for drives of `cluster` below `folder` and at their last paths.
     #[must_use]
     pub const fn new(cluster: ClusterId, folder: PathBuf) -> Self {
@@ -120,7 +120,7 @@ mod tests {
                 drive(ids[1], &at("02"), state),
             ]
         };
-        let whereabouts = Whereabouts::new(cluster, folder.path().to_owned());
+        let whereabouts = DriveLocator::new(cluster, folder.path().to_owned());
         assert!(whereabouts.moved(&both(DriveState::Online)).is_empty());
         assert!(
             whereabouts.moved(&both(DriveState::Missing)).is_empty(),

@@ -20,7 +20,7 @@ use super::run::{KEY_LEN, Key};
 use super::segment::{Position, Version};
 use super::{array_at, u64_at};
 use crate::checksum;
-use crate::drive::usage::{Grave, Graves, Segment};
+use crate::drive::usage::{Segment, TombstoneRange, TombstoneSample};
 
 const MAGIC: &[u8; 8] = b"HFCHKPNT";
 const VERSION: u64 = 1;
@@ -77,7 +77,7 @@ pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<
             &[*number, segment.len, version, flags, generation],
         );
         add(&mut out, &[segment.live_bytes, segment.live_records]);
-        let Graves { count, sample } = &segment.graves;
+        let TombstoneSample { count, sample } = &segment.graves;
         add(&mut out, &[*count, sample.len() as u64]);
         for grave in sample {
             add(&mut out, &[grave.oldest, grave.newest]);
@@ -148,7 +148,10 @@ impl<'b> Words<'b> {
         segment.graves.count = self.next()?;
         for _ in 0..self.next()? {
             let (oldest, newest) = (self.next()?, self.next()?);
-            segment.graves.sample.push(Grave { oldest, newest });
+            segment
+                .graves
+                .sample
+                .push(TombstoneRange { oldest, newest });
         }
         Some(segment)
     }
@@ -175,7 +178,7 @@ mod tests {
         let mut segment = Segment::new(8192, Some(Version::V2), Some(6));
         segment.add_live(200);
         let (oldest, newest) = (1, 2);
-        segment.graves.add(Grave { oldest, newest });
+        segment.graves.add(TombstoneRange { oldest, newest });
         let segments = BTreeMap::from([(8, Segment::foreign(10)), (9, segment)]);
         let bytes = encode(&checkpoint, &segments);
         assert_eq!(decode(&bytes), Some((checkpoint, segments)));

@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_types::{DriveId, JournalStore, Shelf};
+use holdfast_types::{DriveId, FileStore, JournalStore};
 
-use super::ShelfFolder;
+use super::FileStoreFolder;
 use crate::LocalStore;
 
 /// One folder on each of several local drives.
-pub enum ShelfFiles {
+pub enum AsyncFileStore {
     /// The drives of an open store.
-    Open(Arc<LocalStore>, ShelfFolder),
+    Open(Arc<LocalStore>, FileStoreFolder),
     /// An explicit list of file stores.
-    Listed(Vec<Arc<dyn Shelf>>),
+    Listed(Vec<Arc<dyn FileStore>>),
 }
 
-impl ShelfFiles {
+impl AsyncFileStore {
     /// The longest file that is read.
     pub const MAX_BYTES: usize = 16 << 20;
 
     async fn on_disk<T: Send + 'static>(
         &self,
         drive: DriveId,
-        work: impl FnOnce(&dyn Shelf) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&dyn FileStore) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let shelves = match self {
             Self::Open(store, folder) => store.shelves(*folder),
@@ -38,7 +38,7 @@ impl ShelfFiles {
 }
 
 #[async_trait]
-impl JournalStore for ShelfFiles {
+impl JournalStore for AsyncFileStore {
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
         self.on_disk(drive, |shelf| shelf.list()).await
     }
@@ -50,7 +50,7 @@ impl JournalStore for ShelfFiles {
 
     async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
         let name = name.to_owned();
-        let write = move |shelf: &dyn Shelf| {
+        let write = move |shelf: &dyn FileStore| {
             let mut file = shelf.create()?;
             file.append(&content)?;
             file.publish(&name)
@@ -64,10 +64,10 @@ impl JournalStore for ShelfFiles {
     }
 }
 
-fn read(shelf: &dyn Shelf, name: &str) -> io::Result<Bytes> {
+fn read(shelf: &dyn FileStore, name: &str) -> io::Result<Bytes> {
     let file = shelf.open(name)?;
     let len = usize::try_from(file.len_bytes()?).unwrap_or(usize::MAX);
-    if len > ShelfFiles::MAX_BYTES {
+    if len > AsyncFileStore::MAX_BYTES {
         return Err(io::Error::other(format!("the file {name} is too long")));
     }
     let mut bytes = vec![0; len];

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use holdfast_types::ShelfRead;
+use holdfast_types::FileReader;
 use parking_lot::Mutex;
 
 use super::OpenFile;
@@ -66,7 +66,7 @@ impl LimitedRead {
     }
 }
 
-impl ShelfRead for LimitedRead {
+impl FileReader for LimitedRead {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut window = self.window.lock();
         if let Some(bytes) = window.get(offset, buffer.len()) {
@@ -96,10 +96,10 @@ impl ShelfRead for LimitedRead {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{ClusterId, DriveId, Shelf as _};
+    use holdfast_types::{ClusterId, DriveId, FileStore as _};
 
     use super::*;
-    use crate::{ReadShelf, ShelfFolder, format_drive};
+    use crate::{FileStoreFolder, ReadOnlyFileStore, format_drive};
 
     #[test]
     fn reads_of_any_length_give_the_files_bytes() {
@@ -109,7 +109,7 @@ mod tests {
         let kept = folder.path().join("metadata");
         std::fs::create_dir(&kept).unwrap();
         std::fs::write(kept.join("file"), &bytes).unwrap();
-        let shelf = ReadShelf::at(folder.path(), ShelfFolder::Metadata).unwrap();
+        let shelf = ReadOnlyFileStore::at(folder.path(), FileStoreFolder::Metadata).unwrap();
         let file = shelf.open("file").unwrap();
         assert_eq!(file.len_bytes().unwrap(), bytes.len() as u64);
         let end = bytes.len();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Lab, assert_state, drive, is_refused, large, run, small};
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Disk, Fault, SimOp, Survival};
-use holdfast_storage_node::{LocalStore, ShelfFolder};
+use holdfast_storage_node::{FileStoreFolder, LocalStore};
 use holdfast_types::{BlobId, Deleted, DriveId, DriveState, FragmentStore, StoreError};
 use rustix::io::Errno;
 
@@ -305,9 +305,11 @@ fn a_dead_disk_is_faulty_and_closed_whoever_holds_its_files_until_it_works_again
             let store = lab.open().await;
             let (old, new) = (small(1), large(2));
             lab.put(&store, &old).await.unwrap();
-            let mut journal = store.shelves(ShelfFolder::Metadata)[0].create().unwrap();
+            let mut journal = store.shelves(FileStoreFolder::Metadata)[0]
+                .create()
+                .unwrap();
             journal.publish("journal").unwrap();
-            let reader = store.shelves(ShelfFolder::Metadata)[0]
+            let reader = store.shelves(FileStoreFolder::Metadata)[0]
                 .open("journal")
                 .unwrap();
             let paused_upload = store.create(lab.id, new.header.clone()).await.unwrap();

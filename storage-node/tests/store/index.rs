@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::common::{Lab, drive, drive_config, large, run, small};
 use futures::future::join_all;
 use holdfast_storage_node::conformance::Sample;
-use holdfast_storage_node::disk::{Disk, Fault, LookDisk, SimOp, Survival};
+use holdfast_storage_node::disk::{Disk, Fault, ReadOnlyDisk, SimOp, Survival};
 use holdfast_storage_node::{DriveStats, LocalStore};
 use holdfast_types::{Deleted, DriveState, FragmentId, FragmentStore, StoreError};
 use rustix::io::Errno;
@@ -132,7 +132,7 @@ async fn costs(count: u64) -> [u64; 3] {
 }
 
 async fn open_read_only(lab: &Lab) -> LocalStore {
-    let disk: Arc<dyn Disk> = Arc::new(LookDisk::new(lab.disk.clone()));
+    let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new(lab.disk.clone()));
     let drives = vec![(drive_config(lab.id), disk)];
     let store = LocalStore::open_on(lab.cluster, drives, lab.config.clone());
     store.await.unwrap()

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::objects::DrawnWrite;
-use crate::outcome::{Is, Refusals};
+use crate::outcome::{Certainty, Refusals};
 use crate::reference::{Version, Versioning};
 use crate::run::Run;
 use crate::support::client::Call;
@@ -83,9 +83,11 @@ impl Run {
     }
 
     /// Returns whether a version's lock forbade its deletion at the time of the last request.
-    fn is_locked(&self, bucket: &str, key: &str, id: &str, bypass: bool) -> Is {
+    fn is_locked(&self, bucket: &str, key: &str, id: &str, bypass: bool) -> Certainty {
         let version = self.buckets[bucket].version(key, id);
-        version.map_or(Is::No, |version| version.lock.holds(bypass, self.span))
+        version.map_or(Certainty::No, |version| {
+            version.lock.holds(bypass, self.span)
+        })
     }
 
     pub(crate) fn delete_batch(&mut self) {
@@ -126,7 +128,7 @@ impl Run {
             let is_kept = kept.contains(&(key.clone(), id.clone()));
             let locked = self.is_locked(&bucket, key, &id, bypass);
             assert!(
-                is_kept || locked != Is::Yes,
+                is_kept || locked != Certainty::Yes,
                 "{key} {id}: {}",
                 answer.shown()
             );
@@ -170,7 +172,7 @@ impl Run {
             let (key, id) = (error.text_of("Key"), error.text_of("VersionId"));
             assert_eq!(error.text_of("Code"), "AccessDenied", "{result:?}");
             let locked = self.is_locked(bucket, key, id, bypass);
-            assert_ne!(locked, Is::No, "{key} {id}: {result:?}");
+            assert_ne!(locked, Certainty::No, "{key} {id}: {result:?}");
             kept.insert((key.to_owned(), id.to_owned()));
         }
         kept

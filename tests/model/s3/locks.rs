@@ -11,14 +11,14 @@ use crate::support::digest::md5_base64;
 use crate::support::xml::Element;
 
 /// The version that a request addresses, and its state in the reference.
-struct Meant {
+struct TargetVersion {
     bucket: String,
     key: String,
     id: Option<String>,
     version: Option<Version>,
 }
 
-impl Meant {
+impl TargetVersion {
     fn call(&self, method: &str, word: &str) -> Call {
         let call = Call::object(method, &self.bucket, &self.key).flag(word);
         match &self.id {
@@ -46,7 +46,7 @@ impl Run {
 
     /// Picks a version, usually in a bucket with object lock, and returns the errors that a lock
     /// request for it must get.
-    fn some_lockable(&mut self) -> (Meant, Refusals) {
+    fn some_lockable(&mut self) -> (TargetVersion, Refusals) {
         let bucket = match self.random.percent(80) && !self.is_busy(LOCKED) {
             true => LOCKED.to_owned(),
             false => self.some_bucket(),
@@ -73,7 +73,7 @@ impl Run {
                 _ => {}
             }
         }
-        let meant = Meant {
+        let meant = TargetVersion {
             bucket,
             key,
             id,
@@ -129,7 +129,7 @@ impl Run {
         }
     }
 
-    fn locked_version(&mut self, meant: &Meant) -> &mut Version {
+    fn locked_version(&mut self, meant: &TargetVersion) -> &mut Version {
         let id = &meant.version().id;
         let version = self.bucket_mut(&meant.bucket).version_mut(&meant.key, id);
         version.expect("the version is there")

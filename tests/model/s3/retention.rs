@@ -1,7 +1,7 @@
 //! The reference model of object lock: when a version is protected, and which changes to its lock
 //! are allowed.
 
-use crate::outcome::{Is, Span, now_ms};
+use crate::outcome::{Certainty, Span, now_ms};
 use crate::support::digest::iso8601;
 use crate::support::http::Response;
 
@@ -32,13 +32,13 @@ pub(crate) struct Retention {
 
 impl Retention {
     /// Returns whether the retention was still in effect during `span`.
-    pub(crate) fn holds(&self, span: Span) -> Is {
+    pub(crate) fn holds(&self, span: Span) -> Certainty {
         if self.until > iso8601(span.answered_ms) {
-            Is::Yes
+            Certainty::Yes
         } else if self.until <= iso8601(span.sent_ms) {
-            Is::No
+            Certainty::No
         } else {
-            Is::Unclear
+            Certainty::Unclear
         }
     }
 
@@ -62,11 +62,11 @@ impl Lock {
     }
 
     /// Returns whether the lock forbids deleting the version.
-    pub(crate) fn holds(&self, bypass: bool, span: Span) -> Is {
+    pub(crate) fn holds(&self, bypass: bool, span: Span) -> Certainty {
         match &self.retention {
-            _ if self.hold == Some(true) => Is::Yes,
+            _ if self.hold == Some(true) => Certainty::Yes,
             Some(retention) if !retention.is_bypassed(bypass) => retention.holds(span),
-            _ => Is::No,
+            _ => Certainty::No,
         }
     }
 
@@ -79,11 +79,18 @@ impl Lock {
 
     /// Returns whether `new` may replace the retention. It must extend it in the same mode, unless
     /// the old retention is absent, expired or bypassed.
-    pub(crate) fn may_become(&self, new: Option<&Retention>, bypass: bool, span: Span) -> Is {
+    pub(crate) fn may_become(
+        &self,
+        new: Option<&Retention>,
+        bypass: bool,
+        span: Span,
+    ) -> Certainty {
         match (&self.retention, new) {
-            (None, _) => Is::Yes,
-            (Some(old), Some(new)) if new.mode == old.mode && new.until >= old.until => Is::Yes,
-            (Some(old), _) if old.is_bypassed(bypass) => Is::Yes,
+            (None, _) => Certainty::Yes,
+            (Some(old), Some(new)) if new.mode == old.mode && new.until >= old.until => {
+                Certainty::Yes
+            }
+            (Some(old), _) if old.is_bypassed(bypass) => Certainty::Yes,
             (Some(old), _) => old.holds(span).not(),
         }
     }

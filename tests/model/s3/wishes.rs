@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::retention::{Lock, MODE, Mode, Retention};
 use crate::features::kms::{KMS_KEYS, kms_headers};
-use crate::outcome::{Is, Refusals, now_ms};
+use crate::outcome::{Certainty, Refusals, now_ms};
 use crate::plan::Feature;
 use crate::reference::Version;
 use crate::run::{ENCRYPTION, Run};
@@ -266,7 +266,7 @@ fn what_time_decides_is_unclear_only_while_it_comes() {
             answered_ms,
         })
     };
-    assert_eq!(holds(1_000, 1_999), Is::Yes);
-    assert_eq!(holds(1_000, 2_000), Is::Unclear);
-    assert_eq!(holds(2_000, 2_100), Is::No);
+    assert_eq!(holds(1_000, 1_999), Certainty::Yes);
+    assert_eq!(holds(1_000, 2_000), Certainty::Unclear);
+    assert_eq!(holds(2_000, 2_100), Certainty::No);
 }

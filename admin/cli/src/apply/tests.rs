@@ -55,15 +55,15 @@ const PRUNE: Allowed = Allowed {
 
 /// A fake cluster with machines `n1`, `n2` and `n3` in zones `a`, `b` and `c`, each with the
 /// folders `/d/1` and `/d/2`.
-struct Lab(Cluster);
+struct FakeCluster(Cluster);
 
 /// The changes that a run made, and its final plan.
-struct Ran {
+struct RunResult {
     done: Vec<String>,
     last: Plan,
 }
 
-impl Lab {
+impl FakeCluster {
     /// Returns the state after the first start of a store.
     fn new() -> Self {
         let policies = vec![policy("default", "4+2")];
@@ -73,13 +73,13 @@ impl Lab {
         })
     }
 
-    fn run(&mut self, file: &str, allowed: Allowed) -> Ran {
+    fn run(&mut self, file: &str, allowed: Allowed) -> RunResult {
         self.run_until(file, allowed, usize::MAX)
     }
 
     /// Simulates a run that is interrupted after `cut` changes, before it updates the applied
     /// record.
-    fn run_until(&mut self, file: &str, allowed: Allowed, cut: usize) -> Ran {
+    fn run_until(&mut self, file: &str, allowed: Allowed, cut: usize) -> RunResult {
         let file = ClusterFile::parse(file).unwrap();
         let mut done: Vec<String> = Vec::new();
         self.0.zones_are_fresh = false;
@@ -90,7 +90,7 @@ impl Lab {
                 if done.len() < cut {
                     self.note(&file);
                 }
-                return Ran { done, last };
+                return RunResult { done, last };
             };
             self.make(next);
             self.0.zones_are_fresh |= next.request.path == "/admin/v1/nodes";
@@ -276,7 +276,7 @@ fn bucket(name: &str, policy: &str) -> BucketView {
 }
 
 /// Returns the differences that were left unchanged, each as `ITEM: REASON`.
-fn left(ran: &Ran) -> Vec<String> {
+fn left(ran: &RunResult) -> Vec<String> {
     let left = ran.last.left.iter();
     left.map(|it| format!("{}: {}", it.what, it.reason))
         .collect()
@@ -284,7 +284,7 @@ fn left(ran: &Ran) -> Vec<String> {
 
 #[test]
 fn a_new_cluster_becomes_what_the_file_says_and_a_second_run_changes_nothing() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     let first = lab.run(FILE, PLAIN);
     assert_eq!(
         first.done,
@@ -314,10 +314,10 @@ fn a_new_cluster_becomes_what_the_file_says_and_a_second_run_changes_nothing() {
 
 #[test]
 fn a_run_that_was_cut_anywhere_is_finished_by_the_next() {
-    let mut whole = Lab::new();
+    let mut whole = FakeCluster::new();
     let changes = whole.run(FILE, PLAIN).done.len();
     for cut in 0..changes {
-        let mut lab = Lab::new();
+        let mut lab = FakeCluster::new();
         lab.run_until(FILE, PLAIN, cut);
         let next = lab.run(FILE, PLAIN);
         assert_eq!(
@@ -332,7 +332,7 @@ fn a_run_that_was_cut_anywhere_is_finished_by_the_next() {
 
 #[test]
 fn what_was_done_by_hand_stays_unless_it_is_overruled() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     lab.run(FILE, PLAIN);
     let before = lab.state();
     lab.drive("n1-d1").state = DriveState::Draining;
@@ -368,7 +368,7 @@ fn what_was_done_by_hand_stays_unless_it_is_overruled() {
 
 #[test]
 fn a_drive_that_was_removed_by_hand_comes_back_once_somebody_has_emptied_its_folder() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     lab.run(FILE, PLAIN);
     lab.0.drives.retain(|it| it.id != "n2-d1");
     let ran = lab.run(FILE, PLAIN);
@@ -382,7 +382,7 @@ fn a_drive_that_was_removed_by_hand_comes_back_once_somebody_has_emptied_its_fol
 
 #[test]
 fn a_node_without_a_region_in_the_file_stays_in_the_region_of_its_drives() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     lab.run(FILE, PLAIN);
     // The same store, seen from another region.
     lab.0.drives.clear();
@@ -397,7 +397,7 @@ fn a_node_without_a_region_in_the_file_stays_in_the_region_of_its_drives() {
 
 #[test]
 fn a_change_of_the_file_is_made_without_asking() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     lab.run(FILE, PLAIN);
     let file = FILE
         .replace("10.0.0.2", "10.0.0.3")
@@ -419,7 +419,7 @@ fn a_change_of_the_file_is_made_without_asking() {
 
 #[test]
 fn a_policy_that_somebody_made_before_is_theirs() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     lab.0.policies.push(policy("video", "8+3"));
     let file = "[[policy]]\nname = \"video\"\nlayout = \"4+2\"";
     let ran = lab.run(file, PLAIN);
@@ -431,7 +431,7 @@ fn a_policy_that_somebody_made_before_is_theirs() {
 fn the_folder_of_a_missing_drive_is_no_new_drive() {
     for drives in ["", "drives = [\"/d/1\", \"/d/2\"]"] {
         let file = format!("[[node]]\nname = \"n1\"\n{drives}");
-        let mut lab = Lab::new();
+        let mut lab = FakeCluster::new();
         lab.run(&file, PLAIN);
         lab.drive("n1-d2").state = DriveState::Missing;
         lab.node("n1").new_folders.push("/d/2".to_owned());
@@ -447,7 +447,7 @@ fn the_folder_of_a_missing_drive_is_no_new_drive() {
 
 #[test]
 fn what_is_nowhere_is_said_and_not_asked_for() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     let file = "[[node]]\nname = \"n1\"\ndrives = [\"/d/1\", \"/d/9\"]\n\
                 [[bucket]]\nname = \"films\"\npolicy = \"vidoe\"";
     let ran = lab.run(file, PLAIN);
@@ -458,7 +458,7 @@ fn what_is_nowhere_is_said_and_not_asked_for() {
 
 #[test]
 fn a_node_in_another_zone_than_the_file_says_gets_no_drives() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     let file = "[[node]]\nname = \"n1\"\nzone = \"c\"";
     let ran = lab.run(file, PLAIN);
     assert_eq!(ran.done.len(), 1);
@@ -478,7 +478,7 @@ fn a_node_in_another_zone_than_the_file_says_gets_no_drives() {
 
 #[test]
 fn what_the_file_does_not_name_stays_unless_it_is_pruned() {
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     let three = format!("{FILE}\n[[node]]\nname = \"n3\"\n");
     lab.run(&three, PLAIN);
     lab.0.policies.push(policy("by-hand", "4+2"));
@@ -518,7 +518,7 @@ fn what_the_file_does_not_name_stays_unless_it_is_pruned() {
 #[test]
 fn a_bucket_is_confined_as_the_file_says() {
     let file = |regions: &str| format!("[[bucket]]\nname = \"patients\"\n{regions}");
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     let confined = file(r#"regions = ["west", "east", "west"]"#);
     assert_eq!(
         lab.run(&confined, PLAIN).done[1..],
@@ -546,7 +546,7 @@ fn drives_and_policies_get_their_classes_and_keep_those_set_by_hand() {
              [[policy]]\nname = 'default'\nlayout = '4+2'\ndrive_class = '{class}'"
         )
     };
-    let mut lab = Lab::new();
+    let mut lab = FakeCluster::new();
     assert_eq!(
         lab.run(&file("hdd"), PLAIN).done[1..],
         [

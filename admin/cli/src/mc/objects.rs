@@ -17,7 +17,7 @@ use crate::snapshots::text::printable;
 const MAX_OBJECT_LEN: u64 = 5 << 30;
 const PIECE_LEN: usize = 256 << 10;
 
-enum Place {
+enum FileOrObject {
     File(PathBuf),
     Object(Target),
 }
@@ -152,7 +152,7 @@ pub(super) async fn copy(
         anyhow::Ok(
             aliases
                 .find(text)?
-                .map_or_else(|| Place::File(text.into()), Place::Object),
+                .map_or_else(|| FileOrObject::File(text.into()), FileOrObject::Object),
         )
     };
     let (last, sources) = paths.split_last().context("name a source and a target")?;
@@ -164,7 +164,7 @@ pub(super) async fn copy(
         // Otherwise a mistyped alias would be taken for a local folder, and the script would
         // succeed.
         ensure!(
-            matches!(from, Place::Object(_)) || matches!(to, Place::Object(_)),
+            matches!(from, FileOrObject::Object(_)) || matches!(to, FileOrObject::Object(_)),
             "neither {text} nor {last} begins with an alias: define one with `mc alias set NAME URL KEY SECRET`"
         );
         if !from.is_folder().await? {
@@ -188,7 +188,7 @@ pub(super) async fn copy(
     Ok(())
 }
 
-impl Place {
+impl FileOrObject {
     async fn is_folder(&self) -> anyhow::Result<bool> {
         match self {
             Self::File(path) => Ok(path.is_dir()),
@@ -308,10 +308,10 @@ fn files_below(root: &Path, folder: &str, names: &mut Vec<String>) -> std::io::R
     Ok(())
 }
 
-async fn transfer(from: &Place, to: &Place) -> anyhow::Result<()> {
+async fn transfer(from: &FileOrObject, to: &FileOrObject) -> anyhow::Result<()> {
     let (len, headers, mut body) = from.open().await?;
     match to {
-        Place::Object(target) => {
+        FileOrObject::Object(target) => {
             ensure!(
                 len <= MAX_OBJECT_LEN,
                 "it is larger than 5 GiB: use the aws CLI or rclone"
@@ -322,7 +322,7 @@ async fn transfer(from: &Place, to: &Place) -> anyhow::Result<()> {
                 .send_body(len, body)
                 .await?;
         }
-        Place::File(path) => {
+        FileOrObject::File(path) => {
             let mut staged = path.clone().into_os_string();
             staged.push(".part.minio");
             tokio::fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).await?;

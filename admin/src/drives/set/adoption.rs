@@ -14,7 +14,7 @@ use holdfast_replication::read_members;
 use holdfast_types::{ClusterId, Drive, FragmentStore as _};
 
 use super::{DriveSet, failed};
-use crate::orders::NotDone;
+use crate::orders::CommandError;
 
 impl DriveSet {
     /// Records adopted `drives`. A drive that has the folder of an `offline` drive has replaced
@@ -70,7 +70,7 @@ impl DriveSet {
     }
 
     /// Returns whether the metadata was ever restored or moved, or has just been rolled back.
-    pub(super) async fn has_gone_back(&self) -> Result<bool, NotDone> {
+    pub(super) async fn has_gone_back(&self) -> Result<bool, CommandError> {
         let is_pending = self.metadata.reconcile_pending().await.map_err(failed)?;
         Ok(is_pending.is_some() || self.metadata.epoch().await.map_err(failed)? > 1)
     }

@@ -101,7 +101,7 @@ impl Lab {
             is_upgraded: true,
             ..Conditions::default()
         };
-        let mut custody = Custody {
+        let mut custody = KeyStorage {
             cluster: CLUSTER,
             file: self.file(),
             is_file_beside_drive: true,

@@ -1,5 +1,5 @@
 //! The master keys of a single server: loading them at startup, and running the passes of its
-//! [`Custody`].
+//! [`KeyStorage`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use holdfast_types::{Clock, ClusterId};
 use tokio::sync::Mutex;
 
 use super::{MasterKeys, environment_keys};
-use crate::master_keys::custody::{Conditions, Custody, Pass};
-use crate::master_keys::error::{KeeperError, MasterKeysError, VARIABLE, failed, whole};
+use crate::master_keys::custody::{Conditions, KeyStorage, Pass};
+use crate::master_keys::error::{KeyChangeError, MasterKeysError, VARIABLE, failed, whole};
 use crate::master_keys::holder::Holder;
 use crate::master_keys::plan::{Shape, ShapeSource, promised_layouts};
 use crate::master_keys::share::ids;
@@ -24,7 +24,7 @@ use crate::master_keys::share::ids;
 const RESERVED: &str = "master_keys_for_secrets";
 
 /// The locations of a single server's master keys.
-pub struct KeyPlaces {
+pub struct KeyLocations {
     /// The store's id.
     pub cluster: ClusterId,
     /// The key file.
@@ -46,7 +46,7 @@ impl MasterKeys {
     /// The reason why the keys can't be used, worded for the operator.
     #[boxed]
     pub async fn open(
-        places: KeyPlaces,
+        places: KeyLocations,
         derived: Option<MasterKey>,
         metadata: &Metadata,
         clock: &Arc<dyn Clock>,
@@ -67,7 +67,7 @@ impl MasterKeys {
         let mut supplied = environment_keys()?;
         supplied.extend(derived.filter(|it| !is_retired(it)));
         let folders = places.server_folders;
-        let custody = Custody {
+        let custody = KeyStorage {
             cluster: places.cluster,
             is_file_beside_drive: folders.len() > 1
                 && folders.iter().any(|it| places.file.starts_with(it)),
@@ -155,7 +155,7 @@ impl MasterKeys {
     pub(super) async fn add_key(
         &self,
         server: &dyn ShapeSource,
-    ) -> Result<MasterKeyId, KeeperError> {
+    ) -> Result<MasterKeyId, KeyChangeError> {
         let key = MasterKey::random(self.clock.now_ms());
         let (id, new) = (key.id().clone(), key.clone());
         let kept = async {
@@ -175,9 +175,9 @@ impl MasterKeys {
         };
         if !kept
             .await
-            .map_err(|error| KeeperError::Failed(whole(&error)))?
+            .map_err(|error| KeyChangeError::Failed(whole(&error)))?
         {
-            return Err(KeeperError::Refused(
+            return Err(KeyChangeError::Refused(
                 "too few drives can take shares of a new master key, so it would survive less than the objects: \
                  bring back or replace the drives that `holdfast admin status` names, and try again"
                     .to_owned(),

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 
 use super::*;
 use crate::placement::index::DriveIndex;
-use crate::placement::{Plan, Want, place_by};
+use crate::placement::{PlacementRequest, Plan, place_by};
 use crate::testing::{drive_in, pool};
 
 const TIB: u64 = 1 << 40;
@@ -29,8 +29,8 @@ fn drives(count: u128) -> Vec<Drive> {
     (0..count).map(drive).collect()
 }
 
-fn want(pool: &Pool) -> Want<'_> {
-    Want {
+fn want(pool: &Pool) -> PlacementRequest<'_> {
+    PlacementRequest {
         layout: "4+2".parse().unwrap(),
         blob_len: 1 << 20,
         pool,

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{Fragment, Writing};
 use crate::health::Use;
 use crate::placement::{Order, pick, room_for, weighted};
-use crate::put::{Others, STALL};
+use crate::put::{STALL, SpareDrives};
 use crate::quorum::FragmentSet;
 use crate::reading::{Reading, Unavailable, Wanted};
 use crate::run::{Begun, Run};
@@ -41,7 +41,7 @@ impl Writing<'_> {
     /// Returns target drives for all fragments outside `kept`, if they would meet the write rule.
     pub(super) fn targets(&self, kept: FragmentSet) -> Option<Vec<(usize, Drive)>> {
         let (layout, shared) = (self.spec.layout, self.shared);
-        if self.others == Others::Forbidden || kept.len() < usize::from(layout.k()) {
+        if self.others == SpareDrives::Forbidden || kept.len() < usize::from(layout.k()) {
             return None;
         }
         let room = room_for(layout.fragment_len(self.spec.len));

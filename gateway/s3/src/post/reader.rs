@@ -153,15 +153,15 @@ impl FormReader {
     pub async fn file_piece(&mut self) -> Result<Option<Bytes>, S3Error> {
         loop {
             match find(&self.buffer, &self.delimiter) {
-                Found::At(0) => {
+                PatternMatch::At(0) => {
                     self.buffer.advance(self.delimiter.len());
                     self.end().await?;
                     return Ok(None);
                 }
-                Found::At(at) | Found::MayBeginAt(at) if at > 0 => {
+                PatternMatch::At(at) | PatternMatch::MayBeginAt(at) if at > 0 => {
                     return Ok(Some(self.buffer.split_to(at).freeze()));
                 }
-                Found::Nowhere if !self.buffer.is_empty() => {
+                PatternMatch::Nowhere if !self.buffer.is_empty() => {
                     return Ok(Some(self.buffer.split().freeze()));
                 }
                 _ => self.more().await?,
@@ -190,7 +190,7 @@ impl FormReader {
         let mut closing = self.delimiter.clone();
         closing.extend_from_slice(b"--");
         let closes_at_once = self.buffer.starts_with(b"--");
-        if closes_at_once || matches!(find(&self.buffer, &closing), Found::At(_)) {
+        if closes_at_once || matches!(find(&self.buffer, &closing), PatternMatch::At(_)) {
             self.buffer.clear();
             return Ok(());
         }
@@ -208,14 +208,14 @@ impl FormReader {
         let mut searched = 0;
         loop {
             match find(&self.buffer[searched..], end) {
-                Found::At(at) => {
+                PatternMatch::At(at) => {
                     let value = self.buffer.split_to(searched + at).freeze();
                     self.buffer.advance(end.len());
                     self.count(read, value.len() + end.len())?;
                     return Ok(value);
                 }
-                Found::MayBeginAt(at) => searched += at,
-                Found::Nowhere => searched = self.buffer.len(),
+                PatternMatch::MayBeginAt(at) => searched += at,
+                PatternMatch::Nowhere => searched = self.buffer.len(),
             }
             self.more_fields(*read).await?;
         }
@@ -360,7 +360,7 @@ fn parameter_value(text: &str) -> Option<(String, &str)> {
 
 /// The result of searching for a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum PatternMatch {
     /// The whole pattern is at this offset.
     At(usize),
     /// The text ends with a prefix of the pattern, which begins at this offset.
@@ -369,20 +369,20 @@ enum Found {
 }
 
 /// Searches for a pattern that begins with a carriage return, which is rare in the text.
-fn find(text: &[u8], pattern: &[u8]) -> Found {
+fn find(text: &[u8], pattern: &[u8]) -> PatternMatch {
     let mut from = 0;
     while let Some(at) = text[from..].iter().position(|byte| *byte == b'\r') {
         let at = from + at;
         let rest = &text[at..];
         if rest.starts_with(pattern) {
-            return Found::At(at);
+            return PatternMatch::At(at);
         }
         if rest.len() < pattern.len() && pattern.starts_with(rest) {
-            return Found::MayBeginAt(at);
+            return PatternMatch::MayBeginAt(at);
         }
         from = at + 1;
     }
-    Found::Nowhere
+    PatternMatch::Nowhere
 }
 
 #[cfg(test)]
@@ -392,14 +392,14 @@ mod tests {
     #[test]
     fn a_pattern_is_found_whole_or_in_part() {
         for (text, expected) in [
-            ("abc", Found::Nowhere),
-            ("", Found::Nowhere),
-            ("ab\r\n--Xcd", Found::At(2)),
-            ("\r\n--X", Found::At(0)),
-            ("ab\r", Found::MayBeginAt(2)),
-            ("ab\r\n-", Found::MayBeginAt(2)),
-            ("ab\r\r\n--X", Found::At(3)),
-            ("ab\r\n-\r\n--Y\r", Found::MayBeginAt(10)),
+            ("abc", PatternMatch::Nowhere),
+            ("", PatternMatch::Nowhere),
+            ("ab\r\n--Xcd", PatternMatch::At(2)),
+            ("\r\n--X", PatternMatch::At(0)),
+            ("ab\r", PatternMatch::MayBeginAt(2)),
+            ("ab\r\n-", PatternMatch::MayBeginAt(2)),
+            ("ab\r\r\n--X", PatternMatch::At(3)),
+            ("ab\r\n-\r\n--Y\r", PatternMatch::MayBeginAt(10)),
         ] {
             assert_eq!(find(text.as_bytes(), b"\r\n--X"), expected, "{text:?}");
         }

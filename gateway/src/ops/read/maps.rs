@@ -178,8 +178,8 @@ impl SharedMap {
 #[derive(Default)]
 struct CompactSlices {
     all: Vec<CompactSlice>,
-    shapes: Numbered<(Region, Generation, Layout)>,
-    drives: Numbered<Option<DriveId>>,
+    shapes: Interner<(Region, Generation, Layout)>,
+    drives: Interner<Option<DriveId>>,
 }
 
 struct CompactSlice {
@@ -255,12 +255,12 @@ impl CompactSlices {
 }
 
 /// An interning table that assigns a number to each distinct value.
-struct Numbered<T> {
+struct Interner<T> {
     values: Vec<T>,
     numbers: HashMap<T, u32>,
 }
 
-impl<T> Default for Numbered<T> {
+impl<T> Default for Interner<T> {
     fn default() -> Self {
         Self {
             values: Vec::new(),
@@ -269,7 +269,7 @@ impl<T> Default for Numbered<T> {
     }
 }
 
-impl<T: Clone + Eq + Hash> Numbered<T> {
+impl<T: Clone + Eq + Hash> Interner<T> {
     fn number(&mut self, value: T) -> u32 {
         *self.numbers.entry(value).or_insert_with_key(|value| {
             self.values.push(value.clone());

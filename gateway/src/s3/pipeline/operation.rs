@@ -21,7 +21,7 @@ use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::head::Headers;
 use holdfast_s3::name::{BucketName, ObjectKey};
 use holdfast_s3::op::{GroupId, ObjectBody, Operation, OperationKind};
-use holdfast_s3::own_headers::{CommitWish, ReadHeaders};
+use holdfast_s3::own_headers::{ReadHeaders, RequestedCommitMode};
 use holdfast_s3::parse::{self, BodyUse};
 use holdfast_s3::post::{Form, FormReader, PostObject, file_body};
 use holdfast_s3::query::Query;
@@ -279,7 +279,7 @@ impl Pipeline {
             source_bucket: None,
             client: client.map_or(Ipv4Addr::UNSPECIFIED.into(), SocketAddr::ip),
             received: Timestamp::from_ms(self.clock.now_ms()),
-            commit: CommitWish::Policy,
+            commit: RequestedCommitMode::Policy,
             group: None,
             facts,
             meters: Meters::default(),
@@ -474,7 +474,7 @@ fn drop_leading_slashes(operation: &mut Operation) -> Result<(), S3Error> {
 /// Validates the `x-holdfast-*` headers and stores their values in the request.
 fn read_own_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> {
     ReadHeaders::of(&head.headers)?;
-    request.commit = CommitWish::of(&head.headers)?;
+    request.commit = RequestedCommitMode::of(&head.headers)?;
     request.group = GroupId::of_write(request.facts.operation(), &head.headers)?;
     Ok(())
 }

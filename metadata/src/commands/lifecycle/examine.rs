@@ -13,7 +13,7 @@ use crate::commands::{Apply, SetKey, SetKind};
 use crate::commands::{buckets, locks, release};
 use crate::error::{MetadataError, Result};
 use crate::foreign::Provenance;
-use crate::lifecycle::{LifecycleTurn, Standing, Subject, Verdict};
+use crate::lifecycle::{LifecycleOutcome, Standing, Subject, Verdict};
 use crate::links::status::is_unsent;
 use crate::model::{Attributes, BucketId, Bypass, ChangeEvent, Logged, VersionId, Versioning};
 use crate::queries::versions;
@@ -32,7 +32,7 @@ pub(crate) struct ExamineVersion {
 }
 
 /// The current state of a version.
-struct Found {
+struct ExaminedVersion {
     existing: Existing,
     since_ms: Option<u64>,
     attributes: Attributes,
@@ -42,15 +42,15 @@ struct Found {
 
 #[async_trait]
 impl Apply for ExamineVersion {
-    type Outcome = LifecycleTurn;
+    type Outcome = LifecycleOutcome;
 
     fn set_key(&self) -> Option<SetKey> {
         Some(SetKey::new(SetKind::Lifecycle, self.bucket, &self.key))
     }
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleOutcome> {
         let Some(bucket) = buckets::lock_by_id(tx, self.bucket).await? else {
-            return Ok(LifecycleTurn::Nothing);
+            return Ok(LifecycleOutcome::Nothing);
         };
         let writing = Writing {
             bucket: &bucket,
@@ -58,7 +58,7 @@ impl Apply for ExamineVersion {
             head: write::lock_key(tx, bucket.id, &self.key).await?,
         };
         let Some(found) = self.read(tx).await? else {
-            return Ok(LifecycleTurn::Nothing);
+            return Ok(LifecycleOutcome::Nothing);
         };
         // When an import ends, the due times of all versions are computed again.
         let Some(rules) = rules_of(tx, &bucket)
@@ -66,13 +66,13 @@ impl Apply for ExamineVersion {
             .filter(|_| !bucket.mode.is_importing())
         else {
             date(tx, &self.uid, None).await?;
-            return Ok(LifecycleTurn::Nothing);
+            return Ok(LifecycleOutcome::Nothing);
         };
         if let Some(altered) = &found.altered {
             // The version's age may be as wrong as the rest of its row.
             tracing::error!("lifecycle skipped a version: {altered}");
             self.try_again_tomorrow(tx).await?;
-            return Ok(LifecycleTurn::Nothing);
+            return Ok(LifecycleOutcome::Nothing);
         }
         let subject = Subject {
             key: &self.key,
@@ -91,15 +91,17 @@ impl Apply for ExamineVersion {
         let turn = match rules.decide(&subject, newer, day, now_ms) {
             Verdict::NotBefore(due_ms) => {
                 date(tx, &self.uid, Some(due_ms)).await?;
-                LifecycleTurn::Nothing
+                LifecycleOutcome::Nothing
             }
             Verdict::Never => {
                 date(tx, &self.uid, None).await?;
-                LifecycleTurn::Nothing
+                LifecycleOutcome::Nothing
             }
             // As at AWS, a transition comes before a delete marker. The version stays due, so the
             // marker follows later.
-            Verdict::Now(_) if stays_below_marker && next_class.is_some() => LifecycleTurn::Nothing,
+            Verdict::Now(_) if stays_below_marker && next_class.is_some() => {
+                LifecycleOutcome::Nothing
+            }
             Verdict::Now(_) => match self.act(tx, writing, existing).await {
                 Err(MetadataError::Locked) => self.try_again_tomorrow(tx).await?,
                 done => return done,
@@ -113,12 +115,12 @@ impl Apply for ExamineVersion {
         let policies = Policies::fetch(tx).await?;
         let edit = Edit::Class(class, &policies);
         KeyChange::apply(tx, writing, Kind::Update(&version, edit)).await?;
-        Ok(LifecycleTurn::Transitioned)
+        Ok(LifecycleOutcome::Transitioned)
     }
 }
 
 impl ExamineVersion {
-    async fn read(&self, tx: &mut Tx<'_>) -> Result<Option<Found>> {
+    async fn read(&self, tx: &mut Tx<'_>) -> Result<Option<ExaminedVersion>> {
         let row = tx
             .fetch_one(
                 "SELECT version_id, noncurrent_since_ms FROM versions \
@@ -140,7 +142,7 @@ impl ExamineVersion {
             Err(altered @ MetadataError::Corrupt(_)) => (Attributes::default(), Some(altered)),
             Err(error) => return Err(error),
         };
-        Ok(Some(Found {
+        Ok(Some(ExaminedVersion {
             existing,
             since_ms: row.optional_number(1)?,
             attributes,
@@ -148,7 +150,7 @@ impl ExamineVersion {
         }))
     }
 
-    async fn standing(&self, tx: &mut Tx<'_>, found: &Found) -> Result<Standing> {
+    async fn standing(&self, tx: &mut Tx<'_>, found: &ExaminedVersion) -> Result<Standing> {
         if let Some(since_ms) = found.since_ms {
             return Ok(Standing::Noncurrent { since_ms });
         }
@@ -173,7 +175,7 @@ impl ExamineVersion {
     async fn newer_noncurrent(
         &self,
         tx: &mut Tx<'_>,
-        found: &Found,
+        found: &ExaminedVersion,
         most: Option<u32>,
     ) -> Result<u32> {
         let (Some(most), Some(_)) = (most, found.since_ms) else {
@@ -196,11 +198,11 @@ impl ExamineVersion {
         tx: &mut Tx<'_>,
         writing: Writing<'_>,
         existing: &Existing,
-    ) -> Result<LifecycleTurn> {
+    ) -> Result<LifecycleOutcome> {
         let expires = existing.is_current && !existing.is_marker;
         if expires && writing.bucket.versioning != Versioning::Unversioned {
             put_marker(tx, writing, existing).await?;
-            return Ok(LifecycleTurn::MarkerPut);
+            return Ok(LifecycleOutcome::MarkerPut);
         }
         // As at AWS, a version stays until it is replicated.
         if writing.bucket.mode.has_routes && is_unsent(tx, &self.uid).await? {
@@ -212,18 +214,18 @@ impl ExamineVersion {
         };
         KeyChange::apply(tx, writing, Kind::Remove(existing, Bypass::No, logged)).await?;
         Ok(match (existing.is_current, existing.is_marker) {
-            (true, false) => LifecycleTurn::Expired,
-            (true, true) => LifecycleTurn::MarkerRemoved,
-            (false, _) => LifecycleTurn::NoncurrentRemoved,
+            (true, false) => LifecycleOutcome::Expired,
+            (true, true) => LifecycleOutcome::MarkerRemoved,
+            (false, _) => LifecycleOutcome::NoncurrentRemoved,
         })
     }
 
     /// Postpones the version until the next midnight. There is nothing to undo, because the check
     /// whether a version may be removed precedes every change.
-    async fn try_again_tomorrow(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
+    async fn try_again_tomorrow(&self, tx: &mut Tx<'_>) -> Result<LifecycleOutcome> {
         let tomorrow = tx.rules().day().midnight_after(tx.trusted_ms(), 0);
         date(tx, &self.uid, Some(tomorrow)).await?;
-        Ok(LifecycleTurn::Locked)
+        Ok(LifecycleOutcome::Locked)
     }
 }
 
@@ -253,9 +255,9 @@ pub(crate) struct ExamineUpload {
 
 #[async_trait]
 impl Apply for ExamineUpload {
-    type Outcome = LifecycleTurn;
+    type Outcome = LifecycleOutcome;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleTurn> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleOutcome> {
         let bucket = buckets::lock_by_id(tx, self.bucket).await?;
         let upload = Statement::new(
             "SELECT state, created_ms FROM uploads \
@@ -264,15 +266,15 @@ impl Apply for ExamineUpload {
         );
         let row = locks::fetch_under(tx, locks::upload_alone(&self.id), upload).await?;
         let Some(row) = row else {
-            return Ok(LifecycleTurn::Nothing);
+            return Ok(LifecycleOutcome::Nothing);
         };
         if row.text(0)? != "open" {
-            return Ok(LifecycleTurn::Nothing);
+            return Ok(LifecycleOutcome::Nothing);
         }
         let Some(bucket) = bucket else {
             // The bucket was deleted and had too many uploads to abort them all at once.
             release::abort(tx, &self.id).await?;
-            return Ok(LifecycleTurn::UploadAborted);
+            return Ok(LifecycleOutcome::UploadAborted);
         };
         let rules = rules_of(tx, &bucket).await?;
         let (day, begun_ms) = (tx.rules().day(), row.number(1)?);
@@ -282,13 +284,13 @@ impl Apply for ExamineUpload {
             .map(|due| due.0);
         if due_ms.is_some_and(|due_ms| due_ms <= tx.trusted_ms()) {
             release::abort(tx, &self.id).await?;
-            return Ok(LifecycleTurn::UploadAborted);
+            return Ok(LifecycleOutcome::UploadAborted);
         }
         tx.execute(
             "UPDATE uploads SET lifecycle_due_ms = $2 WHERE upload_id = $1",
             values![&self.id, due_ms],
         )
         .await?;
-        Ok(LifecycleTurn::Nothing)
+        Ok(LifecycleOutcome::Nothing)
     }
 }

@@ -23,7 +23,7 @@ pub(crate) struct WalkLifecycle {
 }
 
 /// The cursor of a walk.
-struct Place {
+struct WalkCursor {
     key: Option<Vec<u8>>,
     sequence: Option<u64>,
     upload: Option<uuid::Uuid>,
@@ -64,7 +64,7 @@ impl Apply for WalkLifecycle {
         let (Some(row), Some(rules)) = (row, rules_of(tx, &bucket).await?) else {
             return Ok(Some(nothing));
         };
-        let place = Place {
+        let place = WalkCursor {
             key: row.optional_bytes(1)?,
             sequence: row.optional_number(2)?,
             upload: row.optional_uuid(3)?,
@@ -83,7 +83,7 @@ impl WalkLifecycle {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         rules: &LifecycleRules,
-        place: Place,
+        place: WalkCursor,
     ) -> Result<u64> {
         let prefix = rules.common_prefix().as_bytes();
         // Read one extra row: only the next row shows whether a delete marker is its key's only
@@ -125,7 +125,7 @@ impl WalkLifecycle {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         prefix: &[u8],
-        place: &Place,
+        place: &WalkCursor,
     ) -> Result<Vec<Row>> {
         let limit = self.limit + 1;
         let (Some(key), Some(sequence)) = (&place.key, place.sequence) else {
@@ -176,7 +176,7 @@ impl WalkLifecycle {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         rules: &LifecycleRules,
-        place: Place,
+        place: WalkCursor,
     ) -> Result<u64> {
         let mut rows = Vec::new();
         if rules.abort_uploads() {
@@ -218,7 +218,7 @@ impl WalkLifecycle {
         &self,
         tx: &mut Tx<'_>,
         bucket: BucketId,
-        place: &Place,
+        place: &WalkCursor,
     ) -> Result<Vec<Row>> {
         let (key, upload): (&[u8], &[u8]) = match (&place.key, &place.upload) {
             (Some(key), Some(upload)) => (key, upload.as_bytes()),

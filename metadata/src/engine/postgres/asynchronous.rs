@@ -6,7 +6,7 @@
 
 use sqlx::PgConnection;
 
-use super::hosts::Leads;
+use super::hosts::LeaderIdentity;
 use super::warnings::{self, Checked};
 use crate::commands::marks;
 use crate::config::Failover;
@@ -45,7 +45,7 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(leads: Leads) -> Self {
+    pub(super) fn new(leads: LeaderIdentity) -> Self {
         Self {
             value: value_of(leads),
             may_exist: true,
@@ -80,7 +80,7 @@ impl Recorder {
 /// Starts the hold if a new leader was an asynchronous standby. Returns whether the hold is in effect.
 pub(super) async fn check(
     connection: &mut PgConnection,
-    leads: Leads,
+    leads: LeaderIdentity,
     surroundings: &Surroundings,
 ) -> Result<bool> {
     let read = sqlx::query_scalar(READ).bind(ASYNCHRONOUS_ROW);
@@ -115,6 +115,6 @@ pub(super) async fn hold(tx: &mut Tx<'_>) -> Result<()> {
     marks::set(tx, ASYNCHRONOUS_ROW, PROMOTED).await
 }
 
-fn value_of(leads: Leads) -> String {
+fn value_of(leads: LeaderIdentity) -> String {
     format!("{}.{}", leads.system, leads.timeline)
 }

@@ -14,7 +14,7 @@ use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::no_leader::NoLeader;
-use super::settings::Look;
+use super::settings::ServerSettings;
 use super::standby_rule::StandbyRule;
 use super::{isolation, probe, refused_checks};
 use crate::config::Failover;
@@ -54,7 +54,7 @@ pub(crate) struct Hosts {
 
 /// The identity that a leader reports. Both fields are 0 if the only host does not report them.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Leads {
+pub(super) struct LeaderIdentity {
     /// Rises whenever a standby becomes the leader.
     pub(super) timeline: i64,
     /// The system identifier, which only a server and its standbys share.
@@ -67,7 +67,7 @@ pub(super) struct Found {
     pub(super) options: PgConnectOptions,
     /// The leader's index among the hosts.
     host: usize,
-    pub(super) leads: Leads,
+    pub(super) leads: LeaderIdentity,
 }
 
 /// Reads whether a server is a standby. If `$1` is true, also reads its timeline and system
@@ -78,12 +78,15 @@ const WHO: &str = "SELECT pg_is_in_recovery(), \
      CASE WHEN $1 THEN (SELECT system_identifier FROM pg_control_system()) ELSE 0 END";
 
 /// Queries a server's identity. Returns `None` for a standby.
-async fn who(connection: &mut PgConnection, in_full: bool) -> Result<Option<Leads>, NoLeader> {
+async fn who(
+    connection: &mut PgConnection,
+    in_full: bool,
+) -> Result<Option<LeaderIdentity>, NoLeader> {
     let asked = sqlx::query_as(WHO).bind(in_full).fetch_one(connection);
     let answer = timeout(PATIENCE, asked).await;
     let (is_standby, timeline, system): (bool, i64, i64) =
         answer.map_err(|_| NoLeader::Silent)??;
-    Ok((!is_standby).then_some(Leads { timeline, system }))
+    Ok((!is_standby).then_some(LeaderIdentity { timeline, system }))
 }
 
 impl Hosts {
@@ -133,7 +136,7 @@ impl Hosts {
     }
 
     /// Records that requests may use this leader: from now on no earlier timeline is followed.
-    pub(super) fn record_use(&self, leads: Leads) {
+    pub(super) fn record_use(&self, leads: LeaderIdentity) {
         let mut timelines = self.timelines.lock();
         let used = timelines.entry(leads.system).or_default();
         *used = leads.timeline.max(*used);
@@ -141,7 +144,7 @@ impl Hosts {
 
     /// Returns whether this leader may be a promoted standby of one that this process has used.
     /// This is assumed for a server that hides its timeline.
-    pub(super) fn may_be_promoted(&self, leads: Leads) -> bool {
+    pub(super) fn may_be_promoted(&self, leads: LeaderIdentity) -> bool {
         let used = self.timelines.lock().get(&leads.system).copied();
         used.is_some_and(|used| used < leads.timeline || leads.timeline == 0)
     }
@@ -195,7 +198,11 @@ impl Hosts {
     }
 
     /// Returns the reason why the settings of `leader` could lose commits, if there is one.
-    pub(super) fn trouble(&self, look: &Look, leader: &PgConnectOptions) -> Option<String> {
+    pub(super) fn trouble(
+        &self,
+        look: &ServerSettings,
+        leader: &PgConnectOptions,
+    ) -> Option<String> {
         match self.standby_rule(leader) {
             Some(rule) if rule.is_waived(look.single_site()) => look.trouble(false),
             // The other region has left the configuration, and no new standby has joined yet.

@@ -20,7 +20,7 @@ const TARGET: &str = "sqlx::postgres::notice";
 
 /// One shared dispatcher, because creating a dispatcher rebuilds the interest cache of every log
 /// call site.
-static EAR: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(Ear));
+static EAR: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(WarningSubscriber));
 
 thread_local! {
     /// The warning captured while a future was polled on this thread.
@@ -44,9 +44,9 @@ pub(super) async fn hearing<F: Future>(statement: F) -> (F::Output, Option<Strin
 }
 
 /// A subscriber that receives only PostgreSQL's warnings.
-struct Ear;
+struct WarningSubscriber;
 
-impl Subscriber for Ear {
+impl Subscriber for WarningSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target() == TARGET && *metadata.level() <= Level::WARN
     }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::barrier;
 use super::leader::{SHARE, Seen, pin};
-use super::settings::Look;
+use super::settings::ServerSettings;
 use super::standby_rule::StandbyRule;
 use crate::postgres_url;
 
@@ -100,7 +100,10 @@ async fn renew(
 /// Returns whether the settings satisfy `rule`. This is a separate statement, because a backend
 /// applies a reload only between the client's messages.
 async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> Option<bool> {
-    let look = timeout(TERM, Look::at(connection)).await.ok()?.ok()?;
+    let look = timeout(TERM, ServerSettings::at(connection))
+        .await
+        .ok()?
+        .ok()?;
     Some(rule.is_waived(look.single_site()) || rule.violation(look.standbys()).is_none())
 }
 

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::leader::Lapse;
 use super::{CLOSED, Leader, Need, Pooled, Shared};
 use crate::engine::requester::Requester;
-use crate::engine::{Bounds, DEADLINE, Lent, Reader, Surroundings};
+use crate::engine::{BorrowedConnection, DEADLINE, QueryLimits, Reader, Surroundings};
 use crate::error::{MetadataError, Result};
 use crate::sql::set::shared::{self, ReadSharing, SharedRead};
 use crate::sql::{Checkable, Connection};
@@ -85,7 +85,7 @@ impl Shared {
                     hook: None,
                     ..self.surroundings.clone()
                 },
-                bounds: Bounds::None,
+                bounds: QueryLimits::None,
                 lent: Box::new(InSets(Arc::clone(self))),
             });
         }
@@ -93,7 +93,7 @@ impl Shared {
         let (leader, connection) = self.connection(requester).await?;
         Ok(Reader {
             surroundings: self.surroundings.clone(),
-            bounds: Bounds::Leader(leader, connection.silent()),
+            bounds: QueryLimits::Leader(leader, connection.silent()),
             lent: Box::new(Alone {
                 connection,
                 running,
@@ -188,7 +188,10 @@ impl Running {
         let reads = Vec::from_iter(members.iter().map(|it| &it.read));
         let mut results = Vec::new();
         if !reads.is_empty() {
-            let (bounds, since) = (Bounds::Leader(leader, connection.silent()), Instant::now());
+            let (bounds, since) = (
+                QueryLimits::Leader(leader, connection.silent()),
+                Instant::now(),
+            );
             let mut tx = self
                 .0
                 .surroundings
@@ -219,7 +222,7 @@ fn respond(members: Vec<Member>, results: Result<Vec<Checkable>>) {
     }
 }
 
-impl Lent for Alone {
+impl BorrowedConnection for Alone {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Postgres(&mut self.connection)
     }
@@ -230,7 +233,7 @@ impl Lent for Alone {
     }
 }
 
-impl Lent for InSets {
+impl BorrowedConnection for InSets {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Shared(self)
     }

@@ -21,7 +21,7 @@ use super::pool::{Pool, Pooled};
 use super::progress::Progress;
 use super::watch::new_marker;
 use crate::drive_numbers::DriveNumbers;
-use crate::engine::{Bounds, Reader, Surroundings};
+use crate::engine::{QueryLimits, Reader, Surroundings};
 use crate::error::{MetadataError, Result};
 
 /// The region's own server, between two of its restarts.
@@ -148,7 +148,7 @@ impl Replica {
         Reader {
             surroundings: self.surroundings.clone(),
             lent: Box::new(connection),
-            bounds: Bounds::Replica(Arc::clone(self)),
+            bounds: QueryLimits::Replica(Arc::clone(self)),
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::engine::job::Job;
 use crate::engine::requester::Requester;
 use crate::error::{MetadataError, Result};
 use crate::sql::Tx;
-use crate::sql::set::{self, Dropout};
+use crate::sql::set::{self, MemberFailure};
 
 /// Larger sets hardly reduce the cost per member.
 const MAX_MEMBERS: usize = 64;
@@ -67,7 +67,7 @@ pub(super) struct Entry {
     job: Box<dyn Job>,
     key: SetKey,
     deadline: Instant,
-    dropout: Option<Dropout>,
+    dropout: Option<MemberFailure>,
     owner: oneshot::Sender<Returned>,
 }
 
@@ -200,9 +200,11 @@ impl Shared {
             for mut entry in members.extract_if(.., |it| it.dropout.is_some()) {
                 match entry.dropout.take() {
                     // The quota has counted members that may still fail.
-                    Some(Dropout::Failed(MetadataError::OverQuota(_))) => afterwards.push(entry),
-                    Some(Dropout::Failed(error)) => entry.finish(Some(after_rollback(error))),
-                    Some(Dropout::Unmergeable) | None => entry.finish(None),
+                    Some(MemberFailure::Failed(MetadataError::OverQuota(_))) => {
+                        afterwards.push(entry)
+                    }
+                    Some(MemberFailure::Failed(error)) => entry.finish(Some(after_rollback(error))),
+                    Some(MemberFailure::Unmergeable) | None => entry.finish(None),
                 }
             }
             if members.is_empty() {

@@ -14,7 +14,7 @@ const LOOK: &str = "SELECT current_setting('server_version_num'), current_settin
      COALESCE(current_setting('holdfast.server', true), '')";
 
 /// A server's settings and time, in the column order of [`LOOK`].
-pub(super) struct Look(
+pub(super) struct ServerSettings(
     (
         String,
         String,
@@ -28,7 +28,7 @@ pub(super) struct Look(
     ),
 );
 
-impl Look {
+impl ServerSettings {
     pub(super) async fn at(connection: &mut PgConnection) -> Result<Self, sqlx::Error> {
         sqlx::query_as(LOOK).fetch_one(connection).await.map(Self)
     }

@@ -27,11 +27,11 @@ use uuid::Uuid;
 
 use super::acknowledged::Acknowledged;
 use super::asynchronous::{self, Recorder};
-use super::hosts::{Found, Hosts, Leads, PATIENCE};
+use super::hosts::{Found, Hosts, LeaderIdentity, PATIENCE};
 use super::leader::{AWAY, SHARE, Seen, pin};
 use super::no_leader::NoLeader;
 use super::progress::RECORD_TIMELINE;
-use super::settings::Look;
+use super::settings::ServerSettings;
 use super::{barrier, imported, read_lease, warnings};
 use crate::engine::Surroundings;
 use crate::engine::sole_server::{Claim, Sharing, SoleServer};
@@ -256,7 +256,7 @@ impl Watch {
     /// Checks the leader's settings and clock. Returns whether it responds.
     async fn look(&mut self, connection: &mut PgConnection, options: &PgConnectOptions) -> bool {
         let asked = std::time::Instant::now();
-        let Ok(Ok(look)) = timeout(PATIENCE, Look::at(connection)).await else {
+        let Ok(Ok(look)) = timeout(PATIENCE, ServerSettings::at(connection)).await else {
             return false;
         };
         if let Some(clock) = &self.surroundings.database_clock {
@@ -279,7 +279,7 @@ impl Watch {
         true
     }
 
-    fn barrier(&self, options: &PgConnectOptions, marker: i64, leads: Leads) -> Barrier {
+    fn barrier(&self, options: &PgConnectOptions, marker: i64, leads: LeaderIdentity) -> Barrier {
         let (options, hosts) = (options.clone(), Arc::clone(&self.hosts));
         let (seen, acknowledged) = (Arc::clone(&self.seen), Arc::clone(&self.acknowledged));
         let surroundings = self.surroundings.clone();
@@ -344,9 +344,9 @@ async fn released(claim: Option<&Claim>) {
     }
 }
 
-async fn look_afresh(options: &PgConnectOptions) -> Result<Look, sqlx::Error> {
+async fn look_afresh(options: &PgConnectOptions) -> Result<ServerSettings, sqlx::Error> {
     let mut connection = postgres_url::connect(options).await?;
-    let look = Look::at(&mut connection).await?;
+    let look = ServerSettings::at(&mut connection).await?;
     connection.close().await?;
     Ok(look)
 }
@@ -396,7 +396,7 @@ const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 async fn confirm(
     options: &PgConnectOptions,
     marker: i64,
-    leads: Leads,
+    leads: LeaderIdentity,
     hosts: &Hosts,
     memory: Option<(&Acknowledged, &Surroundings)>,
 ) -> Result<bool, String> {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_types::DriveId;
 
-use super::{FAILED_DRIVE, Keeper, Pace};
+use super::{FAILED_DRIVE, JournalManager, Pace};
 
 /// Tracks which holders take much longer to append than the others.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl SlowHolders {
     }
 }
 
-impl Keeper {
+impl JournalManager {
     /// Adds a new drive if a holder is leaving or slow. No image may be in progress.
     pub(super) async fn begin_hand_over(&mut self) {
         let leaving = self.board.lock().leaving;

@@ -5,10 +5,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_types::{DriveId, Shelf};
+use holdfast_types::{DriveId, FileStore};
 use tokio::task::JoinHandle;
 
-use super::{FAILED_DRIVE, Keeper};
+use super::{FAILED_DRIVE, JournalManager};
 use crate::image;
 use crate::journal::base::{self, Done, Pace, on_disk};
 use crate::journal::names::Name;
@@ -29,7 +29,7 @@ impl Drop for Imaging {
     }
 }
 
-impl Keeper {
+impl JournalManager {
     /// Adds drives until there are enough holders. Each gets every record from now on, and an image
     /// that is labelled with `term`. Returns whether there was any drive to add.
     pub(super) async fn join(&mut self, pace: Pace, term: u64) -> bool {
@@ -195,7 +195,7 @@ impl Keeper {
 }
 
 /// Removes all images and segments except those in `keep`.
-fn tidy(shelf: &dyn Shelf, keep: &[String]) -> io::Result<()> {
+fn tidy(shelf: &dyn FileStore, keep: &[String]) -> io::Result<()> {
     for name in shelf.list()? {
         let ours = matches!(
             Name::parse(&name),

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use holdfast_types::DriveId;
 
-use super::Keeper;
+use super::JournalManager;
 use crate::journal::quorum::{JournalSize, Quorum, Quorums};
 
-impl Keeper {
+impl JournalManager {
     pub(crate) fn resize(&mut self, size: JournalSize) {
         self.config.size = size;
     }
@@ -147,7 +147,7 @@ impl Keeper {
         has_surplus
     }
 
-    /// The next step towards the quorum that the store should have. The caller commits it, and then calls [`Keeper::adopt`].
+    /// The next step towards the quorum that the store should have. The caller commits it, and then calls [`JournalManager::adopt`].
     pub(crate) fn next_quorums(&self) -> Option<Quorums> {
         self.check_ready().ok()?;
         let Quorums {

@@ -11,7 +11,7 @@ use holdfast_types::{Clock, DriveId};
 use parking_lot::Mutex;
 use sqlx::SqliteConnection;
 
-use super::Keeper;
+use super::JournalManager;
 use super::hand_over::SlowHolders;
 use crate::image::Schema;
 use crate::journal::base::{Pace, Snapshots};
@@ -19,7 +19,7 @@ use crate::journal::holder_checks::HolderChecks;
 use crate::journal::lineage::Standing;
 use crate::journal::quorum::Quorums;
 use crate::journal::recover::redo_all;
-use crate::journal::status::{JournalBoard, JournalState, JournalStatus};
+use crate::journal::status::{JournalState, JournalStatus, SharedJournalState};
 use crate::journal::survey::Survey;
 use crate::journal::{JournalConfig, Position, terms};
 
@@ -40,7 +40,7 @@ pub(super) struct Postponed {
 
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-impl Keeper {
+impl JournalManager {
     /// Starts journaling the database of `connection`, which is at `position`. Drives that are at
     /// exactly that position continue as holders, and new holders get an image. The journal may be
     /// stopped afterwards, which its status shows.
@@ -95,7 +95,7 @@ impl Keeper {
             image_ms: None,
             last_complaint: String::new(),
             late_append: None,
-            board: Arc::new(Mutex::new(JournalBoard {
+            board: Arc::new(Mutex::new(SharedJournalState {
                 status,
                 damaged: BTreeMap::new(),
                 leaving: None,

@@ -14,7 +14,7 @@ use crate::command::GARBAGE_GRACE;
 use crate::commands::Apply;
 use crate::error::Result;
 use crate::model::DebtKind;
-use crate::reencode::{Begun, Switched};
+use crate::reencode::{Begun, SwitchOutcome};
 use crate::regions::tables::attempts::{self, Batch, NotedStray};
 use crate::regions::{BeginCopy, SettleCopy};
 use crate::sql::{Statement, Tx, list, values};
@@ -132,10 +132,10 @@ pub(crate) struct SettleCopies(pub(crate) Vec<SettleCopy>);
 
 #[async_trait]
 impl Apply for SettleCopies {
-    type Outcome = Vec<Switched>;
+    type Outcome = Vec<SwitchOutcome>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Switched>> {
-        let mut outcomes = vec![Switched::Not; self.0.len()];
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<SwitchOutcome>> {
+        let mut outcomes = vec![SwitchOutcome::Not; self.0.len()];
         for (region, blobs) in by_region(self.0.iter().map(|it| (&it.to.region, it.blob))) {
             let batch = Batch::lock(tx, region, blobs).await?;
             self.settle(tx, &batch, &mut outcomes).await?;
@@ -149,7 +149,7 @@ impl SettleCopies {
         &self,
         tx: &mut Tx<'_>,
         batch: &Batch<'_>,
-        outcomes: &mut [Switched],
+        outcomes: &mut [SwitchOutcome],
     ) -> Result<()> {
         let region = batch.region.as_str();
         let (mut settled, mut taken, mut placed) = (Vec::new(), Vec::new(), Vec::new());
@@ -189,7 +189,7 @@ impl SettleCopies {
                 ));
             }
             settled.push(*blob);
-            outcomes[found.at] = Switched::Made;
+            outcomes[found.at] = SwitchOutcome::Made;
         }
         let unwritten = debts::rows_to_insert(
             unwritten

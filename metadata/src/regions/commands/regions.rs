@@ -10,7 +10,7 @@ use crate::model::BucketId;
 use crate::queries::{access, buckets, duty as duty_queries};
 use crate::regions::tables::copies::{self, Owed};
 use crate::regions::tables::{attempts, demand, searches};
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 use crate::tables::{blob_list, blobs};
@@ -51,10 +51,10 @@ pub(crate) async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<boo
 }
 
 /// Queues copies that a request is waiting for, before the bytes are committed as a version.
-pub(crate) struct OweEarly(pub(crate) Vec<(Owed, BytesOf)>);
+pub(crate) struct QueueAwaitedCopies(pub(crate) Vec<(Owed, StoredBytes)>);
 
 #[async_trait]
-impl Apply for OweEarly {
+impl Apply for QueueAwaitedCopies {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {

@@ -9,8 +9,8 @@ use crate::queries::versions::stored_after;
 use crate::regions::tables::copies;
 use crate::regions::tables::intact::{is_damaged_copy, is_held, is_readable, protects};
 use crate::regions::{
-    BytesOf, ExposedVersion, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise,
-    StoredVersion,
+    CommitRequirement, ExposedVersion, KnownRegion, OnlyThere, PendingCursor, PendingVersion,
+    StoredBytes, StoredVersion,
 };
 use crate::snapshots::kept::is_for_points;
 use crate::snapshots::safe_points::recover::FirstCuts;
@@ -63,7 +63,10 @@ pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<Pack
 }
 
 /// Returns the `promises` that are not met yet, in one round trip.
-pub(crate) async fn unkept(tx: &mut Tx<'_>, promises: &[Promise]) -> Result<Vec<Promise>> {
+pub(crate) async fn unkept(
+    tx: &mut Tx<'_>,
+    promises: &[CommitRequirement],
+) -> Result<Vec<CommitRequirement>> {
     let names: Vec<String> = promises
         .iter()
         .map(|it| copies::names(&it.regions))
@@ -97,7 +100,7 @@ pub(crate) async fn unkept(tx: &mut Tx<'_>, promises: &[Promise]) -> Result<Vec<
 /// Selects the parts with a blob in too few of the promise's regions. `names` lists those regions
 /// between spaces. Each row has the part number (0 for a version) and its count of lost blobs. The
 /// limit is one more than the number of unlisted parts.
-fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
+fn lacking<'v>(promise: &'v CommitRequirement, names: &'v str) -> Statement<'v> {
     macro_rules! lacking {
         ($number:literal, $owner:literal, $from:literal) => {
             concat!(
@@ -118,8 +121,8 @@ fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
         };
     }
     let (sql, id) = match &promise.bytes {
-        BytesOf::Version(uid) => (lacking!("CAST(0 AS BIGINT)", "$1", "WHERE"), uid),
-        BytesOf::Upload(id) => (
+        StoredBytes::Version(uid) => (lacking!("CAST(0 AS BIGINT)", "$1", "WHERE"), uid),
+        StoredBytes::Upload(id) => (
             lacking!(
                 "parts.part_number",
                 "parts.uid",
@@ -160,7 +163,7 @@ macro_rules! is_first_slice {
 pub(crate) async fn pending(
     tx: &mut Tx<'_>,
     of: &Region,
-    after: Option<&PendingPlace>,
+    after: Option<&PendingCursor>,
     limit: usize,
 ) -> Result<Vec<PendingVersion>> {
     macro_rules! is_first_lacking {
@@ -242,7 +245,7 @@ pub(crate) async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result
 /// first lost blob. Must run in a database snapshot.
 pub(crate) async fn lost(
     tx: &mut Tx<'_>,
-    after: Option<&PendingPlace>,
+    after: Option<&PendingCursor>,
     limit: usize,
 ) -> Result<Vec<PendingVersion>> {
     let (blob, uid): (&[u8], &[u8]) =

@@ -30,7 +30,7 @@ use crate::regions::tables::demand::{self, has_full_copy};
 use crate::regions::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
 use crate::regions::tables::intact::is_intact;
 use crate::regions::tables::{classes, objectives, searches};
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::copies::is_snapshot_pending;
 use crate::sql::{ListSql, Row, Statement, Tx, Value, Writes, values};
 use crate::storage_class;
@@ -218,13 +218,13 @@ impl Owed {
     /// Queues copies of bytes that are already stored, except to the regions that have them.
     pub(crate) fn stored<'v>(
         &'v self,
-        bytes: &'v BytesOf,
+        bytes: &'v StoredBytes,
         turn: Turn,
         now_ms: u64,
     ) -> Vec<Statement<'v>> {
         let (sql, id) = match bytes {
-            BytesOf::Version(uid) => (owe_slices!("= $7"), uid),
-            BytesOf::Upload(id) => (
+            StoredBytes::Version(uid) => (owe_slices!("= $7"), uid),
+            StoredBytes::Upload(id) => (
                 owe_slices!("IN (SELECT uid FROM parts WHERE upload_id = $7)"),
                 id,
             ),
@@ -262,7 +262,11 @@ impl Owed {
 }
 
 /// Queues copies of the stored bytes of many objects, in one round trip.
-pub(crate) async fn owe_all(tx: &mut Tx<'_>, debts: &[(Owed, BytesOf)], turn: Turn) -> Result<()> {
+pub(crate) async fn owe_all(
+    tx: &mut Tx<'_>,
+    debts: &[(Owed, StoredBytes)],
+    turn: Turn,
+) -> Result<()> {
     let mut writes = Vec::new();
     for (owed, bytes) in debts {
         writes.extend(owed.stored(bytes, turn, tx.now_ms()));

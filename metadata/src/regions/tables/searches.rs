@@ -18,7 +18,7 @@ use crate::regions::destinations::{Candidate, may_copy_to};
 use crate::regions::tables::classes;
 use crate::regions::tables::copies::{self, Policies};
 use crate::regions::tables::demand::has_full_copy;
-use crate::regions::{BytesOf, Turn};
+use crate::regions::{StoredBytes, Turn};
 use crate::sql::{Row, Tx, values};
 
 /// Restarts the scans of all buckets.
@@ -196,7 +196,7 @@ async fn owe(
         owed.to.retain(|to| to.region == *region);
         if lacking_bytes > 0 && !owed.to.is_empty() {
             found_bytes += lacking_bytes;
-            debts.push((owed, BytesOf::Version(row.uuid(2)?)));
+            debts.push((owed, StoredBytes::Version(row.uuid(2)?)));
         }
     }
     for class in &found_classes {

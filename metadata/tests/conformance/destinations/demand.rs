@@ -3,7 +3,7 @@
 
 use holdfast_metadata::model::VersionSelector;
 use holdfast_metadata::regions::demand::{DemandRule, ReadCount, ReadReport};
-use holdfast_metadata::regions::{BytesOf, Promise, Replication};
+use holdfast_metadata::regions::{CommitRequirement, Replication, StoredBytes};
 use holdfast_types::BlobId;
 
 use super::{West, copy_west, west};
@@ -73,8 +73,8 @@ fn a_copy_on_demand_counts_nowhere_until_it_is_promoted() {
         assert_eq!(copies.place_of("stored").await.placement.region, west());
 
         let bucket = world.metadata.bucket("b").await.unwrap();
-        let promise = Promise {
-            bytes: BytesOf::Version(world.current(&bucket, "stored").await.unwrap().uid),
+        let promise = CommitRequirement {
+            bytes: StoredBytes::Version(world.current(&bucket, "stored").await.unwrap().uid),
             regions: vec![west()],
             least: 1,
             unlisted_parts: Vec::new(),

@@ -8,7 +8,7 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::lifecycle::TransitionTime;
 use holdfast_metadata::model::{Debt, DebtKind, Detail, VersionSelector, Versioning};
 use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
-use holdfast_metadata::regions::{BytesOf, Lag, Promise, Replication};
+use holdfast_metadata::regions::{CommitRequirement, Lag, Replication, StoredBytes};
 use holdfast_metadata::repair::{SettleDebts, Settled};
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, Region};
 
@@ -211,8 +211,8 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
             assert_eq!(copies.durable_in(key).await, [region(), west()]);
         }
         let bucket = world.metadata.bucket("b").await.unwrap();
-        let promise = Promise {
-            bytes: BytesOf::Version(world.current(&bucket, "k").await.unwrap().uid),
+        let promise = CommitRequirement {
+            bytes: StoredBytes::Version(world.current(&bucket, "k").await.unwrap().uid),
             regions: vec![west()],
             least: 1,
             unlisted_parts: Vec::new(),

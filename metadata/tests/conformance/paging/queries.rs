@@ -10,7 +10,7 @@ use holdfast_metadata::model::{
 };
 use holdfast_metadata::notification::{DeadLetter, LogBounds};
 use holdfast_metadata::placement_index::{MemberWalk, SetFilter, SetWalk};
-use holdfast_metadata::reencode::MetBlob;
+use holdfast_metadata::reencode::VisitedBlob;
 use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{PendingVersion, Turn};
 use holdfast_metadata::repair::Stray;
@@ -181,7 +181,7 @@ pub(super) async fn maintenance(meter: &mut Meter, buckets: &[Bucket; 2]) {
     };
     meter.pages("rewrap", 5, page).await;
     for bucket in buckets {
-        let page = async |metadata: &Metadata, last: Option<&MetBlob>| {
+        let page = async |metadata: &Metadata, last: Option<&VisitedBlob>| {
             let after = last.map(|it| &it.cursor);
             metadata
                 .met_blobs(bucket.id, b"", after, PAGE)

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::MERGE_AGE_MS;
 use crate::WorkerConfig;
 use crate::journal::holders::Holders;
-use crate::journal::{JournalDrives, JournalUpkeep};
+use crate::journal::{JournalDrives, JournalMaintenance};
 use crate::worker::{Progress, Worker as _};
 
 struct Files {
@@ -104,7 +104,7 @@ async fn old_files_are_deleted_only_when_their_merged_file_has_all_copies() {
             assert!(metadata.confirm_segment(segment).await.unwrap());
         }
     }
-    let mut upkeep = JournalUpkeep::new(region, &WorkerConfig::default());
+    let mut upkeep = JournalMaintenance::new(region, &WorkerConfig::default());
     let mut two_rounds = async || {
         for _ in 0..2 {
             while upkeep.work().await.unwrap() == Progress::Busy {}

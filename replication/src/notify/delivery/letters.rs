@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::ChangeCursor;
-use holdfast_metadata::notification::{AskedLetter, LetterCount, LetterEnd};
+use holdfast_metadata::notification::{DeadLetterRetry, LetterCount, RetryOutcome};
 use tokio::time::Instant;
 
 use super::super::window::Patience;
@@ -34,7 +34,7 @@ pub(super) struct LetterBox {
 }
 
 struct Next {
-    asked: AskedLetter,
+    asked: DeadLetterRetry,
     is_under_way: bool,
 }
 
@@ -129,7 +129,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
 
     pub(super) async fn letter_answered(
         &mut self,
-        asked: AskedLetter,
+        asked: DeadLetterRetry,
         began: Instant,
         answer: Answer,
     ) -> Result<(), MetadataError> {
@@ -147,12 +147,12 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 self.breaker.failures = 0;
                 self.last_taken = Some(now);
                 self.telling.sent(self.clock.now_ms());
-                LetterEnd::Taken
+                RetryOutcome::Taken
             }
             Answer::Poison(refusal) => {
                 self.breaker.failures = 0;
                 self.telling.refused(&refusal.0);
-                LetterEnd::Refused { reason: refusal.0 }
+                RetryOutcome::Refused { reason: refusal.0 }
             }
             Answer::Failing(refusal, wait) => {
                 self.breaker.failed(began, now, wait);
@@ -164,10 +164,10 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 if now.duration_since(patience.since) < self.patience {
                     return Ok(());
                 }
-                LetterEnd::Refused { reason: refusal.0 }
+                RetryOutcome::Refused { reason: refusal.0 }
             }
         };
-        let is_taken = end == LetterEnd::Taken;
+        let is_taken = end == RetryOutcome::Taken;
         self.log.settle_letter(asked, end).await?;
         self.letters.tried.remove(&cursor);
         if is_taken {

@@ -50,14 +50,14 @@ struct Inner {
     receipts: u64,
     posts: u64,
     tests_received: u64,
-    weather: Weather,
+    weather: FaultRates,
     /// Whether the lease may have expired.
     is_barred: bool,
 }
 
 /// The fault rates of the target and the metadata.
 #[derive(Debug, Clone, Copy)]
-struct Weather {
+struct FaultRates {
     /// Percentage of posts that fail before they are received.
     refused: u32,
     /// Percentage of posts that are received but whose response is lost.
@@ -70,7 +70,7 @@ struct Weather {
     cured: bool,
 }
 
-const FAIR: Weather = Weather {
+const FAIR: FaultRates = FaultRates {
     refused: 0,
     lost: 0,
     slow_ms: 5,
@@ -78,13 +78,13 @@ const FAIR: Weather = Weather {
     cured: false,
 };
 
-const DOWN: Weather = Weather {
+const DOWN: FaultRates = FaultRates {
     refused: 100,
     ..FAIR
 };
 
 impl World {
-    fn new(seed: u64, weather: Weather) -> Arc<Self> {
+    fn new(seed: u64, weather: FaultRates) -> Arc<Self> {
         Arc::new(Self {
             inner: Mutex::new(Inner {
                 random: StdRng::seed_from_u64(seed),
@@ -450,7 +450,7 @@ fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLo
         Arc::new(SimTarget(Arc::clone(world))),
         Surroundings {
             facts: Arc::new(facts()),
-            telling: Arc::new(Telling::new(&webhook)),
+            telling: Arc::new(StatusCell::new(&webhook)),
             clock: Arc::new(ManualClock::new(1_767_225_600_000)),
             paused,
             patience: Duration::from_secs(3600),
@@ -518,7 +518,7 @@ fn every_event_arrives_in_order_whatever_fails() {
                         world.write(keys[at]);
                     }
                 }
-                let weather = Weather {
+                let weather = FaultRates {
                     refused: [0, 0, 20, 100][world.between(0, 3) as usize],
                     lost: [0, 10, 40][world.between(0, 2) as usize],
                     slow_ms: [1, 50, 2000][world.between(0, 2) as usize],
@@ -705,7 +705,7 @@ fn a_message_is_sent_once_it_can_be_and_then_forgotten() {
 #[test]
 fn a_delivery_that_is_paused_posts_nothing_and_then_everything() {
     simulated(async {
-        let slow = Weather {
+        let slow = FaultRates {
             slow_ms: 5000,
             ..FAIR
         };

@@ -63,7 +63,7 @@ async fn an_old_copy_goes_early_only_from_a_drive_that_is_low_on_space() {
     let (world, grace) = (World::new().await, Duration::from_millis(HOUR_MS));
     let (strays, new) = moved(&world, 1).await;
     let stays = async || {
-        let haste = Haste::new(world.blobs.clone(), grace);
+        let haste = SweepPolicy::new(world.blobs.clone(), grace);
         rounds(&mut repairer(&world).0.with_haste(haste)).await;
         is_there(&world, &strays[0])
     };

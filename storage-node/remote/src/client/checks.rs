@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::link::Link;
 use super::sent::Sent;
-use super::{AskError, RemoteStore};
+use super::{RemoteStore, RequestError};
 use crate::message::{PROTOCOL, io_error};
 
 /// Short, because an operator is waiting for the response.
@@ -70,8 +70,8 @@ impl RemoteStore {
         let link = self.link(drive)?;
         match link.ask(Method::POST, &path, |_| {}, Sent::nothing()).await {
             Ok(response) => Ok(response.status() != StatusCode::ACCEPTED),
-            Err(AskError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
-            Err(AskError::Unreached(error)) => Err(io_error(drive, error)),
+            Err(RequestError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
+            Err(RequestError::Unreached(error)) => Err(io_error(drive, error)),
         }
     }
 }

@@ -30,7 +30,7 @@ use tokio::time::{Instant, timeout};
 use self::pools::{IDLE_TIMEOUT, Pools};
 use super::round_trips::RoundTrips;
 use super::sent::Sent;
-use super::{AskError, Member};
+use super::{Member, RequestError};
 use crate::message::{
     ASSESSES, DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
 };
@@ -315,15 +315,15 @@ impl Link {
                 let ids = self.json(Ok(answer)).await;
                 ids.map_err(|error| io_error(drive, error))
             }
-            Err(AskError::Failed(Failure::Unavailable { state, reason })) => {
+            Err(RequestError::Failed(Failure::Unavailable { state, reason })) => {
                 Err(StoreError::Unavailable {
                     drive,
                     state,
                     reason,
                 })
             }
-            Err(AskError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
-            Err(AskError::Unreached(error)) => Err(StoreError::Unavailable {
+            Err(RequestError::Failed(failure)) => Err(io_error(drive, format!("{failure:?}"))),
+            Err(RequestError::Unreached(error)) => Err(StoreError::Unavailable {
                 drive,
                 state: holdfast_types::DriveState::NotResponding,
                 reason: error.to_string(),
@@ -333,14 +333,14 @@ impl Link {
 
     async fn json<T: DeserializeOwned>(
         &self,
-        answer: Result<Response<Incoming>, AskError>,
+        answer: Result<Response<Incoming>, RequestError>,
     ) -> Result<T, Unreached> {
         let answer = answer.map_err(|error| match error {
-            AskError::Unreached(error) => error,
-            AskError::Failed(Failure::Invalid { message }) => {
+            RequestError::Unreached(error) => error,
+            RequestError::Failed(Failure::Invalid { message }) => {
                 self.unreached(format!("says: {message}"))
             }
-            AskError::Failed(failure) => {
+            RequestError::Failed(failure) => {
                 self.unreached(format!("refused the request: {failure:?}"))
             }
         })?;
@@ -356,9 +356,9 @@ impl Link {
         path: &str,
         headers: impl FnOnce(&mut HeaderMap),
         body: Sent,
-    ) -> Result<Response<Incoming>, AskError> {
+    ) -> Result<Response<Incoming>, RequestError> {
         let asked = timeout(DEADLINE, self.ask_long(method, path, headers, body));
-        let late = |_| AskError::Unreached(self.silent(DEADLINE));
+        let late = |_| RequestError::Unreached(self.silent(DEADLINE));
         asked.await.map_err(late)?
     }
 
@@ -369,21 +369,24 @@ impl Link {
         path: &str,
         headers: impl FnOnce(&mut HeaderMap),
         body: Sent,
-    ) -> Result<Response<Incoming>, AskError> {
+    ) -> Result<Response<Incoming>, RequestError> {
         let mut head = self.head(method, headers);
         let len = body.size_hint().exact().unwrap_or_default();
         if len > 0 {
             head.headers.insert(CONTENT_LENGTH, len.into());
         }
         let request = Request::from_parts(self.signed(head, path), body);
-        let pool = self.pools().map_err(AskError::Unreached)?.for_path(path);
+        let pool = self
+            .pools()
+            .map_err(RequestError::Unreached)?
+            .for_path(path);
         let answer = self.unless_silent(pool.request(request)).await?;
         if answer.status().is_success() {
             return Ok(answer);
         }
         let status = answer.status();
         let body = self.whole(answer.into_body()).await;
-        Err(failure(status, &body.map_err(AskError::Unreached)?))
+        Err(failure(status, &body.map_err(RequestError::Unreached)?))
     }
 
     /// Call before a read that may be the first of many. If the node is far, this opens connections
@@ -401,11 +404,11 @@ impl Link {
         &self,
         path: &str,
         headers: impl FnOnce(&mut HeaderMap),
-    ) -> Result<Option<Response<DirectBody>>, AskError> {
+    ) -> Result<Option<Response<DirectBody>>, RequestError> {
         let head = self.signed(self.head(Method::GET, headers), path);
-        let pool = Arc::clone(&self.pools().map_err(AskError::Unreached)?.reads);
+        let pool = Arc::clone(&self.pools().map_err(RequestError::Unreached)?.reads);
         let response = timeout(DEADLINE, self.unless_silent(pool.get(&head))).await;
-        match response.map_err(|_| AskError::Unreached(self.silent(DEADLINE)))?? {
+        match response.map_err(|_| RequestError::Unreached(self.silent(DEADLINE)))?? {
             Some(mut response) if !response.status().is_success() => {
                 let mut body = vec![0; response.body().remaining_bytes().min(MAX_JSON_BYTES)];
                 self.unless_silent(response.body_mut().read_exact(&mut body))
@@ -441,7 +444,7 @@ impl Link {
     async fn unless_silent<T, E: std::error::Error>(
         &self,
         request: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, AskError> {
+    ) -> Result<T, RequestError> {
         let mut silence = self.silence.subscribe();
         let before = *silence.borrow();
         let response = tokio::select! {
@@ -450,7 +453,7 @@ impl Link {
                 Err(self.unreached("has stopped responding"))
             }
         };
-        response.map_err(AskError::Unreached)
+        response.map_err(RequestError::Unreached)
     }
 
     async fn whole(&self, body: Incoming) -> Result<Bytes, Unreached> {
@@ -473,9 +476,9 @@ impl Link {
     }
 }
 
-fn failure(status: StatusCode, body: &[u8]) -> AskError {
+fn failure(status: StatusCode, body: &[u8]) -> RequestError {
     let failure = serde_json::from_slice(body);
-    AskError::Failed(failure.unwrap_or_else(|_| Failure::invalid(format!("answers {status}"))))
+    RequestError::Failed(failure.unwrap_or_else(|_| Failure::invalid(format!("answers {status}"))))
 }
 
 /// Describes the innermost cause of an error. The outer errors add no information.

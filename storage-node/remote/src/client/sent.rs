@@ -24,7 +24,7 @@ pub(super) enum Sent {
 /// partial body for a complete one.
 #[derive(Debug, thiserror::Error)]
 #[error("the write was aborted")]
-pub(super) struct GivenUp;
+pub(super) struct WriteAborted;
 
 impl Sent {
     pub(super) const fn nothing() -> Self {
@@ -39,18 +39,18 @@ impl Sent {
 
 impl Body for Sent {
     type Data = Batch;
-    type Error = GivenUp;
+    type Error = WriteAborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Batch>, GivenUp>>> {
+    ) -> Poll<Option<Result<Frame<Batch>, WriteAborted>>> {
         let mut batch = Batch::default();
         match &mut *self {
             Self::Whole(bytes) => batch.push(std::mem::take(bytes)),
             Self::Made { left: 0, .. } => {}
             Self::Made { batches, left } => {
-                batch = ready!(batches.poll_recv(cx)).ok_or(GivenUp)?;
+                batch = ready!(batches.poll_recv(cx)).ok_or(WriteAborted)?;
                 *left = left.saturating_sub(batch.remaining() as u64);
             }
         }

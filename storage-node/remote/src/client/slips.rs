@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use holdfast_types::{DriveId, JournalStore, Shelf, ShelfFile, ShelfRead};
+use holdfast_types::{DriveId, FileReader, FileStore, FileWriter, JournalStore};
 use http::Method;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use tokio::runtime::Handle;
 
 use super::sent::Sent;
-use super::{AskError, RemoteStore};
+use super::{RemoteStore, RequestError};
 use crate::frame::checksum;
 use crate::message::{Failure, MAX_SLIP_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path};
 
 /// The backup manifests on one drive. Its calls block like disk calls, so they must run on blocking
 /// threads.
 #[derive(Clone)]
-struct NodeShelf {
+struct NodeFileStore {
     store: RemoteStore,
     drive: DriveId,
     runtime: Handle,
@@ -31,7 +31,7 @@ struct Fetched(Bytes);
 
 /// A manifest being written. It is sent when it is published.
 struct Written {
-    shelf: NodeShelf,
+    shelf: NodeFileStore,
     bytes: BytesMut,
 }
 
@@ -45,9 +45,9 @@ impl RemoteStore {
     /// Returns the backup manifest stores of all nodes' drives. Must be called within a runtime,
     /// and the stores must be used on blocking threads.
     #[must_use]
-    pub fn slips(&self) -> Vec<Arc<dyn Shelf>> {
+    pub fn slips(&self) -> Vec<Arc<dyn FileStore>> {
         let seen = Arc::clone(&self.shared.seen.read());
-        let drives = seen.drives.iter().map(|drive| NodeShelf {
+        let drives = seen.drives.iter().map(|drive| NodeFileStore {
             store: self.clone(),
             drive: drive.id,
             runtime: Handle::current(),
@@ -56,7 +56,7 @@ impl RemoteStore {
     }
 }
 
-impl NodeShelf {
+impl NodeFileStore {
     /// Sends the drive's node a request for one manifest, or for all of them if `name` is empty.
     fn ask(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
         let path = slips_path(self.drive, name);
@@ -146,19 +146,21 @@ async fn whole(body: Incoming) -> io::Result<Bytes> {
     Ok(body.map_err(io::Error::other)?.to_bytes())
 }
 
-fn in_words(error: AskError, node: &str) -> io::Error {
+fn in_words(error: RequestError, node: &str) -> io::Error {
     match error {
-        AskError::Failed(Failure::NotFound) => io::ErrorKind::NotFound.into(),
-        AskError::Failed(Failure::Exists) => io::ErrorKind::AlreadyExists.into(),
-        AskError::Failed(Failure::Invalid { message } | Failure::Io { message, .. }) => {
+        RequestError::Failed(Failure::NotFound) => io::ErrorKind::NotFound.into(),
+        RequestError::Failed(Failure::Exists) => io::ErrorKind::AlreadyExists.into(),
+        RequestError::Failed(Failure::Invalid { message } | Failure::Io { message, .. }) => {
             io::Error::other(message)
         }
-        AskError::Failed(failure) => io::Error::other(format!("node {node} returned {failure:?}")),
-        AskError::Unreached(error) => io::Error::other(error),
+        RequestError::Failed(failure) => {
+            io::Error::other(format!("node {node} returned {failure:?}"))
+        }
+        RequestError::Unreached(error) => io::Error::other(error),
     }
 }
 
-impl Shelf for NodeShelf {
+impl FileStore for NodeFileStore {
     fn drive(&self) -> DriveId {
         self.drive
     }
@@ -172,12 +174,12 @@ impl Shelf for NodeShelf {
         serde_json::from_slice(&names).map_err(io::Error::other)
     }
 
-    fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>> {
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
         let slip = open_slip(self.ask(Method::GET, name, Bytes::new())?);
         Ok(Box::new(Fetched(slip.map_err(io::Error::other)?)))
     }
 
-    fn create(&self) -> io::Result<Box<dyn ShelfFile>> {
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
         Ok(Box::new(Written {
             shelf: self.clone(),
             bytes: BytesMut::new(),
@@ -189,7 +191,7 @@ impl Shelf for NodeShelf {
     }
 }
 
-impl ShelfRead for Fetched {
+impl FileReader for Fetched {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let at = usize::try_from(offset).map_or(self.0.len(), |at| at.min(self.0.len()));
         let len = buffer.len().min(self.0.len() - at);
@@ -202,7 +204,7 @@ impl ShelfRead for Fetched {
     }
 }
 
-impl ShelfFile for Written {
+impl FileWriter for Written {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.bytes.extend_from_slice(bytes);
         Ok(())

@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use holdfast_storage_node::{LocalStore, ShelfFolder};
-use holdfast_types::{DriveId, FragmentId, Shelf};
+use holdfast_storage_node::{FileStoreFolder, LocalStore};
+use holdfast_types::{DriveId, FileStore, FragmentId};
 use http::Method;
 use http::request::Parts;
 use parking_lot::Mutex;
@@ -90,7 +90,7 @@ impl Fences {
     }
 
     /// Returns a drive's fence, loading it from the drive on first use.
-    pub(super) async fn learn(&self, shelf: Arc<dyn Shelf>) -> Result<Fence, Failure> {
+    pub(super) async fn learn(&self, shelf: Arc<dyn FileStore>) -> Result<Fence, Failure> {
         let fence = {
             let mut drives = self.drives.lock();
             Arc::clone(drives.entry(shelf.drive()).or_default())
@@ -121,7 +121,7 @@ impl Fences {
         let Some(generation) = number(head, GENERATION)? else {
             return Ok(None);
         };
-        let mut shelves = store.shelves(ShelfFolder::Fence).into_iter();
+        let mut shelves = store.shelves(FileStoreFolder::Fence).into_iter();
         let Some(shelf) = shelves.find(|shelf| shelf.drive() == drive) else {
             // The drive is unavailable. The store reports the reason.
             return Ok(None);
@@ -205,7 +205,7 @@ fn moment(head: &Parts, name: &str) -> Result<Option<(u64, u64)>, Failure> {
 }
 
 /// Durably records that a drive was written under `generation`, in the name of an empty file.
-fn keep(shelf: &dyn Shelf, generation: u64) -> io::Result<()> {
+fn keep(shelf: &dyn FileStore, generation: u64) -> io::Result<()> {
     match shelf.create()?.publish(&name_of(generation)) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}

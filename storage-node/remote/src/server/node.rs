@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
-use holdfast_storage_node::{DriveConfig, LocalStore, OpenError, ShelfFolder, StoreConfig};
+use holdfast_storage_node::{DriveConfig, FileStoreFolder, LocalStore, OpenError, StoreConfig};
 use holdfast_types::{
     Clock, ClusterId, Drive, DriveId, DriveState, FragmentStore, Region, SystemClock,
 };
@@ -286,7 +286,7 @@ impl Node {
     fn look_after(&self, store: &Arc<LocalStore>, found: &FoundDrive) {
         tracing::info!(drive = %found.id, path = %found.path.display(), "opened a drive");
         self.scrub(store, found.id);
-        let mut shelves = store.shelves(ShelfFolder::Fence).into_iter();
+        let mut shelves = store.shelves(FileStoreFolder::Fence).into_iter();
         if let Some(shelf) = shelves.find(|shelf| shelf.drive() == found.id) {
             let fences = Arc::clone(&self.fences);
             // A fence that can't be read now is read at the drive's first delete.

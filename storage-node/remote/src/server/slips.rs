@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_storage_node::{LocalStore, ShelfFiles, ShelfFolder};
+use holdfast_storage_node::{AsyncFileStore, FileStoreFolder, LocalStore};
 use holdfast_types::{DriveId, JournalStore as _};
 use http::request::Parts;
 use http::{Method, Response};
@@ -30,17 +30,17 @@ where
 {
     let (folder, what, is_valid) = match kind {
         "slips" => (
-            ShelfFolder::Backups,
+            FileStoreFolder::Backups,
             "backup manifest",
             name.is_some_and(is_slip),
         ),
         _ => (
-            ShelfFolder::Journal,
+            FileStoreFolder::Journal,
             "journal file",
             name.is_some_and(is_journal_file),
         ),
     };
-    let files = ShelfFiles::Open(store, folder);
+    let files = AsyncFileStore::Open(store, folder);
     let Some(name) = name else {
         let after = head.uri.query().and_then(|it| it.strip_prefix("after="));
         let mut names = files.list(drive).await.map_err(failed)?;

@@ -53,13 +53,13 @@ pub(in crate::drive) struct LargeWriter {
 }
 
 enum Stage {
-    Ready(Box<Draft>),
-    Writing(JoinHandle<Result<Box<Draft>, StoreError>>),
+    Ready(Box<StagedFragment>),
+    Writing(JoinHandle<Result<Box<StagedFragment>, StoreError>>),
     Failed,
 }
 
 /// The staged file and its write state. It moves to the writing thread and back for each batch.
-struct Draft {
+struct StagedFragment {
     staged: Option<Staged>,
     header: FragmentHeader,
     written_blocks: u64,
@@ -70,7 +70,7 @@ struct Draft {
     _reservation: Reservation,
 }
 
-impl Draft {
+impl StagedFragment {
     /// Creates the staged file. The caller must hold the guard from `Core::enter`.
     fn create_file(&self, core: &Core) -> Result<Staged, StoreError> {
         core.check_room(self.header.len())?;
@@ -160,7 +160,7 @@ impl LargeWriter {
         reservation: Reservation,
         held: Held,
     ) -> Result<Self, StoreError> {
-        let mut draft = Box::new(Draft {
+        let mut draft = Box::new(StagedFragment {
             staged: None,
             header: header.clone(),
             written_blocks: 0,
@@ -196,7 +196,7 @@ impl LargeWriter {
 
     /// Waits for the batch that is being written. Cancel-safe: the stage is unchanged if the future
     /// is dropped.
-    async fn settle(&mut self) -> Result<Box<Draft>, StoreError> {
+    async fn settle(&mut self) -> Result<Box<StagedFragment>, StoreError> {
         if let Stage::Writing(job) = &mut self.stage {
             let done = self.core.health.unless_silent(job).await?;
             let done = done.unwrap_or_else(|_| Err(self.core.health.stopped()));
@@ -283,7 +283,7 @@ type Acknowledge = Option<oneshot::Sender<Result<(), StoreError>>>;
 
 fn publish(
     core: &Core,
-    mut draft: Draft,
+    mut draft: StagedFragment,
     change: FileChange,
     head: Bytes,
     last: &Batch,

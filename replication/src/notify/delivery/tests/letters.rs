@@ -22,7 +22,7 @@ fn letters_arrive_when_they_are_asked_for_whatever_fails() {
                 if world.chance(20) {
                     world.discard_one();
                 }
-                let weather = Weather {
+                let weather = FaultRates {
                     refused: [0, 0, 20, 100][world.between(0, 3) as usize],
                     lost: [0, 10, 40][world.between(0, 2) as usize],
                     slow_ms: [1, 50, 2000][world.between(0, 2) as usize],
@@ -34,7 +34,7 @@ fn letters_arrive_when_they_are_asked_for_whatever_fails() {
                 let life = Duration::from_millis(world.between(1, 20_000));
                 live(&world, polls, life).await;
             }
-            world.lock().weather = Weather {
+            world.lock().weather = FaultRates {
                 cured: true,
                 ..FAIR
             };

@@ -1,7 +1,7 @@
 //! The simulated metadata that a delivery uses in tests.
 
 use holdfast_metadata::links::RuleAuthor;
-use holdfast_metadata::notification::{Backlog, ChangeConsumer, LetterCount, LetterEnd};
+use holdfast_metadata::notification::{Backlog, ChangeConsumer, LetterCount, RetryOutcome};
 
 use super::*;
 
@@ -91,7 +91,7 @@ impl Log for SimLog {
     async fn asked_letter(
         &self,
         after: ChangeCursor,
-    ) -> Result<Option<AskedLetter>, MetadataError> {
+    ) -> Result<Option<DeadLetterRetry>, MetadataError> {
         let fails = self.0.metadata().await?;
         let found = {
             let inner = self.0.lock();
@@ -102,7 +102,7 @@ impl Log for SimLog {
                 let mut earlier = asked.iter().take_while(|other| other.cursor < one.cursor);
                 one.cursor > after && earlier.all(|other| other.key != one.key)
             };
-            asked.iter().find(is_first).map(|letter| AskedLetter {
+            asked.iter().find(is_first).map(|letter| DeadLetterRetry {
                 letter: (*letter).clone(),
                 asked_ms: letter.asked_ms.unwrap(),
             })
@@ -110,18 +110,22 @@ impl Log for SimLog {
         self.0.reply(fails, found).await
     }
 
-    async fn settle_letter(&self, asked: AskedLetter, end: LetterEnd) -> Result<(), MetadataError> {
+    async fn settle_letter(
+        &self,
+        asked: DeadLetterRetry,
+        end: RetryOutcome,
+    ) -> Result<(), MetadataError> {
         let fails = self.0.metadata().await?;
         {
             let mut inner = self.0.lock();
             let cursor = asked.letter.cursor;
             match end {
-                LetterEnd::Taken => {
+                RetryOutcome::Taken => {
                     let seen = seen_in(&asked.letter.body);
                     assert!(inner.acknowledged.contains(&seen), "{seen:?} was not taken");
                     inner.letters.retain(|letter| letter.cursor != cursor);
                 }
-                LetterEnd::Refused { reason } => {
+                RetryOutcome::Refused { reason } => {
                     for letter in &mut inner.letters {
                         if letter.cursor == cursor && letter.asked_ms == Some(asked.asked_ms) {
                             letter.asked_ms = None;

@@ -1,19 +1,19 @@
 //! Tests that backup manifests on the nodes' drives can be stored, listed, read and removed, and
 //! that no other file can be named.
 
-use holdfast_types::Shelf;
+use holdfast_types::FileStore;
 
 use super::*;
 
 const NAME: &str = "backup-0123456789abcdef0123456789abcdef";
 
-fn put(shelf: &dyn Shelf, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+fn put(shelf: &dyn FileStore, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let mut file = shelf.create()?;
     file.append(bytes)?;
     file.publish(name)
 }
 
-fn get(shelf: &dyn Shelf, name: &str) -> std::io::Result<Vec<u8>> {
+fn get(shelf: &dyn FileStore, name: &str) -> std::io::Result<Vec<u8>> {
     let file = shelf.open(name)?;
     let mut bytes = vec![0; file.len_bytes()? as usize + 9];
     let read = file.read_at(&mut bytes, 0)?;
