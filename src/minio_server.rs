@@ -247,7 +247,12 @@ fn pair_in(folder: &Path) -> TlsFiles {
 
 /// MinIO serves these by host name. Kubernetes keeps copies of a mounted secret in folders that begin with `..`.
 fn certificates_in_subfolders(main: &TlsFiles) -> Vec<TlsFiles> {
-    let entries = main.cert.parent().into_iter().flat_map(std::fs::read_dir);
+    let entries = main.cert.parent().into_iter().flat_map(|folder| {
+        std::fs::read_dir(folder).inspect_err(|error| {
+            let folder = folder.display();
+            tracing::warn!("can't look for further certificates in {folder}: {error}");
+        })
+    });
     let folders = entries.flatten().flatten().filter(|it| {
         let name = it.file_name();
         name != "CAs" && !name.as_encoded_bytes().starts_with(b"..") && it.path().is_dir()
@@ -298,11 +303,7 @@ fn settings(
         serve.shared_disk.get_or_insert(true);
     }
     serve.s3.minio_compat.get_or_insert(true);
-    for domain in variables.list(variables::DOMAIN) {
-        // MinIO reserves this host for path-style requests, and a domain is never read as a bucket.
-        let reserved = format!("minio.{domain}");
-        serve.s3.domain.extend([domain, reserved]);
-    }
+    serve.s3.domain.extend(variables.list(variables::DOMAIN));
     serve.s3.public_url = serve.s3.public_url.or(variables.get("MINIO_SERVER_URL"));
     let region = variables::REGION
         .iter()

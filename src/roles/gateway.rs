@@ -151,7 +151,8 @@ impl Gateway {
             service: Arc::new(operations.clone()),
             verifier,
             addressing: Addressing::new(settings.domains.iter().cloned())
-                .dropping_leading_slashes(settings.drop_leading_slashes),
+                .dropping_leading_slashes(settings.drop_leading_slashes)
+                .reserving_minio(settings.minio_compat),
             region,
             host_id: self.cluster.id.to_string(),
             clock: Arc::clone(&self.cluster.clock),

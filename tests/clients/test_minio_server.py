@@ -480,7 +480,8 @@ def test_a_port_alone_listens_on_ipv6_too_and_subfolders_have_certificates():
             with tls.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname=name) as connection:
                 assert connection.getpeercert(binary_form=True) == expected, name
         assert "ignoring a TLS certificate: can't read certs/broken/private.key" in (store.folder / "server.log").read_text()
-        if "lo\n" not in pathlib.Path("/proc/net/if_inet6").read_text():
+        addresses = pathlib.Path("/proc/net/if_inet6")
+        if not addresses.exists() or "lo\n" not in addresses.read_text():
             pytest.skip("this machine has no IPv6")
         assert fetch(f"https://[::1]:{port}/minio/health/live", tls=tls)[0] == 200
 

@@ -20,6 +20,7 @@ use super::name::{BucketName, ObjectKey};
 pub struct Addressing {
     domains: Vec<String>,
     drops_leading_slashes: bool,
+    reserves_minio: bool,
 }
 
 impl Addressing {
@@ -33,6 +34,7 @@ impl Addressing {
                 .map(|domain| domain.to_ascii_lowercase())
                 .collect(),
             drops_leading_slashes: false,
+            reserves_minio: false,
         }
     }
 
@@ -40,6 +42,13 @@ impl Addressing {
     #[must_use]
     pub const fn dropping_leading_slashes(mut self, drops: bool) -> Self {
         self.drops_leading_slashes = drops;
+        self
+    }
+
+    /// Sets whether the host `minio.DOMAIN` is path style, as in MinIO.
+    #[must_use]
+    pub const fn reserving_minio(mut self, reserves: bool) -> Self {
+        self.reserves_minio = reserves;
         self
     }
 
@@ -118,6 +127,7 @@ impl Addressing {
             .filter_map(|domain| host.strip_suffix(domain.as_str())?.strip_suffix('.'))
             .filter(|bucket| !bucket.is_empty())
             .min_by_key(|bucket| bucket.len())
+            .filter(|bucket| !(self.reserves_minio && *bucket == "minio"))
             .map(str::to_owned)
     }
 }
