@@ -315,8 +315,9 @@ impl Hosts {
                     until = until.min(Instant::now() + GRACE);
                     leaders.push(found);
                 }
+                Err(error @ NoLeader::NoTimeline(_)) => failed = error,
                 // "Only standbys responded" is more informative than the error of one offline host.
-                Err(_) if matches!(failed, NoLeader::Standbys) => {}
+                Err(_) if matches!(failed, NoLeader::Standbys | NoLeader::NoTimeline(_)) => {}
                 Err(error) => failed = error,
             }
             if leaders.is_empty() {
