@@ -42,11 +42,12 @@ pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
     Ok(resolved)
 }
 
-/// The value if it is a string, or the strings in it if it is a list.
+/// The value if it is a string, or the strings in it if it is a list or a table.
 fn strings<'a>(value: &'a Spanned<DeValue<'_>>) -> Vec<(Range<usize>, &'a str)> {
     match value.get_ref() {
         DeValue::String(string) => vec![(value.span(), string.as_ref())],
         DeValue::Array(items) => items.iter().flat_map(strings).collect(),
+        DeValue::Table(table) => table.values().flat_map(strings).collect(),
         _ => Vec::new(),
     }
 }

@@ -5,11 +5,15 @@ use std::path::Path;
 
 /// Accepts a path that exists up to its variable, because the folder may hold a store.
 pub(crate) fn check_expanded(path: &Path) -> Result<(), String> {
-    let mut unexpanded = path.ancestors().filter(|it| !it.exists());
-    let variable = unexpanded.find_map(|it| {
+    // The password in a URL may contain a dollar sign.
+    let is_url = path.to_string_lossy().contains("://");
+    let variable = path.ancestors().find_map(|it| {
         let name = it.file_name()?.to_str()?;
-        let is_name = |it: char| it.is_ascii_uppercase() || it == '{';
-        name.strip_prefix('$')?.starts_with(is_name).then_some(name)
+        let (before, after) = name.split_once('$')?;
+        let is_variable = after.starts_with(|it| matches!(it, 'A'..='Z' | '{' | '('));
+        // The file system comes last, because a drive may hang.
+        (is_variable && (before.is_empty() || !is_url) && !it.exists())
+            .then(|| &name[before.len()..])
     });
     match variable {
         Some(variable) => Err(format!(
@@ -38,7 +42,8 @@ mod tests {
     fn the_message_names_the_setting() {
         for (text, expected) in [
             ("cluster.data = '$HOME/store'", "cluster.data: `$HOME`"),
-            ("storage_node.drives = ['/a', '/mnt/${DISK}']", "`${DISK}`"),
+            ("storage_node.drives = ['/a', '/mnt/d${N}']", "`${N}`"),
+            ("metadata.servers = [{ name = '$(POD)' }]", "`$(POD)`"),
             ("metadata.url = '$DATABASE_URL'", "metadata.url: `$DATA"),
         ] {
             let message = Config::parse(text).unwrap_err().to_string();
