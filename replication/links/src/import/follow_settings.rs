@@ -1,10 +1,13 @@
 //! The three-way merge of a bucket's settings: a change at the source is taken over unless the setting was changed here too.
 
+use std::collections::BTreeSet;
+
 use futures::future::BoxFuture;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{Import, SeenSetting};
 use holdfast_metadata::links::{Choice, Difference, DifferenceKind, Pair, Subject};
 use holdfast_metadata::model::BucketId;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::choices::digest;
@@ -129,7 +132,8 @@ impl SettingSync<'_> {
             base,
             is_after_return,
         } = *self;
-        let there = match source.document(setting, &mut Vec::new()).await {
+        let mut left_out = Vec::new();
+        let there = match source.document(setting, &mut left_out).await {
             Err(error) if !error.is_transient() => {
                 let reason = format!("it can't be read from the source: {error}");
                 return Ok(
@@ -144,6 +148,9 @@ impl SettingSync<'_> {
             }
             document => document?,
         };
+        for note in left_out {
+            log_once(format!("bucket {}: {note}", source.name.as_str()));
+        }
         let (there, theirs) = (there.as_deref(), self.meaning(there.as_deref()));
         let unchanged_there = base.filter(|it| self.meaning(it.there.as_deref()) == theirs);
         if let Some(base) = unchanged_there.filter(|_| !is_after_return) {
@@ -272,5 +279,13 @@ fn refusal(error: TransferError) -> Result<String> {
         _ => Ok(format!(
             "it was changed at the source, and this store refuses the change: {error}"
         )),
+    }
+}
+
+/// Every pass finds the same tags again.
+fn log_once(message: String) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if LOGGED.lock().insert(message.clone()) {
+        tracing::warn!("{message}");
     }
 }
