@@ -188,6 +188,14 @@ pub struct ReencodeArgs {
     watch: bool,
 }
 
+/// Prints a warning if the prefix is unlikely to match.
+fn checked_prefix(prefix: &str) -> String {
+    if let Some(warning) = crate::iam::publish::prefix_warning(prefix) {
+        eprintln!("warning: {warning}");
+    }
+    prefix.to_owned()
+}
+
 /// Parses a rule in its command-line syntax.
 fn rule(text: &str) -> Result<RuleView, String> {
     let mut rule = RuleView {
@@ -203,7 +211,7 @@ fn rule(text: &str) -> Result<RuleView, String> {
             .split_once('=')
             .ok_or_else(|| format!("`{part}` has no `=`"))?;
         match name {
-            "prefix" => rule.prefix = value.to_owned(),
+            "prefix" => rule.prefix = checked_prefix(value),
             "from" => rule.at_least_bytes = object_size(value)?,
             "below" => rule.below_bytes = Some(object_size(value)?),
             "erasure" => rule.layout = value.to_owned(),

@@ -107,7 +107,7 @@ impl Handler {
             match self.policy_called(&input.bucket, &name).await? {
                 Some(_) => {}
                 None if is_aws_class(class) => warnings.push(format!(
-                    "a transition to {class} saves no space, because there is no policy {name}: create it with `holdfast admin policy create {name}`"
+                    "a transition to {class} saves no space, because there is no policy {name}: create it with `holdfast admin policy create {name} --erasure K+M`"
                 )),
                 None => return Err(StorageClass::invalid(class)),
             }

@@ -52,7 +52,7 @@ pub(super) fn filter(text: &str) -> Result<ObjectFilter, String> {
             .ok_or_else(|| format!("`{part}` has no `=`"))?;
         let (name, mut tag) = (name.trim(), None);
         match name {
-            "prefix" => filter.prefix = value.to_owned(),
+            "prefix" => filter.prefix = super::checked_prefix(value),
             "from" => filter.at_least_bytes = object_size(value.trim())?,
             "below" => filter.below_bytes = Some(object_size(value.trim())?),
             "class" if value.trim().is_empty() => {
