@@ -32,7 +32,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// For a shared database. Three renewals may be lost before a lease expires.
+    /// For a shared database. Two renewals may be lost before a lease expires.
     pub const SHARED: Self = Self {
         term: Duration::from_secs(20),
         renew_every: Duration::from_secs(5),

@@ -276,7 +276,7 @@ fn replace(folder: &CertsFolder, step: ReplaceCommand) -> anyhow::Result<String>
 /// A line of `certs list`.
 #[derive(Debug, Serialize)]
 struct CertificateView {
-    /// `node/n1`, or `authority`.
+    /// `node/n1`, `authority` or `intermediate`.
     peer: String,
     /// `None` for a process that has only a key.
     serial: Option<String>,

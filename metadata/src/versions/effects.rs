@@ -1,5 +1,5 @@
-//! The effects of each kind of change. Each effect is one exhaustive match, with a reason for every
-//! kind that it skips.
+//! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must be
+//! considered for each.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

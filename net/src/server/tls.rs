@@ -238,7 +238,7 @@ impl Tls {
         both.is_some_and(|(served, it)| Arc::ptr_eq(&served, &it.pair))
     }
 
-    /// The last argument of [`Self::replace`].
+    /// Returns the replacement that was most recently passed to [`Self::replace`].
     #[must_use]
     pub fn replacement(&self) -> Option<Replacement> {
         self.kept.as_ref()?.replacement()

@@ -18,7 +18,7 @@ use crate::worker::{Progress, WorkError, Worker};
 const BUSY_POLL: Duration = Duration::from_millis(50);
 const IDLE_POLL: Duration = Duration::from_secs(1);
 const BUSY_FOR: Duration = Duration::from_secs(5);
-/// Interval between renewals of a claim. Three renewals may be lost before the claim expires.
+/// Interval between renewals of a claim. Two renewals may be lost before the claim expires.
 const RENEW_EVERY: Duration = Duration::from_millis(CLAIM_MS / 4);
 /// The longest pause after a task, at a pace of 50%.
 const LONGEST_REST: Duration = Duration::from_secs(10);

@@ -121,7 +121,7 @@ struct BodyReader {
     raw: Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>,
     /// Input that is not decoded yet.
     input: Bytes,
-    /// Number of body bytes not yet decoded.
+    /// Number of body bytes not yet hashed.
     left: u64,
     /// The body's last piece, which is withheld until the end has been verified.
     held: Option<Bytes>,
