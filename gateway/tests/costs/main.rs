@@ -122,7 +122,9 @@ async fn of_parts(store: &Store, parts: usize) -> [(String, Counts); 3] {
     let range = of_repeated_get(store, || read("GET", "bytes=900000000-900004095"));
     let range = with_stopped_clock(range).await;
     let seek = of_repeated_get(store, || read("GET", "bytes=900000000-"));
-    let seek = with_stopped_clock(seek).await;
+    // The tasks and disk calls depend on how far the read-ahead has come when the reader leaves.
+    let [allocations, _, statements, _] = with_stopped_clock(seek).await;
+    let seek = [allocations, 0, statements, 0];
     [("HEAD", head), ("range", range), ("seek", seek)]
         .map(|(work, counts)| (format!("{work}-{parts}p"), counts))
 }
