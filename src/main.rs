@@ -30,6 +30,19 @@ fn main() -> ExitCode {
     if !cfg!(feature = "mutants") {
         holdfast_types::mutant::disable();
     }
+    // Before the arguments are parsed, which may print warnings.
+    let servers = [
+        "serve",
+        "server",
+        "cluster",
+        "gateway",
+        "worker",
+        "storage-node",
+    ];
+    let command = std::env::args_os().nth(1).unwrap_or_default();
+    if servers.iter().any(|it| command == *it) {
+        start::process::limit_arenas();
+    }
     let cli = Cli::read();
     let done = match cli.command {
         Command::Serve(args) => serve::run(args),

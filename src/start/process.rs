@@ -1,6 +1,9 @@
 //! Process-wide settings: the open file limit, the limits derived from it and from the available
 //! memory, and allocator tuning.
 
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
 use holdfast_net::server::Limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -8,6 +11,7 @@ use super::machine_memory;
 
 /// With less memory, requests within the limits can get the process killed.
 const MIN_MEMORY_MIB: u64 = 192;
+const BYTES_PER_ARENA: u64 = 256 << 20;
 
 /// Prepares the process of a server, before it creates any pool.
 pub(crate) fn prepare() -> anyhow::Result<()> {
@@ -24,6 +28,35 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     raise_file_limit();
     raise_trim_threshold();
     Ok(())
+}
+
+/// With little memory, replaces the process by one whose allocator has fewer arenas. To be called
+/// before the process has done anything else.
+///
+/// glibc keeps freed memory in up to eight arenas for each core, and reuses it only within an arena.
+/// That doubled the peak of `serve` on two cores. Safe code can set their number only through the
+/// environment, which glibc reads at the start.
+pub(crate) fn limit_arenas() {
+    const ARENAS: &str = "MALLOC_ARENA_MAX";
+    // glibc removes its own variable from a program with file capabilities.
+    const RESTARTED: &str = "_HOLDFAST_RESTARTED";
+    let memory_bytes = machine_memory::available_bytes();
+    let is_set = |name| std::env::var_os(name).is_some();
+    if !(1..2 << 30).contains(&memory_bytes) || is_set(ARENAS) || is_set(RESTARTED) {
+        return;
+    }
+    let mut arguments = std::env::args_os();
+    let (Ok(program), Some(name)) = (std::env::current_exe(), arguments.next()) else {
+        return;
+    };
+    let arenas = (memory_bytes / BYTES_PER_ARENA).max(1);
+    let error = Command::new(program)
+        .arg0(name)
+        .args(arguments)
+        .env(ARENAS, arenas.to_string())
+        .env(RESTARTED, "1")
+        .exec();
+    eprintln!("holdfast: warning: can't restart to save memory ({error}): set {ARENAS}={arenas}");
 }
 
 /// Raises the open file limit to the system's maximum. A request at 4+2 holds up to seven files,

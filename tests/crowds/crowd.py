@@ -61,8 +61,8 @@ class Capped:
     def assert_alive(self, after):
         assert [it.poll() for it in self.processes] == [None] * len(self.processes), f"killed by {after}"
         statuses = [pathlib.Path(f"/proc/{it.pid}/status").read_text() for it in self.processes]
-        sizes = [{name: int(kib) >> 10 for name, kib in re.findall(r"(VmHWM|RssFile):\s*(\d+)", it)} for it in statuses]
-        print(after, "- peak MiB without the program's file:", [it["VmHWM"] - it["RssFile"] for it in sizes])
+        sizes = [{name: int(kib) >> 10 for name, kib in re.findall(r"(VmHWM|RssFile|RssAnon):\s*(\d+)", it)} for it in statuses]
+        print(after, "- peak MiB without the program's file:", [it["VmHWM"] - it["RssFile"] for it in sizes], "now:", [it["RssAnon"] for it in sizes])
 
 
 class CappedServe(Capped, BareServe):
