@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use sqlx::{PgConnection, Row as _};
 
+use super::refused_checks;
 use crate::schema::{NEWEST, own_tables};
 use crate::vitals::{REQUEST_TABLES, Vitals};
 
@@ -19,7 +20,14 @@ static QUERY: LazyLock<String> = LazyLock::new(|| {
 
 pub(super) async fn read(connection: &mut PgConnection) -> Result<Vitals, sqlx::Error> {
     let query: &'static str = QUERY.as_str();
-    let row = sqlx::raw_sql(query).fetch_one(connection).await?;
+    let row = match sqlx::raw_sql(query).fetch_one(&mut *connection).await {
+        Err(error) if refused_checks::skip("the log that replication slots retain", &error) => {
+            let query = query.replace("pg_current_wal_lsn()", "restart_lsn");
+            let query = sqlx::raw_sql(sqlx::AssertSqlSafe(query));
+            query.fetch_one(connection).await?
+        }
+        row => row?,
+    };
     let json: String = row.try_get(0)?;
     serde_json::from_str(&json).map_err(|error| sqlx::Error::Decode(error.into()))
 }
