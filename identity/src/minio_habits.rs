@@ -173,8 +173,17 @@ pub fn translate_lifecycle(document: &str) -> String {
     with_filters(&with_noncurrent_days(document))
 }
 
-/// At MinIO a rule without a filter applies to all objects.
+/// At MinIO an empty filter is the same as none, and a rule without one applies to all objects.
 fn with_filters(document: &str) -> String {
+    let empty = [
+        "<And></And>",
+        "<And/>",
+        "<And />",
+        "<Filter></Filter>",
+        "<Filter/>",
+        "<Filter />",
+    ];
+    let document = (empty.iter()).fold(document.to_owned(), |text, it| text.replace(it, ""));
     let complete = |piece: &str| match piece.strip_suffix("</Rule>") {
         Some(rule) if !rule.contains("<Filter") && !rule.contains("<Prefix") => {
             format!("{rule}<Filter/></Rule>")
@@ -235,10 +244,20 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_filter_yields_to_a_prefix() {
+        let of = |inner: &str| translate_lifecycle(&format!("<Rule>{inner}</Rule>"));
+        assert_eq!(
+            of("<Filter></Filter><Prefix>a</Prefix>"),
+            "<Rule><Prefix>a</Prefix></Rule>"
+        );
+        assert_eq!(of("<Filter><And/></Filter>"), "<Rule><Filter/></Rule>");
+    }
+
+    #[test]
     fn only_a_rule_without_days_gets_one() {
         let rule = |inner: &str| {
             format!(
-                "<Rule><Filter/><NoncurrentVersionExpiration>{inner}</NoncurrentVersionExpiration></Rule>"
+                "<Rule><NoncurrentVersionExpiration>{inner}</NoncurrentVersionExpiration><Filter/></Rule>"
             )
         };
         let (newer, day) = (
