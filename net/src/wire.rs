@@ -182,10 +182,14 @@ pub(crate) fn unsupported_certificate(error: &str) -> Option<&'static str> {
 }
 
 fn explain_handshake(error: io::Error) -> io::Error {
-    let Some(cause) = unsupported_certificate(&error.to_string()) else {
-        return error;
+    let text = error.to_string();
+    let text = match unsupported_certificate(&text) {
+        Some(cause) => format!("the server needs a new certificate: {cause}"),
+        None if text.contains("HandshakeFailure") => format!(
+            "{text}. The server may require a client's key, or have a key or ciphers that Holdfast does not support, such as P-521"
+        ),
+        None => return error,
     };
-    let text = format!("the server needs a new certificate: {cause}");
     io::Error::new(error.kind(), text)
 }
 

@@ -86,7 +86,8 @@ impl Endpoint {
     pub async fn connect(&self) -> anyhow::Result<Box<dyn Stream>> {
         let connected = self.wire.connect(&self.authority).await;
         connected.map_err(|error| {
-            let is_about_trust = error.to_string().contains("certificate");
+            let text = error.to_string();
+            let is_about_trust = text.contains("certificate") && !text.contains("a new certificate");
             let is_about_tls = error.kind() == std::io::ErrorKind::InvalidData;
             let error = anyhow::Error::from(error);
             if self.is_peer && is_about_tls {
