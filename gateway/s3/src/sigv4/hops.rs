@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 /// CloudFront adds this to each request to its origin.
 pub(crate) const ADDED_BY_CDN: &str = "x-amz-cf-id";
 
-/// The headers that the client may have signed, beginning with those received. There are at most twelve variants.
+/// The headers that the client may have signed, beginning with those received. There are at most 18 variants.
 pub(super) fn as_sent(received: &HeaderMap, signed: &[String]) -> Vec<HeaderMap> {
     let is_signed = |name: &HeaderName| signed.iter().any(|it| it == name.as_str());
     let mut restored = received.clone();
@@ -23,7 +23,11 @@ pub(super) fn as_sent(received: &HeaderMap, signed: &[String]) -> Vec<HeaderMap>
             restored.insert(name, HeaderValue::from_static(value));
         }
     }
-    let mut variants = vec![received.clone(), restored];
+    let mut capitalized = restored.clone();
+    if is_signed(&EXPECT) && !received.contains_key(EXPECT) {
+        capitalized.insert(EXPECT, HeaderValue::from_static("100-Continue"));
+    }
+    let mut variants = vec![received.clone(), restored, capitalized];
     variants.dedup();
     // AWS's SDK for Go signs this value, and CDNs replace it with their own.
     if is_signed(&ACCEPT_ENCODING) {

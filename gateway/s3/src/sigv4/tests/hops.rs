@@ -26,6 +26,7 @@ async fn headers_of_one_hop_may_be_dropped_or_rewritten() {
     let cdn = [("accept-encoding", "gzip, br"), ("x-amz-cf-id", "abc")];
     for (signed, added) in [
         (("expect", "100-continue"), &[][..]),
+        (("expect", "100-Continue"), &[]),
         (("transfer-encoding", "chunked"), &length),
         (("content-length", "0"), &[]),
         (("accept-encoding", "identity"), &cdn),
