@@ -18,7 +18,7 @@ use crate::admin::{CertsArgs, MasterKeyCommand, MetadataCommand};
 use crate::bench::BenchArgs;
 use crate::check_config::CheckConfigArgs;
 use crate::cluster::ClusterCommand;
-use crate::config::{ClientAddress, check_expanded, listener, with_home};
+use crate::config::{ClientAddress, folder_path, listener};
 use crate::generate::{CompletionsArgs, ManArgs};
 use crate::minio_server::ServerArgs;
 use crate::verify::VerifyArgs;
@@ -69,7 +69,7 @@ fn without_empty_variables(mut line: Line) -> Line {
 
 /// Parses a folder path and expands a leading `~`.
 pub(crate) fn folder() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| check_expanded(&path).map(|()| with_home(path)))
+    PathBufValueParser::new().try_map(folder_path)
 }
 
 fn drive_count(text: &str) -> Result<u16, &'static str> {

@@ -40,7 +40,7 @@ pub(crate) use self::outbound::OutboundConfig;
 pub(crate) use self::peers::{MACHINE_GATEWAY_SECRET, PeersConfig, machine_gateway_files};
 pub(crate) use self::storage_node::StorageNodeConfig;
 pub(crate) use self::usage::{Role, settings_in};
-pub(crate) use self::variables::check_expanded;
+pub(crate) use self::variables::{check_expanded, folder_path};
 
 /// The default data folder.
 pub(crate) const DEFAULT_DATA: &str = "./holdfast-data";
@@ -468,7 +468,7 @@ pub(crate) fn check_distinct(domains: &[String], website_domains: &[String]) -> 
 }
 
 fn data<'de, D: Deserializer<'de>>(deserializer: D) -> Result<PathBuf, D::Error> {
-    PathBuf::deserialize(deserializer).map(with_home)
+    folder_path(PathBuf::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
 /// Returns the path of a setting with `~` expanded, or `None` if it is empty.

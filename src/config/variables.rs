@@ -1,25 +1,47 @@
 //! Refuses shell variables such as `$HOME` in settings. No shell expands them in a configuration file or in a
 //! container's environment, so they would become the names of folders.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Accepts a path that exists up to its variable, because the folder may hold a store.
 pub(crate) fn check_expanded(path: &Path) -> Result<(), String> {
     // The password in a URL may contain a dollar sign.
     let is_url = path.to_string_lossy().contains("://");
     let variable = path.ancestors().find_map(|it| {
-        let name = it.file_name()?.to_str()?;
-        let (before, after) = name.split_once('$')?;
-        let is_variable = after.starts_with(|it| matches!(it, 'A'..='Z' | '{' | '('));
+        let (before, after) = it.file_name()?.to_str()?.split_once('$')?;
+        let is_name = |it: char| it.is_ascii_alphanumeric() || it == '_';
+        let name = match after.chars().next()? {
+            '{' | '(' => &after[..=after.find(['}', ')'])?],
+            'A'..='Z' | 'a'..='z' if before.is_empty() || !is_url => {
+                after.split(|it| !is_name(it)).next()?
+            }
+            _ => return None,
+        };
         // The file system comes last, because a drive may hang.
-        (is_variable && (before.is_empty() || !is_url) && !it.exists())
-            .then(|| &name[before.len()..])
+        (!it.exists()).then(|| format!("${name}"))
     });
     match variable {
         Some(variable) => Err(format!(
             "`{variable}` looks like a shell variable, but is not expanded here: write its value, or `~` for the home folder"
         )),
         None => Ok(()),
+    }
+}
+
+/// Checks the path of a folder that may be created, and expands `~`.
+pub(crate) fn folder_path(path: PathBuf) -> Result<PathBuf, String> {
+    check_expanded(&path)?;
+    let text = path.to_string_lossy();
+    let mistake = match text.strip_prefix('~') {
+        _ if text.contains("://") => "is a URL, but this setting needs a folder",
+        Some(rest) if !rest.is_empty() && !rest.starts_with('/') => {
+            "is not expanded to that user's home folder: write the full path"
+        }
+        _ => return Ok(super::with_home(path)),
+    };
+    match path.exists() {
+        true => Ok(path),
+        false => Err(format!("`{text}` {mistake}")),
     }
 }
 
@@ -44,6 +66,9 @@ mod tests {
             ("cluster.data = '$HOME/store'", "cluster.data: `$HOME`"),
             ("storage_node.drives = ['/a', '/mnt/d${N}']", "`${N}`"),
             ("metadata.servers = [{ name = '$(POD)' }]", "`$(POD)`"),
+            ("metadata.url = 'postgres://a:${PASS}@b/c'", "`${PASS}`"),
+            ("cluster.data = 's3://bucket/x'", "is a URL"),
+            ("cluster.data = '~root/store'", "write the full path"),
             ("metadata.url = '$DATABASE_URL'", "metadata.url: `$DATA"),
         ] {
             let message = Config::parse(text).unwrap_err().to_string();
