@@ -153,3 +153,9 @@ def test_a_transition_to_a_class_without_a_policy_causes_a_warning(s3, bucket):
     rule = {"Status": "Enabled", "Filter": {}, "Transitions": [{"Days": 1, "StorageClass": "ONEZONE_IA"}]}
     stored = s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     assert "there is no policy onezone-ia" in stored["ResponseMetadata"]["HTTPHeaders"]["x-holdfast-warning"]
+
+
+def test_a_prefix_that_looks_like_a_path_causes_a_warning(s3, bucket):
+    rule = {"Status": "Enabled", "Filter": {"Prefix": "/logs/"}, "Expiration": {"Days": 1}}
+    stored = s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+    assert "begins like a path" in stored["ResponseMetadata"]["HTTPHeaders"]["x-holdfast-warning"]

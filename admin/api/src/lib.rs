@@ -53,3 +53,5 @@ pub const DEFAULT_POLICY: &str = "default";
 
 /// The region of a store whose configuration names none.
 pub const DEFAULT_REGION: &str = "us-east-1";
+
+pub use holdfast_s3::name::prefix_warning;

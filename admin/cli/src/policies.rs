@@ -190,7 +190,7 @@ pub struct ReencodeArgs {
 
 /// Prints a warning if the prefix is unlikely to match.
 fn checked_prefix(prefix: &str) -> String {
-    if let Some(warning) = crate::iam::publish::prefix_warning(prefix) {
+    if let Some(warning) = holdfast_admin_api::prefix_warning(prefix) {
         eprintln!("warning: {warning}");
     }
     prefix.to_owned()

@@ -315,5 +315,22 @@ impl fmt::Display for PartNumber {
     }
 }
 
+/// Names the likely mistake in a prefix. Keys may contain any text, so the prefix is neither refused nor changed.
+#[must_use]
+pub fn prefix_warning(prefix: &str) -> Option<String> {
+    let mistake = if prefix.contains('*') {
+        format!("the * in {prefix:?} is no wildcard, and matches only a * in a key")
+    } else if prefix.contains("://") || prefix.starts_with("arn:") {
+        format!("{prefix:?} names a bucket, but a prefix is only the beginning of a key")
+    } else if prefix.starts_with('/') || prefix.starts_with("./") {
+        format!("{prefix:?} begins like a path, but most keys have no slash in front")
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{mistake}. A prefix such as \"a/\" covers all keys that begin with it"
+    ))
+}
+
 #[cfg(test)]
 mod tests;

@@ -15,7 +15,7 @@ use holdfast_metadata::model::{Bucket, Version};
 use holdfast_metadata::storage_class::{self, is_aws_class};
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::error::{ErrorCode, S3Error};
-use holdfast_s3::name::BucketName;
+use holdfast_s3::name::{BucketName, prefix_warning};
 use holdfast_s3::op;
 use holdfast_s3::op::{
     BucketInput, LifecycleConfiguration, LifecycleExpiration, LifecycleNotice, LifecycleStatus,
@@ -78,7 +78,10 @@ impl Handler {
         &self,
         input: PutBucketLifecycleInput,
     ) -> Result<PolicyWarnings, S3Error> {
-        let warnings = self.check_transition_classes(&input).await?;
+        let mut warnings = self.check_transition_classes(&input).await?;
+        let rules = input.configuration.rules().iter();
+        let of_prefixes = rules.filter_map(|it| prefix_warning(&it.filter().prefix?));
+        warnings.extend(of_prefixes.take(MAX_PREFIX_WARNINGS));
         let bucket = self.bucket_context(&input.bucket).await?;
         let document = Document {
             configuration: input.configuration,
@@ -268,3 +271,5 @@ fn stored_transition(
 
 /// AWS's default: smaller objects do not transition.
 const DEFAULT_MINIMUM_BYTES: u64 = 128 << 10;
+/// A thousand rules may have the same mistake.
+const MAX_PREFIX_WARNINGS: usize = 3;

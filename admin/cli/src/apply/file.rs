@@ -14,6 +14,7 @@ use std::path::Path;
 
 use holdfast_admin_api::gateway_settings::GatewaySettingsView;
 use holdfast_admin_api::policies::{DemandRuleView, PolicyChange, PolicyRegionView, RuleView};
+use holdfast_admin_api::prefix_warning;
 use holdfast_admin_api::quotas::QuotaView;
 use holdfast_admin_api::rate_limits::RateLimitView;
 use holdfast_admin_api::retention::{LifecycleRuleView, ObjectLockView};
@@ -35,7 +36,6 @@ pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
 pub(super) use self::roles::{ProviderEntry, RoleEntry};
 use crate::iam::document::decode;
-use crate::iam::publish::prefix_warning;
 use crate::invalid::{Invalid, position};
 use crate::snapshots::OrOff;
 

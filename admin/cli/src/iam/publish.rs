@@ -6,6 +6,7 @@ use clap::Args;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
+use holdfast_admin_api::prefix_warning;
 
 use crate::Admin;
 
@@ -52,22 +53,6 @@ impl Admin {
         let request = api::ChangeBucketAccess::new(bucket).with(change);
         self.show(request, |view| visible(bucket, view)).await
     }
-}
-
-/// Names the likely mistake in a prefix. Keys may contain any text, so the prefix is neither refused nor changed.
-pub(crate) fn prefix_warning(prefix: &str) -> Option<String> {
-    let mistake = if prefix.contains('*') {
-        format!("the * in {prefix:?} is no wildcard, and matches only a * in a key")
-    } else if prefix.contains("://") || prefix.starts_with("arn:") {
-        format!("{prefix:?} names a bucket, but a prefix is only the beginning of a key")
-    } else if prefix.starts_with('/') || prefix.starts_with("./") {
-        format!("{prefix:?} begins like a path, but most keys have no slash in front")
-    } else {
-        return None;
-    };
-    Some(format!(
-        "{mistake}. A prefix such as \"a/\" covers all keys that begin with it"
-    ))
 }
 
 /// Refuses an empty prefix, so that an unset shell variable can't publish the whole bucket.
