@@ -138,7 +138,7 @@ def test_a_store_on_four_folders_keeps_the_newest_master_keys_until_they_move_to
         assert store.stop() == 0
         store.environment["HOLDFAST_MASTER_KEYS"] = ",".join(it.split()[1] for it in newer.splitlines() if it[0] != "#")
         store.start()
-        assert not list(store.folder.glob("disk*/_*/keys/*"))
+        assert {it.name for it in store.folder.glob("disk*/_*/keys/*")} == {".gitignore"}
 
 
 @pytest.mark.parametrize(("command", "variables", "message"), [
