@@ -179,7 +179,7 @@ def test_keys_of_the_environment_are_on_no_drive_and_a_supplied_file_opens_an_ol
         store.start()
         assert export(store, *disks(store)) == [old]
         wait("the retirement", lambda: "retired" in store.admin(f"master-key retire {old.split()[0]} || true"))
-        assert not list(store.folder.glob("volumes/*/*/keys/*")) and REVEALED not in str(promise(store))
+        assert {it.name for it in store.folder.glob("volumes/*/*/keys/*")} == {".gitignore"} and REVEALED not in str(promise(store))
         assert not files_with(store.folder / "volumes", forms([old, f"id {OUTSIDE_KEY}"]))
         assert store.stop() == 0
 
