@@ -123,7 +123,7 @@ pub(crate) struct ServeArgs {
         env = "HOLDFAST_DRIVE",
         num_args = 1..,
         value_delimiter = ',',
-        value_parser = folder()
+        value_parser = PathBufValueParser::new().map(crate::config::with_home)
     )]
     pub(crate) drive: Vec<PathBuf>,
     /// Without --drive: how many folders in DATA/drives the first start uses [default: as many as

@@ -23,7 +23,10 @@ pub(super) fn resolve(text: &str) -> Result<String, Invalid> {
                     at: Some(position(text, span.start)),
                     reason: format!("{setting}: {reason}"),
                 };
-                super::check_expanded(written.as_ref()).map_err(invalid)?;
+                // A drive's folder is never created, and a missing one must not stop the start.
+                if setting != "storage_node.drives" {
+                    super::check_expanded(written.as_ref()).map_err(invalid)?;
+                }
                 let number = match setting.rsplit_once('_') {
                     Some((_, "bytes")) => units::size(written),
                     Some((_, "seconds")) => units::seconds(written),

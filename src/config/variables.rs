@@ -64,7 +64,7 @@ mod tests {
     fn the_message_names_the_setting() {
         for (text, expected) in [
             ("cluster.data = '$HOME/store'", "cluster.data: `$HOME`"),
-            ("storage_node.drives = ['/a', '/mnt/d${N}']", "`${N}`"),
+            ("audit.target = '/var/log/audit-${N}.log'", "`${N}`"),
             ("metadata.servers = [{ name = '$(POD)' }]", "`$(POD)`"),
             ("metadata.url = 'postgres://a:${PASS}@b/c'", "`${PASS}`"),
             ("cluster.data = 's3://bucket/x'", "is a URL"),
