@@ -31,6 +31,8 @@ def test_weak_copies_are_reported_until_they_are_re_encoded():
         assert store.stop() == 0
         away.rename(drive)
         store.start()
+        # Without time synchronisation, a store distrusts a clock that is a day ahead of the fixture's.
+        store.admin("clock --confirm")
         wait("health", lambda: json.loads(store.admin("status --json || true"))["verdict"] == "healthy", 120)
         assert store.stop() == 0
         for lost in ["01", "02"]:
