@@ -1,6 +1,7 @@
 //! `holdfast server`: translates the command line and the settings of `minio server` to those of `serve`, and takes
 //! over MinIO's volume. `holdfast_identity::minio_habits` decides what happens to each setting.
 
+mod address;
 mod env_file;
 mod folders;
 mod root_disk;
@@ -22,13 +23,14 @@ use holdfast_minio::Volume;
 use holdfast_net::server::TlsFiles;
 use holdfast_types::Region;
 
+use self::address::Address;
 pub(crate) use self::folders::check_data_folder;
 use self::folders::{Folders, bucket_for};
 pub(crate) use self::running::MinioServer;
 use self::takeover::Takeover;
 use self::variables::{CERTS_DIR, DATA_DIR, VOLUMES, Variables};
 use crate::cli::ServeArgs;
-use crate::config::{ADMIN_LISTEN, Config, TLS_CERT, TLS_KEY, TlsConfig, listener};
+use crate::config::{ADMIN_LISTEN, Config, TLS_CERT, TLS_KEY, TlsConfig};
 use crate::start::{ACCESS_KEY, Settings, buckets, has_store, root_key};
 
 #[derive(Debug, Args)]
@@ -38,11 +40,11 @@ pub(crate) struct ServerArgs {
     #[arg(value_name = "DIR")]
     folders: Vec<String>,
     /// Address of the S3 API. MINIO_ADDRESS also sets it [default: :9000].
-    #[arg(long, value_name = "[HOST]:PORT", value_parser = address)]
-    address: Option<SocketAddr>,
+    #[arg(long, value_name = "[HOST]:PORT", value_parser = Address::parse)]
+    address: Option<Address>,
     /// Address of the console and the admin API. MINIO_CONSOLE_ADDRESS also sets it [default: 127.0.0.1:9001].
-    #[arg(long, value_name = "[HOST]:PORT", value_parser = address)]
-    console_address: Option<SocketAddr>,
+    #[arg(long, value_name = "[HOST]:PORT", value_parser = Address::parse)]
+    console_address: Option<Address>,
     /// Serve HTTPS if this folder has public.crt and private.key [default: ~/.minio/certs].
     #[arg(long, short = 'S', value_name = "DIR")]
     certs_dir: Option<PathBuf>,
@@ -79,7 +81,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let tls = own_tls.or(certs.clone().filter(|_| uses_certs));
     if args.print_plan {
         let files = tls.map_or_else(Default::default, |it| [it.cert, it.key]);
-        println!("{admin}");
+        println!("{}", admin.main);
         for path in files.iter().chain([&folders.data]).chain(&folders.drives) {
             println!("{}", path.display());
         }
@@ -113,7 +115,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         findings.extend(folders.check_mounts()?);
         root_disk::refuse(&folders.given, &used)?;
     }
-    (args.serve.listen, args.serve.admin_listen) = (Some(listen), Some(admin));
+    (args.serve.listen, args.serve.admin_listen) = (Some(listen.main), Some(admin.main));
     let mut settings = settings(args.serve, &folders, &used)?;
     settings.tls = tls;
     sizing::fit(
@@ -143,6 +145,7 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         variables: given,
         unused_certs,
         more_certs,
+        more_addresses: [listen.others, admin.others],
         findings,
         subfolders: subfolders.into_iter().collect(),
     };
@@ -174,27 +177,25 @@ impl ServerArgs {
     }
 
     /// Returns the addresses of the S3 listener and the admin listener.
-    fn addresses(&self, variables: &Variables) -> anyhow::Result<(SocketAddr, SocketAddr)> {
+    fn addresses(&self, variables: &Variables) -> anyhow::Result<(Address, Address)> {
         let of_variables = |name: &str, port: &str| {
             let text = variables.get(name).map(|it| (name, it));
             let text = text.or_else(|| Some((port, format!(":{}", variables.get(port)?))));
-            text.map(|(name, it)| address(&it).map_err(|error| anyhow!("{name}: {error}")))
+            text.map(|(name, it)| Address::parse(&it).map_err(|error| anyhow!("{name}: {error}")))
                 .transpose()
         };
-        let listen = self
-            .address
-            .or(of_variables("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")?);
-        let listen = listen
-            .or(self.serve.listen)
-            .unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, 9000)));
-        let console = self.console_address.or(of_variables(
-            "MINIO_CONSOLE_ADDRESS",
-            "MINIO_CONSOLE_PORT_NUMBER",
-        )?);
-        let mut admin = console.or(self.serve.admin_listen).unwrap_or(ADMIN_LISTEN);
-        if console.is_none() && admin.port() == listen.port() && listen.port() != 0 {
-            admin.set_port(listen.port().wrapping_add(1));
-        }
+        let listen = (self.address.clone())
+            .or(of_variables("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")?)
+            .or(self.serve.listen.map(Address::from))
+            .unwrap_or_else(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, 9000)).into());
+        let console = of_variables("MINIO_CONSOLE_ADDRESS", "MINIO_CONSOLE_PORT_NUMBER")?;
+        let admin = self.console_address.clone().or(console).unwrap_or_else(|| {
+            let mut admin = self.serve.admin_listen.unwrap_or(ADMIN_LISTEN);
+            if admin.port() == listen.main.port() && admin.port() != 0 {
+                admin.set_port(admin.port().wrapping_add(1));
+            }
+            admin.into()
+        });
         Ok((listen, admin))
     }
 }
@@ -345,12 +346,4 @@ fn settings(
         (Some(_), _) => {}
     }
     Ok(settings)
-}
-
-/// Without a host, or with `0.0.0.0`, MinIO listens on all addresses of IPv4 and IPv6.
-fn address(text: &str) -> Result<SocketAddr, String> {
-    match text.strip_prefix(':').or(text.strip_prefix("0.0.0.0:")) {
-        Some(port) => listener(&format!("[::]:{port}")),
-        None => listener(text),
-    }
 }

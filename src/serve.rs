@@ -4,13 +4,13 @@
 //! listeners. Shutdown happens in the reverse order, so that no acknowledged write is lost and no
 //! request in flight is aborted unnecessarily.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Context;
 use holdfast_admin::https::Https;
 use holdfast_gateway::listeners;
-use holdfast_net::server::{Limits, Transport};
+use holdfast_net::server::{Limits, Listener, Transport};
 use tokio::net::TcpListener;
 
 use crate::cli::ServeArgs;
@@ -74,6 +74,11 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         s3: s3_listener.local_addr()?,
         admin: admin_listener.local_addr()?,
     };
+
+    let more = server.as_ref().map(|it| it.more_addresses.clone());
+    let [more_s3, more_admin] = more.unwrap_or_default();
+    let s3_listener = with_more(s3_listener, more_s3, addresses.s3.port()).await;
+    let admin_listener = with_more(admin_listener, more_admin, addresses.admin.port()).await;
 
     let mut prepared = prepare(&settings, environment_key).await?;
     let sole = prepared.sole.take();
@@ -164,6 +169,18 @@ async fn serve(mut settings: Settings, mut server: Option<MinioServer>) -> anyho
         tracing::info!("stopped");
     }
     Ok(())
+}
+
+/// Also listens on those of the addresses that this machine has.
+async fn with_more(first: TcpListener, addresses: Vec<IpAddr>, port: u16) -> Listener {
+    let mut sockets = vec![first];
+    for address in addresses {
+        match TcpListener::bind((address, port)).await {
+            Ok(socket) => sockets.push(socket),
+            Err(error) => tracing::warn!("not listening on {address}, port {port}: {error}"),
+        }
+    }
+    Listener(sockets)
 }
 
 pub(crate) async fn listen(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {

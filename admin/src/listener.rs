@@ -9,10 +9,9 @@ use async_trait::async_trait;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use holdfast_net::server::{
-    HttpService, Limits, Refusal, RequestBody, RequestId, Stopped, Transport, serve,
+    HttpService, Limits, Listener, Refusal, RequestBody, RequestId, Stopped, Transport, serve,
 };
 use http::{Request, Response};
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::AdminError;
@@ -27,13 +26,14 @@ pub trait AdminService: Send + Sync + 'static {
 
 /// Serves `service` until `stop`: see [`serve`].
 pub fn serve_admin(
-    listener: TcpListener,
+    listener: impl Into<Listener>,
     transport: Transport,
     service: Arc<dyn AdminService>,
     limits: Limits,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Stopped> {
     let (service, stop) = (Arc::new(Served(service)), stop.cancelled_owned());
+    let listener: Listener = listener.into();
     Box::pin(serve(listener, transport, service, limits, stop))
 }
 

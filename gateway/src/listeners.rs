@@ -6,20 +6,20 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use holdfast_net::server::{Limits, Stopped, Transport, serve};
-use tokio::net::TcpListener;
+use holdfast_net::server::{Limits, Listener, Stopped, Transport, serve};
 use tokio_util::sync::CancellationToken;
 
 use crate::s3::pipeline::Pipeline;
 
 /// Serves S3 until `stop` is cancelled. See [`serve`].
 pub fn serve_s3(
-    listener: TcpListener,
+    listener: impl Into<Listener>,
     transport: Transport,
     service: Arc<Pipeline>,
     limits: Limits,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Stopped> {
     let stop = stop.cancelled_owned();
+    let listener: Listener = listener.into();
     Box::pin(serve(listener, transport, service, limits, stop))
 }

@@ -38,7 +38,7 @@ mod transport;
 mod wire;
 
 pub use abort::AbortReason;
-pub use accept::{Stopped, bind, serve};
+pub use accept::{Listener, Stopped, bind, serve};
 pub use crowd::ClientKey;
 pub use freezes::{ArrivedAt, freeze_within};
 pub use hyper::ext::ReasonPhrase;

@@ -32,6 +32,8 @@ pub(crate) struct MinioServer {
     pub(super) unused_certs: Option<TlsFiles>,
     /// The certificates in subfolders of MinIO's folder of certificates.
     pub(crate) more_certs: Vec<TlsFiles>,
+    /// The further addresses of the host names of the S3 listener and the admin listener.
+    pub(crate) more_addresses: [Vec<std::net::IpAddr>; 2],
     pub(super) findings: Vec<Finding>,
     /// The subfolders at the start.
     pub(super) subfolders: BTreeSet<std::path::PathBuf>,

@@ -467,6 +467,23 @@ def new_certificate(store, folder, name, key="ec -pkeyopt ec_paramgen_curve:P-25
     return ssl.PEM_cert_to_DER_cert((store.folder / folder / "public.crt").read_text())
 
 
+def skip_without_ipv6():
+    addresses = pathlib.Path("/proc/net/if_inet6")
+    if not addresses.exists() or "lo\n" not in addresses.read_text():
+        pytest.skip("this machine has no IPv6")
+
+
+def test_localhost_means_both_loopback_addresses():
+    skip_without_ipv6()
+    store, s3, admin = Server("data"), free_port(), free_port()
+    with contextlib.closing(store):
+        store.run("server", store.binary, "server", "data", "--address", f"localhost:{s3}", "--console-address", f"localhost:{admin}")
+        store.await_port("server", s3, "/minio/health/cluster")
+        assert [fetch(it)[0] for it in [f"http://[::1]:{s3}/minio/health/live", f"http://[::1]:{admin}/healthz"]] == [200, 200]
+        assert fetch(f"http://127.0.0.2:{s3}/")[0] == 0
+        assert store.stop() == 0
+
+
 def test_a_port_alone_listens_on_ipv6_too_and_subfolders_have_certificates():
     store, port = Server("data"), free_port()
     with contextlib.closing(store):
@@ -480,9 +497,7 @@ def test_a_port_alone_listens_on_ipv6_too_and_subfolders_have_certificates():
             with tls.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname=name) as connection:
                 assert connection.getpeercert(binary_form=True) == expected, name
         assert "ignoring a TLS certificate: can't read certs/broken/private.key" in (store.folder / "server.log").read_text()
-        addresses = pathlib.Path("/proc/net/if_inet6")
-        if not addresses.exists() or "lo\n" not in addresses.read_text():
-            pytest.skip("this machine has no IPv6")
+        skip_without_ipv6()
         assert fetch(f"https://[::1]:{port}/minio/health/live", tls=tls)[0] == 200
 
 

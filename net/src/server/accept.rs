@@ -1,11 +1,12 @@
 //! Accepts connections until told to stop, then lets them finish.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -31,21 +32,34 @@ pub struct Stopped {
     pub cut_connections: usize,
 }
 
+/// The sockets of one service, which share its limits.
+#[derive(Debug)]
+pub struct Listener(pub Vec<TcpListener>);
+
+impl From<TcpListener> for Listener {
+    fn from(socket: TcpListener) -> Self {
+        Self(vec![socket])
+    }
+}
+
 /// Serves connections until `stop` is ready. Then stops accepting, and lets requests in flight
 /// finish until the deadline.
 pub async fn serve<S: HttpService>(
-    listener: TcpListener,
+    listener: impl Into<Listener>,
     transport: Transport,
     service: Arc<S>,
     limits: Limits,
     stop: impl Future<Output = ()> + Send,
 ) -> Stopped {
-    // Listening again only changes the length of the queue.
-    if let Err(error) = SockRef::from(&listener).listen(ACCEPT_QUEUE) {
-        warn!(%error, "can't lengthen the queue of new connections");
-    }
-    if let Err(error) = freezes::watch(&listener) {
-        warn!(%error, "can't have the kernel date incoming requests");
+    let Listener(listeners) = listener.into();
+    for listener in &listeners {
+        // Listening again only changes the length of the queue.
+        if let Err(error) = SockRef::from(listener).listen(ACCEPT_QUEUE) {
+            warn!(%error, "can't lengthen the queue of new connections");
+        }
+        if let Err(error) = freezes::watch(listener) {
+            warn!(%error, "can't have the kernel date incoming requests");
+        }
     }
     let stop_deadline = limits.stop_deadline;
     // This limits sockets, not connection slots: evicted and refused connections still have a
@@ -83,7 +97,7 @@ pub async fn serve<S: HttpService>(
             let socket = socket
                 .await
                 .expect("the semaphore of sockets is never closed");
-            (accept(&listener).await, socket)
+            (accept(&listeners).await, socket)
         };
         tokio::select! {
             () = stop.as_mut() => break,
@@ -96,13 +110,13 @@ pub async fn serve<S: HttpService>(
         let Ok(socket) = Arc::clone(&sockets).try_acquire_owned() else {
             break;
         };
-        let Some(connection) = accept_queued(&listener) else {
+        let Some(connection) = listeners.iter().find_map(accept_queued) else {
             break;
         };
         start(connection, socket);
     }
     // The kernel refuses new connections from here on.
-    drop(listener);
+    drop(listeners);
     shared.stop.cancel();
     connections.close();
     let mut cut_connections = 0;
@@ -140,9 +154,13 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(ACCEPT_QUEUE.unsigned_abs())
 }
 
-async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+async fn accept(listeners: &[TcpListener]) -> (TcpStream, SocketAddr) {
     loop {
-        match listener.accept().await {
+        let accepted = poll_fn(|cx| {
+            let mut polls = listeners.iter().map(|it| it.poll_accept(cx));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        });
+        match accepted.await {
             Ok(accepted) => return accepted,
             Err(error) => {
                 warn!(%error, "can't accept connections");
