@@ -110,6 +110,10 @@ pub(crate) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
         used = used.over(of_volume);
         used.refuse_untranslatable()?;
     }
+    if folders.are_new() {
+        let mut given = folders.given.iter();
+        given.try_for_each(|it| crate::config::check_expanded(it).map_err(anyhow::Error::msg))?;
+    }
     let mut findings = Vec::new();
     if folders.are_new() && args.serve.shared_disk != Some(true) {
         findings.extend(folders.check_mounts()?);

@@ -43,7 +43,6 @@ impl Folders {
                 !pattern.contains("://"),
                 "{pattern} is a URL, but `server` runs on one machine: for several, use `holdfast cluster init --minio-compat`"
             );
-            crate::config::check_expanded(pattern.as_ref()).map_err(anyhow::Error::msg)?;
             expand(pattern, &mut given)?;
         }
         ensure!(
