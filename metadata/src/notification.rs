@@ -77,6 +77,9 @@ pub struct NotificationRule {
     /// The suffix that keys must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suffix: Option<String>,
+    /// Whether the client capitalized the names of both filters. Only the S3 layer reads it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_capitalized: bool,
     /// The rule's author, or `None` if an older release stored the rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,

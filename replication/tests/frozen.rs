@@ -158,6 +158,7 @@ async fn furnish(url: &str, port: u16) -> Metadata {
         events: vec!["s3:ObjectCreated:*".to_owned()],
         prefix: None,
         suffix: None,
+        is_capitalized: false,
         author: None,
     };
     let absent = metadata.set_notifications(BUCKET, vec![rule], None).await;

@@ -78,10 +78,11 @@ def encryption(draw):
 
 
 def notifications(draw):
+    prefix, suffix = draw.choice([("prefix", "suffix"), ("Prefix", "Suffix")])
     return {"QueueConfigurations": draw.several(lambda it: {
         "Id": f"rule {it}", "QueueArn": "arn:aws:sqs:us-east-1:123456789012:read-back",
         "Events": draw.sample(["s3:ObjectRemoved:*", "s3:ObjectCreated:Put", "s3:ObjectTagging:Put"], draw.randint(1, 3)),
-        "Filter": {"Key": {"FilterRules": [{"Name": "prefix", "Value": f"{it}/a+b%20"}, *[{"Name": "suffix", "Value": ".jpg"}] * draw.flag()]}}})}
+        "Filter": {"Key": {"FilterRules": [{"Name": prefix, "Value": f"{it}/a+b%20"}, *[{"Name": suffix, "Value": ".jpg"}] * draw.flag()]}}})}
 
 
 def replication(draw):

@@ -100,6 +100,7 @@ impl Handler {
             events: rule.events.clone(),
             prefix: rule.prefix.clone(),
             suffix: rule.suffix.clone(),
+            is_capitalized: rule.is_capitalized,
             author: None,
         })
     }
@@ -117,6 +118,7 @@ fn shown(rule: StoredRule) -> Result<NotificationRule, S3Error> {
         events: rule.events,
         prefix: rule.prefix,
         suffix: rule.suffix,
+        is_capitalized: rule.is_capitalized,
     })
 }
 

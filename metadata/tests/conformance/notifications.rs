@@ -61,6 +61,7 @@ fn rules(id: &str, webhooks: &[&str]) -> Vec<NotificationRule> {
         events: vec!["s3:ObjectCreated:*".to_owned()],
         prefix: Some("a/".to_owned()),
         suffix: None,
+        is_capitalized: false,
         author: None,
     };
     webhooks.iter().map(rule).collect()

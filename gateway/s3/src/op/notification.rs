@@ -123,6 +123,8 @@ pub struct NotificationRule {
     pub prefix: Option<String>,
     /// The suffix that keys must have.
     pub suffix: Option<String>,
+    /// Whether the client wrote `Prefix` and `Suffix`, as AWS returns them. MinIO's clients expect lower case.
+    pub is_capitalized: bool,
 }
 
 /// A bucket's rules, from 0 to [`NotificationConfiguration::MAX_RULES`].
@@ -323,6 +325,7 @@ mod tests {
             events: events.iter().map(|event| (*event).to_owned()).collect(),
             prefix: filter(prefix),
             suffix: filter(suffix),
+            is_capitalized: false,
         }
     }
 

@@ -68,7 +68,7 @@ const fn elements(kind: TargetKind) -> (&'static str, &'static str) {
 
 fn rule(mut element: Element, kind: TargetKind, target: &str) -> Result<NotificationRule, S3Error> {
     let filter = element.take("Filter")?.map(filter).transpose()?;
-    let (prefix, suffix) = filter.unwrap_or_default();
+    let (prefix, suffix, is_capitalized) = filter.unwrap_or_default();
     let rule = NotificationRule {
         id: element.take_text("Id")?.filter(|id| !id.is_empty()),
         kind,
@@ -76,6 +76,7 @@ fn rule(mut element: Element, kind: TargetKind, target: &str) -> Result<Notifica
         events: element.take_texts("Event")?,
         prefix,
         suffix,
+        is_capitalized,
     };
     element.finish()?;
     if rule.events.is_empty() {
@@ -84,20 +85,22 @@ fn rule(mut element: Element, kind: TargetKind, target: &str) -> Result<Notifica
     Ok(rule)
 }
 
-type Filter = (Option<String>, Option<String>);
+/// The prefix, the suffix, and whether their names are capitalized.
+type Filter = (Option<String>, Option<String>, bool);
 
 /// Reads a filter's prefix and suffix, each of which may occur at most once.
 fn filter(mut element: Element) -> Result<Filter, S3Error> {
     let key = element.take("S3Key")?;
     element.finish()?;
     let Some(mut key) = key else {
-        return Ok((None, None));
+        return Ok(Filter::default());
     };
-    let (mut prefix, mut suffix) = (None, None);
+    let (mut prefix, mut suffix, mut is_capitalized) = Filter::default();
     for mut rule in key.take_all("FilterRule") {
         let name = rule.require_text("Name")?;
         let value = rule.require_text("Value")?;
         rule.finish()?;
+        is_capitalized |= name.starts_with(char::is_uppercase);
         let place = match name.to_ascii_lowercase().as_str() {
             "prefix" => &mut prefix,
             "suffix" => &mut suffix,
@@ -118,7 +121,7 @@ fn filter(mut element: Element) -> Result<Filter, S3Error> {
         }
     }
     key.finish()?;
-    Ok((prefix, suffix))
+    Ok((prefix, suffix, is_capitalized))
 }
 
 /// The response of GetBucketNotificationConfiguration.
@@ -143,9 +146,13 @@ fn write_filter(xml: &mut XmlWriter, rule: &NotificationRule) {
     if rule.prefix.is_none() && rule.suffix.is_none() {
         return;
     }
+    let (prefix, suffix) = match rule.is_capitalized {
+        true => ("Prefix", "Suffix"),
+        false => ("prefix", "suffix"),
+    };
     xml.element("Filter", |xml| {
         xml.element("S3Key", |xml| {
-            for (name, value) in [("prefix", &rule.prefix), ("suffix", &rule.suffix)] {
+            for (name, value) in [(prefix, &rule.prefix), (suffix, &rule.suffix)] {
                 if let Some(value) = value {
                     xml.element("FilterRule", |xml| {
                         xml.leaf("Name", name);

@@ -316,6 +316,7 @@ fn rules_of(number: u64) -> Notifications {
         events: events.clone(),
         prefix: Some(prefix.to_owned()),
         suffix: None,
+        is_capitalized: false,
         author: None,
     };
     Notifications {
