@@ -132,8 +132,8 @@ pub struct ReplicationSlot {
     pub is_physical: bool,
     /// Whether its client is connected.
     pub is_active: bool,
-    /// Bytes of log that the slot retains.
-    pub retained_bytes: u64,
+    /// Bytes of log that the slot retains. `None` if the server refuses log positions.
+    pub retained_bytes: Option<u64>,
 }
 
 /// One of Holdfast's tables, by PostgreSQL's statistics.

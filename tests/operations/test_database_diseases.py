@@ -471,6 +471,7 @@ def test_a_server_without_log_positions_serves_unless_standbys_are_promoted():
         sql(database, "SELECT pg_create_physical_replication_slot('unused', true)", "CREATE DATABASE old ALLOW_CONNECTIONS false",
             "ALTER SYSTEM SET autovacuum_naptime = '1d'", "SELECT pg_reload_conf()", "UPDATE pg_database SET datfrozenxid = '2300000000' WHERE datname = 'old'")
         wait("the other checks run beside a slot", lambda: findings(store, "database-wraparound", "old"))
+        assert b'slot="unused"' not in fetch(f"{store.admin_url}/metrics")[2]
         store.stop()
         message = store.shell("sed -i s/shared-storage/standbys/ serve.toml; timeout 20 holdfast serve --data data --config serve.toml "
                               "--listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 2>&1; test $? = 1")

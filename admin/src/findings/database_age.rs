@@ -141,14 +141,15 @@ fn retained_log(leader: &ServerProbe, vitals: &Vitals, slot: &ReplicationSlot) -
         name: slot.name.clone(),
         is_active: slot.is_active,
     };
-    (slot.retained_bytes > vitals.usual_log_bytes && !is_managed).then(|| {
+    let retained_bytes = slot.retained_bytes?;
+    (retained_bytes > vitals.usual_log_bytes && !is_managed).then(|| {
         Finding::new(
             Warning,
             Code::DatabaseLogRetained,
             format!(
                 "{} keeps {} of PostgreSQL's log on the leader",
                 describe(&holder),
-                bytes(slot.retained_bytes)
+                bytes(retained_bytes)
             ),
             "The log grows with every write, up to max_slot_wal_keep_size if that is set. Writes stop when the leader's disk is full.",
             how_to_end(&holder, &leader.name),

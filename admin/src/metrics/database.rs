@@ -1,7 +1,7 @@
 //! Metrics on PostgreSQL's transaction ids, replication slots and tables.
 
 use holdfast_metadata::DatabaseProbe;
-use holdfast_metadata::vitals::{ReplicationSlot, TableStatistics, Vitals};
+use holdfast_metadata::vitals::{TableStatistics, Vitals};
 
 use super::page::{Page, Row, gauge, label};
 use crate::findings::facts::Facts;
@@ -21,10 +21,10 @@ const VITALS: [Row<Vitals>; 2] = [
     ),
 ];
 
-const SLOTS: [Row<ReplicationSlot>; 1] = [gauge(
+const SLOTS: [Row<u64>; 1] = [gauge(
     "holdfast_database_slot_retained_bytes",
     "Bytes of log that PostgreSQL's leader keeps for the replication `slot`.",
-    |it| it.retained_bytes,
+    |bytes| *bytes,
 )];
 
 const TABLES: [Row<TableStatistics>; 3] = [
@@ -58,7 +58,7 @@ pub(super) fn show(facts: &Facts, tables: Vec<TableStatistics>, page: &mut Page)
     let slots = vitals.into_iter().flat_map(|it| &it.slots);
     page.show_each(
         &SLOTS,
-        slots.map(|it| (label("slot", &it.name), it.clone())),
+        slots.filter_map(|it| Some((label("slot", &it.name), it.retained_bytes?))),
     );
     let tables = tables.into_iter();
     page.show_each(&TABLES, tables.map(|it| (label("table", &it.name), it)));

@@ -25,7 +25,7 @@ impl Facts {
             name: "db9".to_owned(),
             is_physical: true,
             is_active: false,
-            retained_bytes,
+            retained_bytes: Some(retained_bytes),
         });
     }
 

@@ -22,7 +22,7 @@ pub(super) async fn read(connection: &mut PgConnection) -> Result<Vitals, sqlx::
     let query: &'static str = QUERY.as_str();
     let row = match sqlx::raw_sql(query).fetch_one(&mut *connection).await {
         Err(error) if refused_checks::skip("the log that replication slots retain", &error) => {
-            let query = query.replace("pg_current_wal_lsn()", "restart_lsn");
+            let query = query.replace("GREATEST(pg_current_wal_lsn() - restart_lsn, 0)", "NULL");
             let query = sqlx::raw_sql(sqlx::AssertSqlSafe(query));
             query.fetch_one(connection).await?
         }
