@@ -31,16 +31,14 @@ fn main() -> ExitCode {
         holdfast_types::mutant::disable();
     }
     // Before the arguments are parsed, which may print warnings.
-    let servers = [
-        "serve",
-        "server",
-        "cluster",
-        "gateway",
-        "worker",
-        "storage-node",
-    ];
-    let command = std::env::args_os().nth(1).unwrap_or_default();
-    if servers.iter().any(|it| command == *it) {
+    let words = Vec::from_iter(std::env::args_os().skip(1).take(2));
+    let words = Vec::from_iter(words.iter().map(|it| it.to_str().unwrap_or_default()));
+    if let [
+        "serve" | "server" | "gateway" | "worker" | "storage-node",
+        ..,
+    ]
+    | ["cluster", "run"] = words[..]
+    {
         start::process::limit_arenas();
     }
     let cli = Cli::read();

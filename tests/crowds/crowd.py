@@ -17,6 +17,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from lab import BINARY, BareCluster, BareServe, free_port, self_signed
+from lab.machines import Machine, Machines
 
 CAP_MIB = int(os.environ.get("HOLDFAST_TEST_CAP_MIB", "256"))
 # One address gets only half of the connections and requests.
@@ -27,7 +28,7 @@ STALL_SECONDS = 2
 EXPECTED_ERRORS = re.compile(b"<Code>SlowDown|<Code>NotImplemented|The write was delayed")
 
 WRAPPER = """#!/bin/sh
-case $1 in serve | gateway | worker | storage-node)
+case $1 in serve | cluster | gateway | worker | storage-node)
     mkdir {group}-$$ && echo {limit} >{group}-$$/{file} && echo $$ >{group}-$$/cgroup.procs || exit 1
     [ ! -e {group}-$$/memory.swap.max ] || echo 0 >{group}-$$/memory.swap.max
 esac
@@ -47,7 +48,7 @@ class Capped:
         file = "memory.limit_in_bytes" if version_1 else "memory.max"
         self.binary.write_text(WRAPPER.format(group=self.group, limit=cap_mib << 20, file=file, binary=BINARY))
         self.binary.chmod(0o755)
-        self.tls = None
+        self.tls, self.cap_mib = None, cap_mib
         if tls:
             certificate, key = self_signed(self.folder)
             self.environment |= {"HOLDFAST_TLS_CERT": certificate, "HOLDFAST_TLS_KEY": key, "HOLDFAST_CA_FILE": certificate}
@@ -62,7 +63,10 @@ class Capped:
         assert [it.poll() for it in self.processes] == [None] * len(self.processes), f"killed by {after}"
         statuses = [pathlib.Path(f"/proc/{it.pid}/status").read_text() for it in self.processes]
         sizes = [{name: int(kib) >> 10 for name, kib in re.findall(r"(VmHWM|RssFile|RssAnon):\s*(\d+)", it)} for it in statuses]
-        print(after, "- peak MiB without the program's file:", [it["VmHWM"] - it["RssFile"] for it in sizes], "now:", [it["RssAnon"] for it in sizes])
+        peaks = [it["VmHWM"] - it["RssFile"] for it in sizes]
+        print(after, "- peak MiB without the program's file:", peaks, "now:", [it["RssAnon"] for it in sizes])
+        # The kernel's buffers count against the cap too, and a run that comes closer is killed now and then.
+        assert max(peaks) < 0.75 * self.cap_mib, after
 
 
 class CappedServe(Capped, BareServe):
@@ -83,6 +87,23 @@ class CappedCluster(Capped, BareCluster):
         self.admin(f"node add n1 --address 127.0.0.1:{node}")
         self.admin("policy update default --protect drive")
         self.s3_url = self.start_gateway("g1")
+
+
+class CappedMachine(Capped, Machines):
+    """One `cluster run`, whose gateway and node share a cap."""
+
+    def __init__(self, **options):
+        options.pop("peers", None)
+        super().__init__(**options)
+
+    def start(self):
+        super().start()
+        machine = Machine(self, "m1", "us-east-1")
+        self.s3_url, self.admin_url = machine.s3_url, machine.admin_url
+        machine.start()
+        self.admin(f"node add m1 --address 127.0.0.1:{machine.node_port}")
+        self.admin("policy update default --protect drive")
+        self.await_port("m1", machine.admin_port, "/readyz?writes")
 
 
 @dataclasses.dataclass

@@ -6,7 +6,7 @@ import re
 import subprocess
 
 import pytest
-from crowd import Call, CappedCluster, CappedServe, Crowd, with_md5
+from crowd import Call, CappedCluster, CappedMachine, CappedServe, Crowd, with_md5
 from lab import ROOT
 
 SEED = int(os.environ.get("HOLDFAST_SEED", "1"))
@@ -76,9 +76,9 @@ class Story:
         assert calls and self.bystander.in_turn(calls, 4) == [it[-1000:] for it in self.written.values()]
 
 
-@pytest.mark.parametrize("kind", [CappedServe, CappedCluster])
+@pytest.mark.parametrize("kind", [CappedServe, CappedCluster if SEED % 4 in [1, 2] else CappedMachine])
 def test_crowds_at_the_limits(kind):
-    """The seed also decides which of the two has TLS."""
+    """The seed also decides the shape of the cluster, and which of the two has TLS."""
     tls = (kind is CappedServe) == (SEED % 2 == 1)
     with kind(tls=tls, **({"peers": "certs"} if kind is CappedCluster and tls else {})) as store:
         story = Story(store)
