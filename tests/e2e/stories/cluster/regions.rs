@@ -16,7 +16,11 @@ use crate::support::server::Server;
 
 /// Two regions, each with three nodes, a worker and a gateway: `g1` and `g2`.
 pub(super) fn start(name: &str) -> Server {
-    let mut server = Server::prepare(name).in_cluster().with_config(CONFIG);
+    start_with(name, CONFIG)
+}
+
+pub(super) fn start_with(name: &str, config: &str) -> Server {
+    let mut server = Server::prepare(name).in_cluster().with_config(config);
     server.cluster().in_two_regions();
     server.restart();
     server.cluster().add_region();

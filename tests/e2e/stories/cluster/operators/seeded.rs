@@ -17,10 +17,10 @@ use std::time::{Duration, SystemTime};
 use self::oracle::{BUCKET, COPIES, HOT_KEY, Ledger, Region, Write, items};
 use super::regions::{pause, skip_the_silent_minute};
 use super::rollback::{await_marks, copy_database, replace_database};
-use crate::stories::cluster::regions::{copy_to_both, is_all_there, start};
+use crate::stories::cluster::regions::{copy_to_both, is_all_there, start_with};
 use crate::stories::cluster::unattended::journal;
 use crate::stories::cluster::wan::bodies::Body;
-use crate::stories::cluster::{DEADLINE, seeds};
+use crate::stories::cluster::{CONFIG, DEADLINE, seeds};
 use crate::support::client::{Call, Client};
 use crate::support::cluster::{Process, WEST};
 use crate::support::findings::await_first_finding;
@@ -135,7 +135,8 @@ fn overwrite_hot_key(client: &Client, ledger: &Ledger, is_stopped: &AtomicBool) 
 
 impl<'a> Run<'a> {
     fn start(seed: u64, ledger: &'a Ledger) -> Self {
-        let server = start("operators");
+        // A read-back during a rollback rightly finds a fragment missing, and that finding stays until a restart.
+        let server = start_with("operators", &format!("{CONFIG}sample_share = 0.0\n"));
         let copies = COPIES.to_string();
         let layout = ["--copies", &copies, "--protect", "node"];
         server.admin_does(&[&["policy", "update", "default"], &layout[..]].concat());
