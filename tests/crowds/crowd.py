@@ -215,15 +215,19 @@ class Crowd:
         if tls:
             tls.set_alpn_protocols(["h2"])
 
+        def all_streams(number):
+            session = h2.connection.H2Connection()
+            session.initiate_connection()
+            head = {":method": call.method, ":path": call.target, ":scheme": self.url.scheme, ":authority": self.url.netloc}
+            for stream in range(1, 256, 2):
+                session.send_headers(stream, list((head | self.signed_headers(call, number)).items()), end_stream=True)
+            return session.data_to_send()
+
         async def run():
             writers = [(await self.connect(number, tls))[1] for number in range(connections)]
+            requests = [all_streams(number) for number in range(len(self.keys))]
             for number, writer in enumerate(writers):
-                session = h2.connection.H2Connection()
-                session.initiate_connection()
-                head = {":method": call.method, ":path": call.target, ":scheme": self.url.scheme, ":authority": self.url.netloc}
-                for stream in range(1, 256, 2):
-                    session.send_headers(stream, list((head | self.signed_headers(call, number)).items()), end_stream=True)
-                writer.write(session.data_to_send())
+                writer.write(requests[number % len(requests)])
             await asyncio.sleep(STALL_SECONDS)
             await asyncio.to_thread(meanwhile)
             for writer in writers:

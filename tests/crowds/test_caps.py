@@ -88,6 +88,7 @@ def test_crowds_at_the_limits(kind):
             assert story.load("batch deletes", [Call("POST", "/scratch?delete", body, MD5[body]) for _ in range(count)])[200]
         assert story.load("slow listings", [Call("GET", "/full?list-type=2", stall="response") for _ in range(600)])[200]
         story.crowd.stalled_http2(Call("GET", "/full?list-type=2"), 8, lambda: store.assert_alive("listings over HTTP/2"))
+        story.crowd.stalled_http2(Call("GET", "/full/part"), 400, lambda: store.assert_alive("downloads over HTTP/2"))
         rules = DOCUMENTS["PutBucketLifecycleConfiguration"]
         assert story.load("rules", [Call("PUT", "/scratch?lifecycle", rules, MD5[rules]) for _ in range(6)]
                           + [Call("GET", "/full?lifecycle") for _ in range(60)])[200]

@@ -72,6 +72,7 @@ pub async fn serve<S: HttpService>(
         writes: Requests::new(limits.max_writes),
         unplaced: Arc::new(Semaphore::new(MAX_UNPLACED)),
         kept_buffers: Arc::new(Semaphore::new(limits.max_kept_buffers)),
+        streams: Arc::new(Semaphore::new(limits.max_streams())),
         dates: Dates::new(),
         service,
         limits,

@@ -57,6 +57,7 @@ pub(super) struct Shared<S> {
     /// Limits the connections that got no slot and are being refused.
     pub(super) unplaced: Arc<Semaphore>,
     pub(super) kept_buffers: Arc<Semaphore>,
+    pub(super) streams: Arc<Semaphore>,
     pub(super) dates: Dates,
     /// Tells connections to finish their requests and then close.
     pub(super) stop: CancellationToken,
@@ -292,7 +293,7 @@ async fn drive<S: HttpService>(
             Ok::<_, !>(answer)
         }
     });
-    let builder = builder(&shared.limits);
+    let builder = builder(&shared.limits, &shared.streams);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
     let mut tick = ticks(&shared.limits);
     let mut stopping = false;
@@ -482,8 +483,8 @@ async fn finish_body(state: &BodyState, expects_continue: bool) -> bool {
     matches!(timeout(DRAIN_TIMEOUT, drain).await, Ok(Some(())))
 }
 
-fn builder(limits: &Limits) -> auto::Builder<Streams> {
-    let mut builder = auto::Builder::new(Streams(limits.clone()));
+fn builder(limits: &Limits, streams: &Arc<Semaphore>) -> auto::Builder<Streams> {
+    let mut builder = auto::Builder::new(Streams::new(limits, streams));
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -80,6 +80,12 @@ impl Limits {
         }
     }
 
+    /// Returns the limit of HTTP/2 streams on all connections: one for each request, and as many
+    /// for refusals.
+    pub(super) const fn max_streams(&self) -> usize {
+        2 * self.max_requests + H2_MAX_STREAMS as usize
+    }
+
     /// Returns the minimum rate at which a client must read a response.
     pub(super) fn slowest_taker(&self) -> MinimumRate {
         MinimumRate {
@@ -169,6 +175,8 @@ pub(super) const SHORT_BODY_BYTES: u64 = 64 << 10;
 
 /// HTTP/2: maximum number of concurrent requests on a connection.
 pub(super) const H2_MAX_STREAMS: u32 = 128;
+/// HTTP/2: the streams of a connection that don't count towards [`Limits::max_streams`].
+pub(super) const H2_OWN_STREAMS: usize = 2;
 /// HTTP/2: the flow-control windows of a stream and of a connection, in multiples of
 /// [`Limits::buffer_bytes`].
 pub(super) const H2_STREAM_WINDOW_BUFFERS: u32 = 2;

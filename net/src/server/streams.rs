@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
-use super::limits::{JUDGED_EVERY, Limits};
+use super::limits::{H2_OWN_STREAMS, JUDGED_EVERY, Limits};
 use super::pace::{Judgement, Pace};
 
 tokio::task_local! {
@@ -73,7 +74,23 @@ impl StreamReadRate {
 
 /// Runs the streams of one connection.
 #[derive(Clone)]
-pub(super) struct Streams(pub(super) Limits);
+pub(super) struct Streams {
+    limits: Limits,
+    /// Permits for this connection alone, so that no other can take all streams from it.
+    own: Arc<Semaphore>,
+    /// Permits for all connections of the listener.
+    shared: Arc<Semaphore>,
+}
+
+impl Streams {
+    pub(super) fn new(limits: &Limits, shared: &Arc<Semaphore>) -> Self {
+        Self {
+            limits: limits.clone(),
+            own: Arc::new(Semaphore::new(H2_OWN_STREAMS)),
+            shared: Arc::clone(shared),
+        }
+    }
+}
 
 impl<F> hyper::rt::Executor<F> for Streams
 where
@@ -81,7 +98,13 @@ where
     F::Output: Send + 'static,
 {
     fn execute(&self, stream: F) {
-        let limits = self.0.clone();
+        // A refusal needs a task too, for as long as its client does not read it. Beyond the limit
+        // the stream is dropped, which resets it.
+        let mut pools = [&self.own, &self.shared].into_iter();
+        let Some(permit) = pools.find_map(|it| Arc::clone(it).try_acquire_owned().ok()) else {
+            return;
+        };
+        let limits = self.limits.clone();
         let taking = Arc::new(StreamReadRate::default());
         let answering = TAKING.scope(Arc::clone(&taking), stream);
         tokio::spawn(async move {
@@ -90,6 +113,7 @@ where
                 // Dropping it resets the stream.
                 () = taking.starved(&limits) => {}
             }
+            drop(permit);
         });
     }
 }
