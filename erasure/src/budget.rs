@@ -46,6 +46,9 @@ const OVERDUE: Duration = Duration::from_secs(2);
 /// Maximum number of waiting requests. More would not be served within [`MAX_WAIT`] anyway.
 const MAX_WAITING: usize = 4096;
 
+/// One caller leaves this fraction of the budget to others.
+const RESERVED_PART: u64 = 8;
+
 /// Maximum use at which memory still counts as plentiful. It lets a few dozen streams save CPU time
 /// with long runs. More would only fill a large budget.
 const MAX_PLENTY_BYTES: u64 = 128 << 20;
@@ -62,6 +65,19 @@ pub struct Busy {
 /// default value stands for the store's background work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Sharer(pub u128);
+
+impl Sharer {
+    /// The requests of `caller` from one address.
+    #[must_use]
+    pub fn of_client(caller: Caller, address: u128) -> Self {
+        Self(u128::from(caller.0) << 64 | u128::from(Caller::named(address).0))
+    }
+
+    /// `None` unless it comes from [`Self::of_client`].
+    fn caller(self) -> Option<u64> {
+        Some((self.0 >> 64) as u64).filter(|it| *it != 0)
+    }
+}
 
 impl From<Caller> for Sharer {
     fn from(caller: Caller) -> Self {
@@ -339,11 +355,27 @@ impl Queue {
         // enough.
         let may_hold =
             |units| units <= limits.units_per_sharer || limits.units_per_sharer == limits.units;
+        // Slow uploads hold their memory for minutes, so one caller leaves some to the others.
+        let per_caller = limits.units - limits.units / RESERVED_PART;
+        let mut by_caller = HashMap::<u64, u64>::new();
+        if self.used > per_caller / 2 {
+            for (sharer, account) in &self.sharers {
+                if let Some(caller) = sharer.caller() {
+                    *by_caller.entry(caller).or_default() += account.held;
+                }
+            }
+        }
+        let leaves_reserve = |sharer: Sharer, units| {
+            let held = sharer.caller().and_then(|it| by_caller.get(&it));
+            held.is_none_or(|held| *held == 0 || held + units <= per_caller)
+        };
         self.sharers
             .iter()
             .filter_map(|(sharer, it)| {
                 let first = it.waiting.front()?;
-                may_hold(it.held + first.units).then_some((it.held, first.number, *sharer))
+                let is_allowed =
+                    may_hold(it.held + first.units) && leaves_reserve(*sharer, first.units);
+                is_allowed.then_some((it.held, first.number, *sharer))
             })
             .min_by_key(|(held, number, _)| (*held, *number))
             .map(|(.., sharer)| sharer)

@@ -65,8 +65,8 @@ class Story:
         headers = MD5[body] | {it: "/full/part" for it in words if it == "x-amz-copy-source"}
         return Call(method, f"{path}?{query}".rstrip("?"), body, headers, "response" if name == "GetObject" else stall)
 
-    def load(self, name, calls):
-        statuses = self.crowd.at_once(calls)
+    def load(self, name, calls, meanwhile=lambda: None):
+        statuses = self.crowd.at_once(calls, meanwhile)
         self.store.assert_alive(f"{name} {dict(statuses)}")
         self.written |= {it.target: it.body for it in calls if it.target.startswith("/kept/") and it.status == 200}
         return statuses
@@ -83,7 +83,9 @@ def test_crowds_at_the_limits(kind):
     with kind(tls=tls, **({"peers": "certs"} if kind is CappedCluster and tls else {})) as store:
         story = Story(store)
         store.assert_alive("the preparation")
-        assert story.load("slow downloads", [Call("GET", "/full/parts", stall="response") for _ in range(250)])[200]
+        # More than the limit of requests, beside which another key is still served.
+        downloads = [Call("GET", "/full/parts", stall="response") for _ in range(300)]
+        assert story.load("slow downloads", downloads, lambda: story.bystander.in_turn([Call("HEAD", "/full/part")]))[200]
         for body, count in [(DOCUMENTS["DeleteObjects"], 300), (LONGEST_DOCUMENT, 100)]:
             assert story.load("batch deletes", [Call("POST", "/scratch?delete", body, MD5[body]) for _ in range(count)])[200]
         assert story.load("slow listings", [Call("GET", "/full?list-type=2", stall="response") for _ in range(600)])[200]

@@ -5,6 +5,7 @@ import json
 import random
 import socket
 import sqlite3
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from crowd import Call, Crowd
@@ -143,3 +144,32 @@ def test_a_drain_is_refused_until_the_objects_fit_on_the_other_drives():
         store.admin("bucket reencode big")
         wait("the re-encode ends", lambda: ": done" in store.admin("bucket reencode big status"))
         assert "is draining" in store.admin(f"drive drain {drive}")
+
+
+def test_a_key_whose_uploads_fill_the_memory_leaves_some_to_another():
+    with Store("[gateway]\nmemory_budget_bytes = 67108864") as store, contextlib.ExitStack() as open_sockets:
+        other = store.client("s3", store.new_user("other", ("s3:*", "*")), retries={"total_max_attempts": 1})
+        uploads = []
+        for number in range(64):
+            call = Call("PUT", f"/big/slow-{number}", bytes(64 << 20))
+            headers = "".join(f"{name}: {value}\r\n" for name, value in store.crowd.signed_headers(call).items())
+            address = ("127.0.0.1", store.crowd.url.port)
+            upload = open_sockets.enter_context(socket.create_connection(address, source_address=(f"127.0.0.{1 + number % 4}", 0)))
+            upload.sendall(f"PUT {call.target} HTTP/1.1\r\nhost: {store.crowd.url.netloc}\r\n{headers}\r\n".encode())
+            upload.setblocking(False)
+            uploads.append(upload)
+
+        def feed(until):
+            """Too fast to be cut off as slow, and too slow to end."""
+            while not until():
+                for upload in uploads:
+                    with contextlib.suppress(OSError):
+                        upload.send(bytes(32 << 10))
+                time.sleep(0.1)
+
+        end = time.monotonic() + 1
+        feed(lambda: time.monotonic() > end)
+        with ThreadPoolExecutor(1) as thread:
+            put = thread.submit(other.put_object, Bucket="big", Key="other", Body=bytes(1 << 20))
+            feed(put.done)
+            assert put.result()["ETag"]

@@ -54,7 +54,8 @@ impl Handler {
     pub(super) fn for_read(gateway: &Gateway, request: &Arc<Request>) -> Self {
         let mut gateway = gateway.clone();
         let client = ClientKey::of(request.client);
-        gateway.blobs = gateway.blobs.on_behalf_of(Sharer(client.number()));
+        let sharer = Sharer::of_client(request.caller(), client.number());
+        gateway.blobs = gateway.blobs.on_behalf_of(sharer);
         Self {
             gateway,
             request: Arc::clone(request),

@@ -446,6 +446,7 @@ impl HttpService for Pipeline {
     type Body = ResponseBody;
 
     const SPELLS_AS_AWS: bool = true;
+    const RESERVES: bool = true;
 
     fn queues_write(&self, head: &Parts) -> bool {
         self.streamed_key(head).is_some()

@@ -22,6 +22,7 @@ use super::crowd::{Connections, Requests};
 use super::dates::Dates;
 use super::freezes;
 use super::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_UNPLACED, OPEN_AND_CLOSING};
+use super::reserve::Reserve;
 use super::service::HttpService;
 use super::transport::Transport;
 
@@ -70,6 +71,7 @@ pub async fn serve<S: HttpService>(
         connections: Connections::new(limits.max_connections),
         requests: Requests::new(limits.max_requests),
         writes: Requests::new(limits.max_writes),
+        reserve: Reserve::new(&limits),
         unplaced: Arc::new(Semaphore::new(MAX_UNPLACED)),
         kept_buffers: Arc::new(Semaphore::new(limits.max_kept_buffers)),
         streams: Arc::new(Semaphore::new(limits.max_streams())),

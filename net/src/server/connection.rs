@@ -26,7 +26,7 @@ use tracing::{Instrument, Level, debug, error, info};
 
 use super::abort::AbortReason;
 use super::activity::{Activity, Verdict};
-use super::crowd::{ClientKey, ConnectionSlot, Connections, Requests};
+use super::crowd::{ClientKey, ConnectionSlot, Connections, RequestSlot, Requests};
 use super::dates::Dates;
 use super::exchange::{Exchange, Place};
 use super::freezes::ArrivedAt;
@@ -37,6 +37,7 @@ use super::limits::{
     MAX_HEAD_BYTES, MAX_PARSED_HEADERS, SHORT_BODY_BYTES, STOP_GRACE, UNPLACED_TIMEOUT,
 };
 use super::request_body::{BodyState, RequestBody};
+use super::reserve::{Admission, Reserve};
 use super::response_body::ResponseBody;
 use super::service::{AcceptedAt, HttpService, Refusal, RequestId};
 use super::socket::Socket;
@@ -54,6 +55,7 @@ pub(super) struct Shared<S> {
     pub(super) connections: Arc<Connections>,
     pub(super) requests: Arc<Requests>,
     pub(super) writes: Arc<Requests>,
+    pub(super) reserve: Reserve,
     /// Limits the connections that got no slot and are being refused.
     pub(super) unplaced: Arc<Semaphore>,
     pub(super) kept_buffers: Arc<Semaphore>,
@@ -87,6 +89,19 @@ impl<S: HttpService> Shared<S> {
     }
 
     fn admit(&self, head: &Parts, client: Option<ClientKey>) -> Result<Place, AbortReason> {
+        let (_slots, admission) = match self.take_slots(head, client) {
+            Ok(slots) => (Some(slots), S::RESERVES.then(Admission::default)),
+            Err(reason) if S::RESERVES => (None, Some(self.reserve.admit(reason).ok_or(reason)?)),
+            Err(reason) => return Err(reason),
+        };
+        Ok(Place { _slots, admission })
+    }
+
+    fn take_slots(
+        &self,
+        head: &Parts,
+        client: Option<ClientKey>,
+    ) -> Result<(RequestSlot, Option<RequestSlot>), AbortReason> {
         let request = self.requests.enter(client);
         let request = request.ok_or(AbortReason::TooManyRequests)?;
         let write = match head.method {
@@ -396,6 +411,9 @@ async fn answer<S: HttpService>(
             shared.service.refuse(refusal, id)
         }
         Ok(place) => {
+            if let Some(admission) = &place.admission {
+                head.extensions.insert(admission.clone());
+            }
             exchange.has_place(place);
             head.extensions.insert(id);
             head.extensions.insert(client.address);

@@ -15,6 +15,7 @@ use super::activity::Activity;
 use super::backlog::Backlog;
 use super::crowd::RequestSlot;
 use super::request_body::BodyState;
+use super::reserve::Admission;
 use super::service::{Outcome, RequestId, Routine};
 
 /// A callback that gets the outcome, if there was a response, and the reason, if the request was
@@ -38,8 +39,13 @@ pub(super) struct Exchange {
     observer: Option<Observer>,
 }
 
-/// A request's slot among all requests, and its slot among the writes if it is one.
-pub(super) type Place = (RequestSlot, Option<RequestSlot>);
+/// The slots that a request holds until its response has been sent.
+#[derive(Debug)]
+pub(super) struct Place {
+    /// Among all requests, and among the writes if it is one. `None` for a request in the reserve.
+    pub(super) _slots: Option<(RequestSlot, Option<RequestSlot>)>,
+    pub(super) admission: Option<Admission>,
+}
 
 /// The progress of the response.
 #[derive(Debug, Default)]

@@ -116,6 +116,10 @@ pub trait HttpService: Send + Sync + 'static {
     /// because it is on the proxy's machine.
     const FAVORS_LOOPBACK: bool = false;
 
+    /// Whether a few requests beyond the limits reach the service, which must then claim their
+    /// [`Admission`](super::Admission).
+    const RESERVES: bool = false;
+
     /// Whether the service queues this write itself, so that it is not refused at the limit of writes.
     fn queues_write(&self, _head: &Parts) -> bool {
         false

@@ -115,6 +115,7 @@ impl Pipeline {
             self.refuse_hidden_bucket(head, addressing, &request)
                 .await?;
         }
+        self.turns.admit(head, request.caller())?;
         let so_far = access::authorize(&request, &route.target)?;
         let meters = match plan.admitted.take() {
             Some(meters) => meters,
@@ -376,6 +377,7 @@ impl Pipeline {
             .trail
             .target(Some(bucket.as_str()), Some(key.as_str()), None);
         let target = Target::Object(bucket.clone(), key);
+        self.turns.admit(head, request.caller())?;
         access::authorize(&request, &target)?;
         let meters = self.admit(&request.principal, request.bucket.as_deref(), false)?;
         read_own_headers(head, &mut request)?;

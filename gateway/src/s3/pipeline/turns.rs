@@ -14,9 +14,12 @@ use std::task::Poll;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
+use holdfast_net::server::Admission;
+use holdfast_s3::error::S3Error;
 use holdfast_s3::op::Operation;
 use holdfast_types::caller::{Caller, PerCaller};
 use http::Method;
+use http::request::Parts;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long the gateway counts as shared after a request from a different caller.
@@ -61,6 +64,8 @@ impl Work {
 pub(super) struct Turns {
     cores: u32,
     callers: PerCaller<Queues>,
+    /// Each request in progress holds its caller's counter.
+    in_progress: PerCaller<()>,
     last_caller: AtomicU64,
     shared_until_ms: AtomicU64,
 }
@@ -104,9 +109,19 @@ impl Turns {
         Self {
             cores,
             callers: PerCaller::default(),
+            in_progress: PerCaller::default(),
             last_caller: AtomicU64::new(Caller::PROCESS.0),
             shared_until_ms: AtomicU64::new(0),
         }
+    }
+
+    /// Refuses a request beyond the listener's limits, unless its caller has few in progress.
+    pub(super) fn admit(&self, head: &Parts, caller: Caller) -> Result<(), S3Error> {
+        let Some(admission) = head.extensions.get::<Admission>() else {
+            return Ok(());
+        };
+        let claimed = admission.claim(self.in_progress.get(caller, || ()));
+        claimed.map_err(|reason| S3Error::slow_down(reason, "too many requests at once", 1))
     }
 
     /// Waits until the request may start.
