@@ -49,6 +49,13 @@ pub(crate) fn limit_arenas() {
     let (Ok(program), Some(name)) = (std::env::current_exe(), arguments.next()) else {
         return;
     };
+    // A program that was started through the dynamic loader can't find its own file.
+    if program
+        .file_name()
+        .is_some_and(|it| it.as_encoded_bytes().starts_with(b"ld-"))
+    {
+        return;
+    }
     let arenas = (memory_bytes / BYTES_PER_ARENA).max(1);
     let error = Command::new(program)
         .arg0(name)
