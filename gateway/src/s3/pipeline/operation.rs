@@ -306,6 +306,7 @@ impl Pipeline {
         let headers = Headers::unchecked(head.headers.clone());
         let facts = Facts::of(OperationKind::GetObject, head, headers, Query::default());
         let request = self.request(head, id, Principal::Anonymous, context, facts);
+        self.turns.admit(head, request.caller())?;
         access::authorize(&request, &target)?;
         Ok(Arc::new(request))
     }
