@@ -129,8 +129,9 @@ def test_a_site_restored_with_unsent_versions_does_not_erase_newer_tags(victim, 
     victim.admin("worker resume links")
     serve.admin(f"link compare {name} --replicas")
     for side in [victim, serve]:
-        wait("the report", lambda side=side: route(side, name)["failed"] or contents(serve, name) != before)
-        assert "either may be newer" in side.admin(f"link status {name}")
+        # The report is absent while a comparison checks the key again, so it is read only once.
+        wait("the report", lambda side=side: "either may be newer" in side.admin(f"link status {name}") or contents(serve, name) != before)
+        assert contents(serve, name) == before
     victim.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
     confirm_restore(victim)
     for side in [victim, serve]:

@@ -46,6 +46,10 @@ async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<Rou
                 key: String::from_utf8_lossy(&key).into_owned(),
                 reason,
             }));
+            // A key may have been retried since it was counted.
+            if view.failures.len() < LISTED_FAILURES {
+                view.failed = view.failures.len() as u64;
+            }
         }
         for it in &mut view.failures {
             filter
