@@ -101,6 +101,13 @@ impl Copier {
             done: Done::default(),
         }
     }
+
+    /// Sets how often the worker polls for pins and read reports.
+    #[must_use]
+    pub const fn with_demand_interval(mut self, interval: Duration) -> Self {
+        self.demand.interval = Some(interval);
+        self
+    }
 }
 
 #[async_trait]

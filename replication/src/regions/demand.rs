@@ -42,6 +42,8 @@ const CONFIRM_DEADLINE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Demand {
     ran_at: Option<Instant>,
+    /// Replaces [`REPORT_INTERVAL`] as the time between steps without known work.
+    pub(super) interval: Option<Duration>,
     has_more: bool,
     heat: Heat,
     /// Per policy, the blobs that were read often enough, each with the time of its first counted
@@ -67,7 +69,8 @@ impl Demand {
         metadata: &Metadata,
         blobs: &Blobs,
     ) -> Result<(), MetadataError> {
-        let is_due = self.ran_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
+        let interval = self.interval.unwrap_or(REPORT_INTERVAL);
+        let is_due = self.ran_at.is_none_or(|at| at.elapsed() >= interval);
         if !std::mem::take(&mut self.has_more) && !is_due {
             return Ok(());
         }

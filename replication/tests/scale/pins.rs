@@ -1,5 +1,7 @@
 //! Tests that a pin's cost per object does not depend on the number of objects.
 
+use std::time::Duration;
+
 use holdfast_metadata::regions::demand::DemandRule;
 use holdfast_metadata::regions::pins::{PinKey, PinState};
 use holdfast_replication::Copier;
@@ -24,10 +26,12 @@ impl Store {
         self.move_to_new_region(&key.region).await;
         let (objects, clock) = (u64::from(self.size.objects), self.database.clock.clone());
         // Each round uses a new worker, which does not wait for its interval, and advances the
-        // clock past the two seconds that a queued copy waits.
+        // clock past the two seconds that a queued copy waits. It does not poll again, because the
+        // number of polls would depend on the machine's speed.
         let round = async |process: &Process| {
             clock.advance_ms(3000);
-            let mut copier = Copier::new(process.metadata.clone(), process.blobs.clone());
+            let mut copier = Copier::new(process.metadata.clone(), process.blobs.clone())
+                .with_demand_interval(Duration::MAX);
             process.run(&mut copier).await;
         };
         let most_rounds = 10 + objects / 100;
