@@ -25,9 +25,9 @@ use anyhow::Context;
 use holdfast_admin::{MetricsReaders, check_token_file};
 use holdfast_admin_cli::invalid::{Invalid, position};
 use holdfast_net::server::{Limits, Network};
-use holdfast_replication::WorkerConfig;
 use holdfast_storage_node::StoreConfig;
 use holdfast_types::{Layout, Region};
+use holdfast_workers::WorkerConfig;
 use serde::{Deserialize, Deserializer};
 
 pub(crate) use self::alerts::{ALERTS_WEBHOOK, AlertsConfig};

@@ -19,10 +19,10 @@ use holdfast_gateway::s3::pipeline::Pipeline;
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Pressure;
-use holdfast_replication::{ClockWatch, MarkError, Marker, Marks, RunningMarker};
 use holdfast_storage_node::LocalMarks;
 use holdfast_storage_node::{AsyncFileStore, FileStoreFolder};
 use holdfast_types::{Clock, ClusterId, Layout, Region};
+use holdfast_workers::{ClockWatch, MarkError, Marker, Marks, RunningMarker};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -12,9 +12,9 @@ use holdfast_admin_cli::verify::show::position;
 use holdfast_admin_cli::verify::{DepthArgs, tell};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
-use holdfast_replication::WorkerConfig;
-use holdfast_replication::verify::{Report, Verifier, Watch};
 use holdfast_types::FragmentStore;
+use holdfast_workers::WorkerConfig;
+use holdfast_workers::verify::{Report, Verifier, Watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::block_on;

@@ -14,7 +14,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "holdfast",
         "admin admin-api admin-cli codec console erasure gateway iam identity links metadata minio \
-         model net remote replication s3 s3-client sealing storage-node types",
+         model net remote workers s3 s3-client sealing storage-node types",
     ),
     (
         "console",
@@ -23,14 +23,14 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "admin",
         "admin-api erasure gateway iam identity links metadata minio \
-         model net remote replication s3 sealing storage-node types",
+         model net remote workers s3 sealing storage-node types",
     ),
     (
         "links",
-        "gateway identity metadata minio model net replication s3 s3-client types",
+        "gateway identity metadata minio model net workers s3 s3-client types",
     ),
     (
-        "replication",
+        "workers",
         "digest erasure metadata model net remote sealing storage-node types",
     ),
     (

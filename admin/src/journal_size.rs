@@ -12,8 +12,8 @@ use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::JournalSize;
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_replication::Risk;
 use holdfast_types::Clock;
+use holdfast_workers::Risk;
 use tokio::sync::watch;
 
 /// How long a command waits for the resize. It is less than the clients' timeout.

@@ -14,8 +14,8 @@ use holdfast_admin_api::units::{bytes, count};
 use holdfast_erasure::what_if::WhatIf;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_metadata::model::Policy;
-use holdfast_replication::Risk;
 use holdfast_types::{Drive, Layout, Scheme};
+use holdfast_workers::Risk;
 
 use crate::state::Admin;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_replication::{Risk, WebhookBoard};
 use holdfast_types::FragmentStore;
+use holdfast_workers::{Risk, WebhookBoard};
 use tokio::sync::watch;
 
 use crate::backups::keeper::Backups;
@@ -25,7 +25,7 @@ pub struct Admin {
     /// The last count of blobs at risk, or `None` before the first count.
     pub risk: watch::Receiver<Option<Risk>>,
     /// The drives' marks, which detect a rollback. `None` with the embedded database.
-    pub marks: Option<holdfast_replication::Marks>,
+    pub marks: Option<holdfast_workers::Marks>,
     /// Background work and the set of drives.
     pub upkeep: Arc<Maintenance>,
     /// The storage nodes. `None` if this process has all drives itself.

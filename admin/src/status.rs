@@ -14,9 +14,9 @@ use holdfast_admin_api::status::{
 use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_metadata::model::{Accuracy, Totals};
 use holdfast_metadata::regions::MOST_LOST_COUNTED;
-use holdfast_replication::Risk;
 use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
+use holdfast_workers::Risk;
 
 use crate::backups::restore_point_view;
 use crate::buckets::{is_served_in_place, usage_view, with_uncopied};

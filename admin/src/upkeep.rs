@@ -10,12 +10,10 @@ use holdfast_admin_api::drives::{AddDrive, AddedView, DrainView, RemovedView};
 use holdfast_admin_api::workers::{LeaseView, OwedView, ProgressView, RepairView, WorkerView};
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, OrdersChange, WorkerOrders};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_replication::drill::DRILL;
-use holdfast_replication::runner::WorkerTable;
-use holdfast_replication::{
-    DrainHandle, Draining, Orders, RepairHandle, WorkerStatus, told_draining,
-};
 use holdfast_types::{Clock, DriveId};
+use holdfast_workers::drill::DRILL;
+use holdfast_workers::runner::WorkerTable;
+use holdfast_workers::{DrainHandle, Draining, Orders, RepairHandle, WorkerStatus, told_draining};
 
 use crate::drives::set::DriveSet;
 use crate::orders::{CommandError, REPAIR, RemovalMode, SCRUB, WorkerOrder};

@@ -14,7 +14,7 @@ use holdfast_admin_api::webhooks::{
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::notification::{Webhook, WebhookDetail};
 use holdfast_net::{Allowance, HttpUrl};
-use holdfast_replication::Notifier;
+use holdfast_workers::Notifier;
 
 use crate::error::AdminError;
 use crate::route::{Call, Reply, deleted, handlers};

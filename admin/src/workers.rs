@@ -4,7 +4,7 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::workers::{RepairView, SetPace, WorkersView};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_replication::drill::DRILL;
+use holdfast_workers::drill::DRILL;
 
 use crate::error::AdminError;
 use crate::orders::WorkerOrder;

@@ -21,8 +21,8 @@ use holdfast_metadata::{
 };
 use holdfast_net::peers::{PeerIdentity, PeerRole};
 use holdfast_remote::{NodeApi, RemoteStore};
-use holdfast_replication::{Marker, Marks, RunningMarker};
 use holdfast_types::{Clock, DriveId, Region};
+use holdfast_workers::{Marker, Marks, RunningMarker};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;

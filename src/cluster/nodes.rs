@@ -7,8 +7,8 @@ use holdfast_metadata::membership::Membership;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_remote::RemoteStore;
-use holdfast_replication::nodes::refresh_members;
 use holdfast_types::FragmentStore;
+use holdfast_workers::nodes::refresh_members;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 

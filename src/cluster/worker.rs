@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_admin::drives::{DriveHost, NodeDrives};
 use holdfast_admin::nodes::NodeReadiness;
 use holdfast_admin::{Admin, Api};
-use holdfast_replication::{Copier, CopyHelper, NodeWatch, SafePoints};
+use holdfast_workers::{Copier, CopyHelper, NodeWatch, SafePoints};
 
 use super::joined::Joined;
 use crate::roles::admin::AdminParts;

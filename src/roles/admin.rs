@@ -13,9 +13,9 @@ use holdfast_admin::verification::LiveVerification;
 use holdfast_admin::{Admin, AdminFacts, Catalog, MetricsReaders, PolicyCache, findings};
 use holdfast_admin_api::ADMIN_SERVICE;
 use holdfast_remote::RemoteStore;
-use holdfast_replication::WorkerConfig;
-use holdfast_replication::verify::Verifier;
 use holdfast_types::{FileStore, FragmentStore};
+use holdfast_workers::WorkerConfig;
+use holdfast_workers::verify::Verifier;
 
 use super::Cluster;
 use super::gateway::Gateway;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_admin::drives::{DriveHost, LocalDrives};
-use holdfast_replication::{DriveWatch, Workers};
 use holdfast_storage_node::folders::{DriveLocator, FileSystems};
 use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::FragmentStore;
+use holdfast_workers::{DriveWatch, Workers};
 
 use super::Cluster;
 use crate::start::drive_links;

@@ -10,17 +10,17 @@ use holdfast_erasure::Blobs;
 use holdfast_links::workers::{ImportWorker, LinkWorker};
 use holdfast_metadata::drill::DrillJournal;
 use holdfast_metadata::drives::DriveDuty;
-use holdfast_replication::drill::DrillWorker;
-use holdfast_replication::journal::{JournalDrives, JournalMaintenance, JournalWriter};
-use holdfast_replication::{
+use holdfast_sealing::Keyring;
+use holdfast_types::{FileStore, FragmentStore, JournalStore};
+use holdfast_workers::drill::DrillWorker;
+use holdfast_workers::journal::{JournalDrives, JournalMaintenance, JournalWriter};
+use holdfast_workers::{
     Census, DrainHandle, Drainer, EventFacts, HistoryCuts, HistoryJobs, Inventory, InventoryReport,
     Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MetadataMaintenance,
     MoveWorker, Notifier, ParityReport, ParitySampler, Patience, RebalanceHandle, Rebalancer,
     ReencodeHandle, Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport, Sampler,
     SpreadHandle, Spreader, SweepPolicy, Sweeper, WebhookBoard, WorkerConfig, Workers,
 };
-use holdfast_sealing::Keyring;
-use holdfast_types::{FileStore, FragmentStore, JournalStore};
 use tokio::sync::watch;
 
 use super::Cluster;

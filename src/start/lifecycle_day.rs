@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 
 use anyhow::anyhow;
-use holdfast_replication::WorkerConfig;
+use holdfast_workers::WorkerConfig;
 
 /// The variable that sets the length of a lifecycle day. It overrides the configuration file.
 pub(crate) const LIFECYCLE_DAY_SECONDS: &str = "HOLDFAST_LIFECYCLE_DAY_SECONDS";

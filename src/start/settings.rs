@@ -16,9 +16,9 @@ use holdfast_metadata::journal::Permission;
 use holdfast_metadata::{DatabaseServer, Failover, PostgresUrl};
 use holdfast_minio::StaticKey;
 use holdfast_net::server::{Proxies, TlsFiles};
-use holdfast_replication::WorkerConfig;
 use holdfast_storage_node::StoreConfig;
 use holdfast_types::{Layout, Region};
+use holdfast_workers::WorkerConfig;
 
 use super::data_folder::has_store;
 use super::lifecycle_day::{self, LIFECYCLE_DAY_SECONDS};

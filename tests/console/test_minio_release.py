@@ -14,7 +14,7 @@ def test_the_dialog_has_the_forecast_and_the_checks_of_the_command(new_tab):
         return list(store.folder.glob("old/d*/plain/**/xl.meta"))
 
     with Serve() as store:
-        shutil.copytree(ROOT / "replication/minio/samples/2025", store.folder / "old")
+        shutil.copytree(ROOT / "links/minio/samples/2025", store.folder / "old")
         store.shell(f"MINIO_KMS_SECRET_KEY={KMS_KEY} holdfast admin --endpoint {store.admin_url} import start plain "
                     f"--from '{store.folder}/old/d{{1...4}}' --skip-setting lifecycle")
         store.admin("import status --watch")

@@ -141,7 +141,7 @@ def test_the_volume_of_minio_is_served_and_its_files_stay_unchanged(compose, tmp
     def state():
         return {it: it.stat().st_ctime_ns for it in old.rglob("*") if "_holdfast" not in str(it)}
 
-    old = shutil.copytree(ROOT / "replication/minio/samples/2023/data", tmp_path / "old")
+    old = shutil.copytree(ROOT / "links/minio/samples/2023/data", tmp_path / "old")
     before = state()
     compose("up -d old")
     wait("the object", lambda: compose("exec -T old curl -s http://localhost:9000/plain/kms.txt", check=False).stdout == "secret" * 20_000)

@@ -85,7 +85,7 @@ class Volume(Store):
 def sample():
     """Four drives with objects, users and a CORS origin."""
     store = Volume("d{1...4}", key=("rootuser", "rootsecret"), **KMS)
-    shutil.copytree(ROOT / "replication/minio/samples/2025", store.folder, dirs_exist_ok=True)
+    shutil.copytree(ROOT / "links/minio/samples/2025", store.folder, dirs_exist_ok=True)
     return store
 
 

@@ -16,7 +16,7 @@ KMS_KEY = "main:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE="
 
 def main(binary, objects="1000000"):
     store = Store(binary=binary, environment={"MINIO_KMS_SECRET_KEY": KMS_KEY})
-    bucket = shutil.copytree(ROOT / "replication/minio/samples/2023/data", store.folder / "data") / "plain"
+    bucket = shutil.copytree(ROOT / "links/minio/samples/2023/data", store.folder / "data") / "plain"
     metadata = (bucket / "small/xl.meta").read_bytes()
     for number in range(int(objects)):
         (folder := bucket / f"object-{number:09}").mkdir()

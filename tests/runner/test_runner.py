@@ -150,7 +150,7 @@ def test_only_the_expected_panic_catches_a_mutant(program, name):
 
 
 def test_every_mutant_has_a_test():
-    names = re.findall(r'=> "([a-z0-9-]+)"', (ROOT / "metadata/types/src/mutant.rs").read_text())
+    names = re.findall(r'=> "([a-z0-9-]+)"', (ROOT / "base/types/src/mutant.rs").read_text())
     assert set(names) == {it.name for it in mutants.load()}
 
 

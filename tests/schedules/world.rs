@@ -13,10 +13,6 @@ use holdfast_metadata::command::{NewBlob, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind, Policy, Version};
 use holdfast_metadata::samples::{SampleRule, Share};
 use holdfast_metadata::{Metadata, MetadataConfig};
-use holdfast_replication::verify::{Depth, Report, Verifier, Watch};
-use holdfast_replication::{
-    Inventory, LostDrives, Patience, Progress, Repairer, Sampler, Sweeper, WorkError, Worker,
-};
 use holdfast_storage_node::disk::{Disk, SimDisk, Survival};
 use holdfast_storage_node::{
     DriveConfig, DriveIdentity, Finding, LocalStore, NotTaken, ScrubReport, ScrubStep, StoreConfig,
@@ -25,6 +21,10 @@ use holdfast_storage_node::{
 use holdfast_types::{
     BlobId, BlobLocation, Clock, ClusterId, DriveId, FailureDomain, FragmentId, FragmentStore,
     Generation, Layout, ManualClock, Pool, Region, SizeRule,
+};
+use holdfast_workers::verify::{Depth, Report, Verifier, Watch};
+use holdfast_workers::{
+    Inventory, LostDrives, Patience, Progress, Repairer, Sampler, Sweeper, WorkError, Worker,
 };
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;

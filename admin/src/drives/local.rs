@@ -8,13 +8,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_admin_api::drives::AddDrive;
 use holdfast_metadata::Metadata;
-use holdfast_replication::{DriveScrub, Workers};
 use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive, NewDrive, NewDriveError};
 use holdfast_storage_node::{DriveConfig, DriveStats, FileStoreFolder, LocalStore, ScrubProgress};
 use holdfast_types::{
     Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FileStore, FragmentStore as _, Region,
 };
+use holdfast_workers::{DriveScrub, Workers};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -8,10 +8,10 @@ use async_trait::async_trait;
 use holdfast_admin_api::drives::AddDrive;
 use holdfast_metadata::Metadata;
 use holdfast_remote::{Member, RemoteStore};
-use holdfast_replication::read_members;
 use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::{DriveStats, FileStoreFolder, ScrubProgress};
 use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FileStore, FragmentStore as _};
+use holdfast_workers::read_members;
 
 use super::host::{DriveHost, Taken};
 use crate::nodes::ownership::{Move, moved_drives};

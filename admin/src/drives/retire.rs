@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
-use holdfast_replication::DrainHandle;
-use holdfast_replication::worker::{Progress, WorkError, Worker};
 use holdfast_types::DriveId;
+use holdfast_workers::DrainHandle;
+use holdfast_workers::worker::{Progress, WorkError, Worker};
 
 use super::set::DriveSet;
 use crate::orders::{CommandError, RemovalMode};

@@ -13,9 +13,9 @@ use std::time::Duration;
 use holdfast_admin_api::drives::{AddDrive, AddedView, RemovedView, SetDriveClass};
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_replication::Workers;
-use holdfast_replication::stake::{DriveDependents, stake};
 use holdfast_types::{Drive, DriveId, DriveState};
+use holdfast_workers::Workers;
+use holdfast_workers::stake::{DriveDependents, stake};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::below_quorum::ways_out;
@@ -37,7 +37,7 @@ pub struct DriveSet {
     /// The background workers, some of which a change wakes.
     pub workers: Workers,
     /// The drives of the metadata journal. `None` with SQLite.
-    pub journal: Option<holdfast_replication::journal::JournalDrives>,
+    pub journal: Option<holdfast_workers::journal::JournalDrives>,
     /// The lock that serializes changes.
     pub changing: Mutex<()>,
 }

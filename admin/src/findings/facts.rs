@@ -25,10 +25,10 @@ use holdfast_metadata::repair::OldCopies;
 use holdfast_metadata::row_journal::RegionJournal;
 use holdfast_metadata::{DatabaseProbe, Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
-use holdfast_replication::drain::drained_drives;
-use holdfast_replication::verify::Inconsistencies;
-use holdfast_replication::{Risk, WorkerConfig};
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
+use holdfast_workers::drain::drained_drives;
+use holdfast_workers::verify::Inconsistencies;
+use holdfast_workers::{Risk, WorkerConfig};
 
 use super::access_policies::{PolicyFacts, PolicySource};
 use super::history::{HistoryFacts, HistorySource};

@@ -5,9 +5,9 @@ use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::count;
 use holdfast_metadata::protection::Underprotected;
-use holdfast_replication::Risk;
-use holdfast_replication::verify::Depth;
 use holdfast_types::Region;
+use holdfast_workers::Risk;
+use holdfast_workers::verify::Depth;
 
 use super::facts::{Background, Facts};
 use super::text::listed;

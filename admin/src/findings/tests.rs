@@ -17,8 +17,8 @@ use holdfast_metadata::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::{ClusterProcess, FolderReport, ProcessRole, SeenProcess};
 use holdfast_metadata::regions::Lag;
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
-use holdfast_replication::Risk;
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState, Region};
+use holdfast_workers::Risk;
 use uuid::Uuid;
 
 use super::evaluate;

@@ -1,7 +1,7 @@
 //! Metrics on background checks: the inventory of placements and drives, read-back sampling and
 //! parity checks.
 
-use holdfast_replication::{InventoryReport, ParityReport, SampleReport};
+use holdfast_workers::{InventoryReport, ParityReport, SampleReport};
 
 use super::page::{Page, Row, gauge};
 use crate::state::Admin;

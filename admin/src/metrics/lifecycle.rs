@@ -1,7 +1,7 @@
 //! Metrics on lifecycle rules and re-encoding.
 
 use holdfast_metadata::lifecycle::LifecycleOutcome;
-use holdfast_replication::{LifecycleReport, ReencodeStatus};
+use holdfast_workers::{LifecycleReport, ReencodeStatus};
 
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
 use crate::state::Admin;

@@ -1,6 +1,6 @@
 //! Metrics on blobs at risk, pending repairs, and rebuilt and moved fragments.
 
-use holdfast_replication::{Owed, RepairStatus, Risk};
+use holdfast_workers::{Owed, RepairStatus, Risk};
 
 use super::page::{Page, Row, counter, gauge, gauge_if_known, label, seconds_since};
 use crate::state::Admin;

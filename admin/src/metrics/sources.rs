@@ -4,7 +4,7 @@ use holdfast_erasure::Blobs;
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
 use holdfast_metadata::regions::Lags;
 use holdfast_metadata::vitals::TableStatistics;
-use holdfast_replication::{
+use holdfast_workers::{
     InventoryReport, LifecycleReport, ParityReport, RebalanceHandle, ReencodeHandle, SampleReport,
     SpreadHandle,
 };

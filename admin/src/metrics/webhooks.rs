@@ -1,6 +1,6 @@
 //! Metrics on the deliveries to each webhook.
 
-use holdfast_replication::WebhookStatus;
+use holdfast_workers::WebhookStatus;
 
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
 use crate::state::Admin;

@@ -14,8 +14,8 @@ use holdfast_admin_api::drives::AddDrive;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_remote::{NodeView, RemoteStore};
-use holdfast_replication::{Marks, Progress, WorkError, Worker};
 use holdfast_types::{Drive, DriveState, FragmentStore as _};
+use holdfast_workers::{Marks, Progress, WorkError, Worker};
 
 use super::set::{NodeSet, new_folders};
 use crate::drives::DriveSet;

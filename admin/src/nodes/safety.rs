@@ -17,8 +17,8 @@ use holdfast_metadata::model::Policy;
 use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_remote::NodeView;
-use holdfast_replication::Marks;
 use holdfast_types::{Drive, DriveId, DriveState, FragmentStore as _, Region};
+use holdfast_workers::Marks;
 
 use super::NodeSet;
 use crate::placement::{can_write, shortfall};

@@ -9,8 +9,8 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::StorageNode;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_remote::{Member, NodeAddress, NodeView as SeenNode, RemoteStore};
-use holdfast_replication::read_members;
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
+use holdfast_workers::read_members;
 
 use super::ownership::{Move, failed, moved_drives};
 use crate::orders::{CommandError, RemovalMode};

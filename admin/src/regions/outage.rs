@@ -9,8 +9,8 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::regions::Outage;
 use holdfast_metadata::regions::destinations::may_copy_to;
-use holdfast_replication::Terms;
 use holdfast_types::Region;
+use holdfast_workers::Terms;
 
 use super::metadata_loss::MetadataCopies;
 use crate::error::AdminError;

@@ -22,17 +22,17 @@ use holdfast_gateway::ops::{Gateway, GatewayParts};
 use holdfast_gateway::rate::RateLimitReloader;
 use holdfast_metadata::model::{AccessKey, Policy};
 use holdfast_metadata::{Metadata, MetadataConfig};
-use holdfast_replication::verify::Verifier as StoreVerifier;
-use holdfast_replication::{
-    DrainHandle, EventFacts, Misplaced, Notifier, RebalanceHandle, ReencodeHandle, RepairHandle,
-    Risk, SpreadHandle, Workers,
-};
 use holdfast_s3::sigv4::Verifier;
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::{
     Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FailureDomain, FragmentStore, Layout,
     ManualClock, Region, SizeRule,
+};
+use holdfast_workers::verify::Verifier as StoreVerifier;
+use holdfast_workers::{
+    DrainHandle, EventFacts, Misplaced, Notifier, RebalanceHandle, ReencodeHandle, RepairHandle,
+    Risk, SpreadHandle, Workers,
 };
 use http::header::CACHE_CONTROL;
 use http::{Request, StatusCode};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_admin_api::verification::{VerifyState, VerifyView};
-use holdfast_replication::runner::WorkerTable;
-use holdfast_replication::verify::{Depth, Report, Verifier, VerifyError, Watch};
 use holdfast_runtime::{Backoff, TaskSet};
+use holdfast_workers::runner::WorkerTable;
+use holdfast_workers::verify::{Depth, Report, Verifier, VerifyError, Watch};
 use parking_lot::Mutex;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;

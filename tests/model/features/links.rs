@@ -1,6 +1,6 @@
 //! Replication to another bucket, in the same store or through a link.
 //!
-//! Only the source is written. `replication/links/tests/model` has writes on both sides and lost messages.
+//! Only the source is written. `links/tests/model` has writes on both sides and lost messages.
 
 use std::collections::BTreeSet;
 

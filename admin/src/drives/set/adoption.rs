@@ -10,8 +10,8 @@ use async_recursion::async_recursion as boxed;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
-use holdfast_replication::read_members;
 use holdfast_types::{ClusterId, Drive, FragmentStore as _};
+use holdfast_workers::read_members;
 
 use super::{DriveSet, failed};
 use crate::orders::CommandError;

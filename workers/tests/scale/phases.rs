@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use holdfast_metadata::drives::DriveDuty;
-use holdfast_replication::{
+use holdfast_types::{DriveId, DriveState, FragmentStore as _};
+use holdfast_workers::{
     Census, Drainer, Inventory, InventoryReport, LostDrives, Patience, Progress, Rebalancer,
     RepairHandle, Repairer, Risk, Worker as _, WorkerConfig,
 };
-use holdfast_types::{DriveId, DriveState, FragmentStore as _};
 
 use crate::load::{self, WIDTH};
 use crate::store::{Process, Store};

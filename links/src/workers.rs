@@ -11,9 +11,9 @@ use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
 use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_replication::{Advance, Progress, WorkError, Worker};
 use holdfast_runtime::{Backoff, TaskSet};
 use holdfast_types::Region;
+use holdfast_workers::{Advance, Progress, WorkError, Worker};
 use uuid::Uuid;
 
 use crate::Engine;

@@ -23,10 +23,10 @@ use holdfast_metadata::model::{
 };
 use holdfast_metadata::notification::{NotificationRule, Webhook, WebhookDetail};
 use holdfast_metadata::{Metadata, MetadataConfig};
-use holdfast_replication::{
+use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
+use holdfast_workers::{
     EventFacts, Leases, Lifecycle, MetadataMaintenance, Notifier, Terms, Workers,
 };
-use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
 use sqlx::Connection as _;
 
 use holdfast_test_support::postgres_server;

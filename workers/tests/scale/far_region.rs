@@ -11,9 +11,9 @@ use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::command::{DeleteObject, NewBlob, PutObject, WriteCondition};
 use holdfast_metadata::model::{Attributes, OpId, Origin, PolicyRegion, VersionSelector};
-use holdfast_replication::{Copier, Progress, Sweeper, Worker};
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{BlobId, FailureDomain, FragmentStore as _, Generation, Pool, Region};
+use holdfast_workers::{Copier, Progress, Sweeper, Worker};
 
 use crate::database::Database;
 use crate::load::{layout, region};

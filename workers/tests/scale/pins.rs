@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use holdfast_metadata::regions::demand::DemandRule;
 use holdfast_metadata::regions::pins::{PinKey, PinState};
-use holdfast_replication::Copier;
 use holdfast_types::{FragmentStore as _, Region};
+use holdfast_workers::Copier;
 
 use crate::load::WIDTH;
 use crate::store::{Process, Store};

@@ -13,7 +13,7 @@ use holdfast_metadata::imports::{Import, KeyState};
 use holdfast_metadata::links::{Pair, Subject};
 use holdfast_metadata::model::{Quota, Version};
 use holdfast_minio::Summary;
-use holdfast_replication::verify::first_damage;
+use holdfast_workers::verify::first_damage;
 
 use super::choices::Outcome;
 use super::release::require_stopped;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_replication::{Leases, MoveWorker, Orders, Workers};
 use holdfast_types::DriveState;
+use holdfast_workers::{Leases, MoveWorker, Orders, Workers};
 
 use crate::load::Size;
 use crate::store::Store;

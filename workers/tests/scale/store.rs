@@ -6,8 +6,8 @@ use std::time::Instant;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, NoObserver};
 use holdfast_metadata::Metadata;
-use holdfast_replication::{Progress, Worker};
 use holdfast_types::{Clock, FailureDomain, FragmentStore, Region};
+use holdfast_workers::{Progress, Worker};
 use sqlx::{Connection as _, PgConnection};
 
 use crate::cost::{self, Cost, Counters};

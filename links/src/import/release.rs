@@ -9,7 +9,7 @@ use holdfast_metadata::imports::{Import, ImportPhase, PassCursor};
 use holdfast_metadata::links::{Choice, Pair, Subject};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_minio::{Activity, Leftovers, Volume};
-use holdfast_replication::drain::drained_drives;
+use holdfast_workers::drain::drained_drives;
 use serde_json::Value;
 
 use super::release_space::SpaceForecast;
