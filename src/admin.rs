@@ -10,8 +10,8 @@ mod relocate;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use holdfast_admin_cli::client::endpoint::Endpoint;
 use holdfast_admin_cli::client::{Connection, Credentials};
-use holdfast_admin_cli::endpoint::Endpoint;
 use holdfast_admin_cli::out;
 use holdfast_s3_client::Key;
 

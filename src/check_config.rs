@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use holdfast_admin::https::{Expiry, Https};
+use holdfast_admin::settings::https::{Expiry, Https};
 use holdfast_admin_cli::out;
 use holdfast_metadata::DatabaseServer;
 
@@ -100,7 +100,7 @@ fn check_tls(config: &Config) -> anyhow::Result<Option<String>> {
         Expiry::of(
             it.begins_ms,
             it.ends_ms,
-            holdfast_admin_cli::dates::now_ms(),
+            holdfast_admin_cli::text::dates::now_ms(),
         )
     }) else {
         return Ok(None);

@@ -97,7 +97,7 @@ pub(crate) enum Command {
     /// Inspect and manage a running store.
     Admin(AdminArgs),
     /// Bring a prefix into a region's cache, wait until it is there, and release it. Uses an S3 key.
-    Pin(holdfast_admin_cli::pin::PinArgs),
+    Pin(holdfast_admin_cli::regions::pin::PinArgs),
     /// Benchmark an S3 endpoint and verify its responses.
     Bench(BenchArgs),
     /// Check a configuration file for errors.

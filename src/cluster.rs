@@ -7,7 +7,7 @@
 mod cut_off;
 mod folder_use;
 mod forgotten;
-mod gateway;
+pub(crate) mod gateway;
 mod init;
 mod joined;
 mod leader_position;
@@ -17,9 +17,9 @@ mod renewal;
 mod saved_certificate;
 mod server;
 mod standby_gateway;
-mod storage_node;
+pub(crate) mod storage_node;
 mod waiting;
-mod worker;
+pub(crate) mod worker;
 
 use std::time::Duration;
 

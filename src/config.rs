@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use holdfast_admin::{MetricsReaders, check_token_file};
-use holdfast_admin_cli::invalid::{Invalid, position};
+use holdfast_admin_cli::text::invalid::{Invalid, position};
 use holdfast_net::server::{Limits, Network};
 use holdfast_storage_node::StoreConfig;
 use holdfast_types::{Layout, Region};

@@ -125,8 +125,8 @@ const FORMERLY_SERVE: [&str; 5] = [
     "holdfast::start",
     "holdfast::roles",
     "holdfast_admin",
-    "holdfast_workers::local_drives",
-    "holdfast_workers::clock_watch",
+    "holdfast_workers::healing::local_drives",
+    "holdfast_workers::cluster::clock_watch",
 ];
 
 /// sqlx logs each slow statement at WARN with its text. The metadata crate logs the relevant cases
@@ -166,7 +166,7 @@ mod tests {
             (
                 "holdfast::serve::drive_watch=warn",
                 ",holdfast::start=warn,holdfast::roles=warn,holdfast_admin=warn\
-                 ,holdfast_workers::local_drives=warn,holdfast_workers::clock_watch=warn",
+                 ,holdfast_workers::healing::local_drives=warn,holdfast_workers::cluster::clock_watch=warn",
             ),
         ] {
             assert_eq!(with_moved(asked), format!("{asked}{added}"));

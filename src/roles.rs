@@ -13,9 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin::alerts::Alerts;
-use holdfast_admin::https::Https;
-use holdfast_admin::{Admin, AdminService, Api, RequestHealth, journal_size};
-use holdfast_gateway::s3::pipeline::Pipeline;
+use holdfast_admin::settings::https::Https;
+use holdfast_admin::storage::journal_size;
+use holdfast_admin::{Admin, AdminService, Api, RequestHealth};
+use holdfast_gateway::pipeline::Pipeline;
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Pressure;

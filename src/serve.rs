@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Context;
-use holdfast_admin::https::Https;
+use holdfast_admin::settings::https::Https;
 use holdfast_gateway::listeners;
 use holdfast_net::server::{Limits, Listener, Transport};
 use tokio::net::TcpListener;

@@ -1,23 +1,17 @@
 //! Server startup: resolves the settings, and creates or opens the store before anything is served.
 //! Also has the code that opens a stopped store for inspection.
 
-mod adoption;
 mod banner;
 pub(crate) mod buckets;
 mod changes;
 mod data_folder;
 mod database;
-mod drive_folders;
-pub(crate) mod drive_links;
+pub(crate) mod drives;
 pub(crate) mod first_start;
+pub(crate) mod inspect;
 pub(crate) mod journal;
 pub(crate) mod lifecycle_day;
-pub(crate) mod look;
-mod machine_clock;
-mod machine_memory;
-mod marker;
-mod original;
-mod own_drives;
+mod machine;
 pub(crate) mod prepare;
 pub(crate) mod process;
 pub(crate) mod relocation;
@@ -31,7 +25,7 @@ pub(crate) use self::banner::Banner;
 pub(crate) use self::data_folder::{DataFolder, has_store, ignore_in_git, root_key_file};
 pub(crate) use self::first_start::{check_plan, cluster_of};
 pub(crate) use self::journal::closed_shelves;
-pub(crate) use self::machine_clock::MachineClock;
+pub(crate) use self::machine::clock::MachineClock;
 pub(crate) use self::prepare::{Prepared, prepare};
 pub(crate) use self::root_key::{ACCESS_KEY, SECRET_KEY, read as read_root_key};
 pub(crate) use self::run_record::RunRecord;

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use holdfast_admin_cli::progress::Progress;
-use holdfast_admin_cli::verify::show::position;
-use holdfast_admin_cli::verify::{DepthArgs, tell};
+use holdfast_admin_cli::maintenance::verify::show::position;
+use holdfast_admin_cli::maintenance::verify::{DepthArgs, tell};
+use holdfast_admin_cli::text::progress::Progress;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_types::FragmentStore;
 use holdfast_workers::WorkerConfig;
-use holdfast_workers::verify::{Report, Verifier, Watch};
+use holdfast_workers::healing::verify::{Report, Verifier, Watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::block_on;
 use crate::config::{Config, METADATA_URL, MetadataConfig};
+use crate::start::inspect;
 use crate::start::journal::kept_on;
-use crate::start::look;
 
 /// Options of `verify`.
 #[derive(Debug, Args)]
@@ -70,7 +70,7 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
         None => Config::default(),
     };
     let url = MetadataConfig::over(std::env::var_os(METADATA_URL), config.metadata)?.url;
-    let opened = look::open(&args.data, url).await?;
+    let opened = inspect::open(&args.data, url).await?;
     let store: Arc<dyn FragmentStore> = Arc::clone(&opened.store) as Arc<dyn FragmentStore>;
     let verifier = Verifier {
         metadata: opened.metadata.clone(),

@@ -197,16 +197,16 @@ fn only_crates_of_pure_arithmetic_may_have_unsafe_code() {
 
 /// The product files that may have SQL which writes versions or slices.
 const MAY_WRITE_VERSIONS: [&str; 7] = [
-    "metadata/src/versions/rows.rs",
-    "metadata/src/versions/slices.rs",
+    "metadata/src/objects/versions/rows.rs",
+    "metadata/src/objects/versions/slices.rs",
     // Migrations.
     "metadata/src/schema",
     // A restore, a journal replay and a move to another database reproduce the rows of all tables.
-    "metadata/src/image/load.rs",
-    "metadata/src/journal/redo.rs",
-    "metadata/src/transfer.rs",
+    "metadata/src/recovery/image/load.rs",
+    "metadata/src/recovery/journal/redo.rs",
+    "metadata/src/recovery/transfer.rs",
     // Narrows the ACLs in a backup's rows, in the transaction that loads them.
-    "metadata/src/backup/access/rows.rs",
+    "metadata/src/recovery/backup/access/rows.rs",
 ];
 
 /// Whether the source has SQL that writes one of those tables, or a table whose name is a format argument.
@@ -234,7 +234,7 @@ fn only_the_versions_module_writes_versions_and_slices() {
         } else {
             assert!(
                 !writes_versions(&std::fs::read_to_string(&path).unwrap()),
-                "{} writes versions or slices: use metadata/src/versions",
+                "{} writes versions or slices: use metadata/src/objects/versions",
                 path.display()
             );
         }
@@ -284,7 +284,26 @@ fn module_of<'m>(path: &str, from: &str, modules: &'m BTreeMap<String, String>) 
     modules.get_key_value(&found).unwrap().0
 }
 
-/// The imports between top-level modules that are part of a cycle of files. A key of `modules` is like `crate/a/b`.
+/// The folders of `admin/src` that group several modules.
+const GROUPS: [&str; 8] = [
+    "buckets",
+    "http",
+    "iam",
+    "maintenance",
+    "regions",
+    "settings",
+    "status",
+    "storage",
+];
+
+/// The module to which a file belongs: the first name after `crate`, and in a group the second too.
+fn owner(file: &str) -> Vec<&str> {
+    let names = file.split('/').skip(1);
+    let is_grouped = names.clone().next().is_some_and(|it| GROUPS.contains(&it));
+    names.take(1 + usize::from(is_grouped)).collect()
+}
+
+/// The imports between modules that are part of a cycle of files. A key of `modules` is like `crate/a/b`.
 fn cyclic_imports(modules: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
     let mut imports = BTreeMap::<&str, BTreeSet<&str>>::new();
     for (name, source) in modules {
@@ -298,7 +317,7 @@ fn cyclic_imports(modules: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
     for &to in imports.keys() {
         let (mut seen, mut pending) = (BTreeSet::new(), vec![to]);
         while let Some(from) = pending.pop() {
-            if imports[from].contains(to) && from.split('/').nth(1) != to.split('/').nth(1) {
+            if imports[from].contains(to) && owner(from) != owner(to) {
                 cyclic.push((from, to));
             }
             pending.extend(imports[from].iter().copied().filter(|it| seen.insert(*it)));
@@ -327,7 +346,7 @@ fn no_import_cycle_spans_two_modules_of_admin() {
         [],
         "import from the file that defines an item, or move the item below both of its users"
     );
-    let error = modules.get_mut("crate/error").unwrap();
-    error.push_str("use super::{state::{Admin}};");
-    assert!(cyclic_imports(&modules).contains(&("crate/error", "crate/state")));
+    let error = modules.get_mut("crate/http/error").unwrap();
+    error.push_str("use super::super::{state::{Admin}};");
+    assert!(cyclic_imports(&modules).contains(&("crate/http/error", "crate/state")));
 }

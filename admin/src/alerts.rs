@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::message::Webhook;
 use self::reporter::{Reporter, Source};
-use crate::front::GatewayFront;
+use crate::http::front::GatewayFront;
 use crate::state::Admin;
 
 /// The settings of a process's alerts.

@@ -9,10 +9,10 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_gateway::audit::{AuditEvent, AuditService};
 use holdfast_s3::name::BucketName;
 
-use crate::access::Caller;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers};
+use crate::http::access::Caller;
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers};
 
 handlers!(Catalog: trace, find);
 

@@ -1,10 +1,15 @@
 //! Handlers that list buckets with their usage, create and delete them, and change their storage
 //! policy.
 
+pub(crate) mod quotas;
+pub(crate) mod rate_limits;
+pub(crate) mod read_modes;
+pub(crate) mod retention;
+
 use std::collections::BTreeMap;
 
 use holdfast_admin_api::buckets::{BucketChange, BucketView, BucketsView};
-use holdfast_admin_api::route::{DeletedView, DoneView};
+use holdfast_admin_api::endpoint::route::{DeletedView, DoneView};
 use holdfast_admin_api::status::CountView;
 use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::BucketAccess;
@@ -16,14 +21,13 @@ use holdfast_metadata::model::{Bucket, Usage};
 use holdfast_s3::name::BucketName;
 use holdfast_types::Region;
 
-use crate::account_limits;
+use crate::buckets::quotas::quota_view;
+use crate::buckets::rate_limits::rate_limit_view;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::gateway_settings::minio_compat;
-use crate::iam::bucket_access;
-use crate::quotas::quota_view;
-use crate::rate_limits::rate_limit_view;
-use crate::route::{Call, Reply, deleted, done, handlers, page_limit};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, deleted, done, handlers, page_limit};
+use crate::iam::{account_limits, bucket_access};
+use crate::settings::gateways::minio_compat;
 
 handlers!(Catalog: list, create, delete, set_policy, set_streamed_uploads, release_audit_bucket);
 
@@ -89,7 +93,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<Done
     };
     catalog.metadata.make_bucket(create).await?;
     let done = format!("created bucket {name} with policy {policy}");
-    crate::route::done(done)
+    crate::http::route::done(done)
 }
 
 async fn delete(catalog: &Catalog, call: &Call<api::DeleteBucket>) -> Reply<DeletedView> {

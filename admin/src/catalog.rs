@@ -15,11 +15,11 @@ use holdfast_metadata::Metadata;
 use holdfast_s3::sigv4::Verifier;
 use holdfast_types::{Clock, ClusterId, Layout, Region};
 
-use crate::error::AdminError;
-use crate::https;
-use crate::open::MetricsReaders;
-use crate::outcomes::RequestHealth;
-use crate::traffic::TrafficHistory;
+use crate::http::error::AdminError;
+use crate::http::open::MetricsReaders;
+use crate::settings::https;
+use crate::status::outcomes::RequestHealth;
+use crate::status::traffic::TrafficHistory;
 
 /// The state that every process with an admin API has.
 pub struct Catalog {

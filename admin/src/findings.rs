@@ -6,48 +6,25 @@
 //! `causes` groups it for people.
 
 mod access_policies;
-mod availability;
 pub(crate) mod causes;
-mod clocks;
-mod cut_off;
-mod database;
-mod database_access;
-mod database_age;
-mod database_disks;
-mod drills;
+pub(crate) mod database;
 pub(crate) mod facts;
-mod failover;
 mod gather;
 pub(crate) mod history;
-mod https;
 pub(crate) mod links;
 mod machines;
 mod maintenance;
-mod may_stop;
 mod minio_volume;
-mod old_copies;
-mod old_transaction;
 mod passed_denies;
-mod peers;
-mod processes;
-mod recovery;
-mod redundancy;
+pub(crate) mod processes;
 mod regions;
-mod repair_timer;
-mod replaced_drives;
-pub(crate) mod requests;
-mod restarts;
-mod restore_points;
 mod runbooks;
 pub(crate) mod safe_points;
 mod samples;
-mod services;
-mod slow_drives;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod text;
-pub(crate) mod write_stop;
 
 use std::cmp::Reverse;
 
@@ -85,23 +62,23 @@ fn name_region_of_commands(finding: &mut Finding) {
 
 /// Computes all findings, the most urgent first.
 pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
-    let mut findings = database_disks::findings(facts);
+    let mut findings = database::disks::findings(facts);
     findings.extend(database::findings(facts));
     // Without the database no heartbeat is recorded and all background work fails. Those are symptoms.
     let has_database = Verdict::of(&findings) != Verdict::Critical;
-    findings.extend(database_age::findings(facts));
+    findings.extend(database::age::findings(facts));
     findings.extend(regions::findings(facts));
     findings.extend(storage::findings(facts));
-    findings.extend(replaced_drives::findings(facts));
-    old_copies::amend_advice(facts, &mut findings);
-    findings.extend(slow_drives::findings(facts));
-    findings.extend(redundancy::findings(facts, has_database));
+    findings.extend(storage::replaced_drives::findings(facts));
+    storage::old_copies::amend_advice(facts, &mut findings);
+    findings.extend(storage::slow_drives::findings(facts));
+    findings.extend(storage::redundancy::findings(facts, has_database));
     if has_database {
         findings.extend(processes::findings(facts));
-        findings.extend(cut_off::findings(facts));
-        findings.extend(recovery::findings(facts));
-        findings.extend(drills::findings(facts));
-        findings.extend(old_transaction::finding(facts));
+        findings.extend(processes::cut_off::findings(facts));
+        findings.extend(database::recovery::findings(facts));
+        findings.extend(database::drills::findings(facts));
+        findings.extend(database::old_transaction::finding(facts));
         findings.extend(history::findings(facts));
         findings.extend(passed_denies::findings(facts));
         findings.extend(links::findings(facts));
@@ -111,16 +88,16 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(facts.background.iter().flat_map(|it| it.of_start.clone()));
         findings.extend(maintenance::failing_workers(facts));
     }
-    findings.extend(restarts::findings(facts));
+    findings.extend(processes::restarts::findings(facts));
     findings.extend(maintenance::findings(facts));
-    findings.extend(peers::findings(facts));
-    findings.extend(https::findings(facts));
-    findings.extend(services::findings(facts));
-    findings.extend(clocks::findings(facts));
+    findings.extend(processes::peers::findings(facts));
+    findings.extend(processes::https::findings(facts));
+    findings.extend(processes::services::findings(facts));
+    findings.extend(processes::clocks::findings(facts));
     database::amend(facts, &mut findings);
-    availability::amend(facts, &mut findings);
-    restore_points::amend(facts, &mut findings);
-    requests::amend(facts, &mut findings);
+    storage::availability::amend(facts, &mut findings);
+    database::restore_points::amend(facts, &mut findings);
+    processes::requests::amend(facts, &mut findings);
     if facts.regions().len() > 1 {
         findings.iter_mut().for_each(name_region_of_commands);
     }

@@ -33,7 +33,7 @@ use holdfast_types::FragmentStore as _;
 use self::page::Page;
 pub use self::sources::Sources;
 use crate::catalog::AdminFacts;
-use crate::error::AdminError;
+use crate::http::error::AdminError;
 use crate::state::Admin;
 
 impl Admin {

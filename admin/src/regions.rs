@@ -1,6 +1,8 @@
 //! Handlers for regions and their replication backlog.
 
 mod backlog;
+pub(crate) mod bandwidth;
+pub mod lag_history;
 pub(crate) mod metadata_loss;
 pub(crate) mod outage;
 pub(crate) mod point_views;
@@ -9,19 +11,19 @@ pub(crate) mod safe_points;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::findings::RegionState;
 use holdfast_admin_api::regions::{
     AddRegion, BucketRegions, ForgottenView, InvalidRegionName, RegionView, RegionsView,
     parse_region,
 };
-use holdfast_admin_api::route::DoneView;
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::drives::{DriveDuty, DriveRecord};
+use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord};
 use holdfast_types::{BlobId, DriveClass, Region};
 
 use self::backlog::{alone, lost, pending, replication, restore};
-use crate::error::AdminError;
-use crate::route::{Call, Reply, done, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, done, handlers};
 use crate::snapshots;
 use crate::state::Admin;
 

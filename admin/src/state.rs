@@ -6,15 +6,15 @@ use holdfast_types::FragmentStore;
 use holdfast_workers::{Risk, WebhookBoard};
 use tokio::sync::watch;
 
-use crate::backups::keeper::Backups;
 use crate::catalog::Catalog;
-use crate::forecast;
-use crate::lag_history::LagHistory;
-use crate::master_keys::keeper::MasterKeys;
-use crate::nodes::set::NodeSet;
-use crate::upkeep::Maintenance;
-use crate::verification::live::LiveVerification;
-use crate::writability::PolicyCache;
+use crate::maintenance::backups::keeper::Backups;
+use crate::maintenance::control::Maintenance;
+use crate::maintenance::verification::live::LiveVerification;
+use crate::regions::lag_history::LagHistory;
+use crate::settings::master_keys::keeper::MasterKeys;
+use crate::status::forecast;
+use crate::status::writability::PolicyCache;
+use crate::storage::nodes::set::NodeSet;
 
 /// The state of a worker's admin API, with handles to the components that it manages.
 pub struct Admin {

@@ -1,8 +1,17 @@
 //! `GET /admin/v1/status`: the verdict, the findings, and the state of every part of the store.
 
 pub(crate) mod cluster;
+pub mod forecast;
+pub(crate) mod outcomes;
+pub(crate) mod probes;
+mod promise;
+pub(crate) mod readiness;
 mod recovery;
-pub(crate) mod successors;
+mod room;
+pub(crate) mod sampled;
+pub mod traffic;
+pub(crate) mod unreadable;
+pub(crate) mod writability;
 
 use std::collections::BTreeMap;
 
@@ -11,21 +20,21 @@ use holdfast_admin_api::findings::Verdict;
 use holdfast_admin_api::status::{
     CountView, DriveCount, Inexact, JournalView, RiskView, SpaceView, StatusView,
 };
-use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_metadata::model::{Accuracy, Totals};
+use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
 use holdfast_metadata::regions::MOST_LOST_COUNTED;
 use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
 use holdfast_workers::Risk;
 
-use crate::backups::restore_point_view;
 use crate::buckets::{is_served_in_place, usage_view, with_uncopied};
-use crate::clock::clock_view;
 use crate::findings::causes::grouped;
+use crate::findings::database::write_stop::{with_write_stop, write_stop};
 use crate::findings::evaluate;
-use crate::findings::requests::observed;
-use crate::findings::write_stop::{with_write_stop, write_stop};
-use crate::route::{Call, Reply, handlers};
+use crate::findings::processes::requests::observed;
+use crate::http::route::{Call, Reply, handlers};
+use crate::maintenance::backups::restore_point_view;
+use crate::maintenance::clock::clock_view;
 use crate::snapshots::history::kept_view;
 use crate::state::Admin;
 

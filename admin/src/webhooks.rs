@@ -7,19 +7,19 @@
 pub(crate) mod dead_letters;
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::route::DeletedView;
+use holdfast_admin_api::endpoint::route::DeletedView;
 use holdfast_admin_api::webhooks::{
     CreateWebhook, WebhookStatusView, WebhookTestView, WebhookView, WebhooksView,
 };
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::notification::{Webhook, WebhookDetail};
+use holdfast_metadata::events::{Webhook, WebhookDetail};
 use holdfast_net::{Allowance, HttpUrl};
 use holdfast_workers::Notifier;
 
-use crate::error::AdminError;
-use crate::route::{Call, Reply, deleted, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, deleted, handlers};
+use crate::maintenance::workers::lease_holder;
 use crate::state::Admin;
-use crate::workers::lease_holder;
 
 handlers!(Admin: list, create, show, delete, test);
 

@@ -7,7 +7,7 @@ use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_admin_api::ADMIN_SERVICE;
-use holdfast_gateway::s3::pipeline::InternalBody;
+use holdfast_gateway::pipeline::InternalBody;
 use holdfast_net::server::{BodyError, RequestId};
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response};

@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::{StreamExt as _, stream};
 use holdfast_gateway::request::WrittenBy;
-use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_metadata::identity::console::{ConsoleRecord, RecordKind};
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::name::BucketName;
 use http::header::IF_MATCH;

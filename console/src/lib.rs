@@ -29,7 +29,7 @@ use async_trait::async_trait;
 use axum::body::Body;
 use holdfast_admin::AdminService;
 use holdfast_gateway::audit::{AuditLog, AuditService};
-use holdfast_gateway::s3::pipeline::Pipeline;
+use holdfast_gateway::pipeline::Pipeline;
 use holdfast_iam::Iam;
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
@@ -47,7 +47,7 @@ use self::request::ApiRequest;
 use self::sign_in_limit::SignInLimit;
 
 pub use self::session::sign_in_path;
-pub use holdfast_metadata::console::SIGN_IN_LINK_MINUTES;
+pub use holdfast_metadata::identity::console::SIGN_IN_LINK_MINUTES;
 
 /// The console's path on its listener.
 pub const PATH: &str = "/console/";

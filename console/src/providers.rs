@@ -4,7 +4,7 @@ use axum::body::Body;
 use holdfast_gateway::iam_api::connection_of;
 use holdfast_iam::IamError;
 use holdfast_iam::oidc::{AuthorizationCode, OidcError};
-use holdfast_metadata::console::SESSION_SECONDS;
+use holdfast_metadata::identity::console::SESSION_SECONDS;
 use serde::Deserialize;
 
 use crate::Console;

@@ -10,10 +10,10 @@
 use axum::body::Body;
 use holdfast_admin::allowed_actions;
 use holdfast_iam::oidc::AuthorizationCode;
-use holdfast_metadata::console::{
+use holdfast_metadata::identity::SessionFilter;
+use holdfast_metadata::identity::console::{
     ConsoleRecord, RecordKind, SESSION_SECONDS, SIGN_IN_LINK_MINUTES,
 };
-use holdfast_metadata::identity::SessionFilter;
 use holdfast_metadata::{Metadata, MetadataError};
 use http::header::{COOKIE, HOST, ORIGIN, SET_COOKIE};
 use http::{HeaderValue, Response, StatusCode};

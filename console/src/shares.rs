@@ -5,7 +5,7 @@
 //! must not see the links of a more privileged key.
 
 use axum::body::Body;
-use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_metadata::identity::console::{ConsoleRecord, RecordKind};
 use holdfast_s3::sigv4::{MAX_PRESIGN_SECS, SecretKey, Signer};
 use http::header::HOST;
 use http::uri::Authority;

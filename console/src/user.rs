@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use holdfast_gateway::audit::ViaConsole;
-use holdfast_gateway::s3::pipeline::InternalBody;
+use holdfast_gateway::pipeline::InternalBody;
 use holdfast_identity::session_token;
 use holdfast_metadata::identity::Caller;
 use holdfast_s3::response::ResponseBody;

@@ -17,14 +17,14 @@ use crate::budget::{Budget, Sharer};
 use crate::coder::Coder;
 use crate::counters::{Counters, Counting};
 use crate::failure::DebtObserver;
+use crate::get::congestion::Routes;
+use crate::get::readers::Readers;
 use crate::get::{Client, DownloadLimits, Prefetcher, SpoolReader};
 use crate::health::Health;
 use crate::placement::DriveIndexCache;
 use crate::put::SLOW_STRIPES_AT_ONCE;
 use crate::put::SpareDrives;
-use crate::readers::Readers;
-use crate::route::Routes;
-use crate::slow_drives::SlowDrives;
+use crate::put::slow_drives::SlowDrives;
 
 /// Configuration of the data path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,11 +12,17 @@
 //! their page cache: see `get/prefetch.rs`.
 
 mod client;
+pub(crate) mod congestion;
 mod download;
+mod nearest;
 mod open;
 mod prefetch;
 mod read_ahead;
+pub(crate) mod readers;
+pub(crate) mod reading;
+pub(crate) mod run;
 mod run_task;
+mod small;
 mod speed;
 mod spooled;
 
@@ -31,9 +37,9 @@ use self::open::Open;
 use crate::blobs::Blobs;
 use crate::budget::{Budget, Busy, Share, Sharer};
 use crate::failure::{FragmentFailure, Reasons};
+use crate::get::reading::Unavailable;
+use crate::get::run::Begun;
 use crate::location::MalformedPlacement;
-use crate::reading::Unavailable;
-use crate::run::Begun;
 
 pub(crate) use self::client::Client;
 pub(crate) use self::download::DownloadLimits;

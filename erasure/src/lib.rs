@@ -12,55 +12,38 @@
 //! [`holdfast_types::layout`].
 
 mod activity;
-mod background;
-mod balance;
 mod blobs;
 mod budget;
-mod check;
 mod coder;
 mod counters;
 mod delete;
-pub mod durability;
 mod failure;
+pub mod forecast;
 mod get;
-mod get_small;
 mod health;
 mod location;
-mod nearest;
-mod parity;
 mod placement;
-mod pools;
 mod put;
-mod quorum;
-mod readers;
-mod reading;
 mod rebuild;
-pub mod room;
-mod route;
-mod run;
-mod slow_drives;
-mod spread;
 mod stripe;
-pub mod what_if;
-mod writer;
 
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use balance::{BalancePlan, DriveUsage};
 pub use blobs::{Blobs, Config, MemoryUse};
 pub use budget::{Budget, Busy, Share, Sharer};
-pub use check::FragmentCheck;
 pub use counters::Counters;
 pub use delete::Deletion;
 pub use failure::{Damage, DebtObserver, FragmentFailure, FragmentReport, NoObserver};
+pub use get::readers::{OpenReads, Reader, Readers};
 pub use get::{BlobStream, GetError};
 pub use location::MalformedPlacement;
-pub use parity::ParityCheck;
 pub use placement::TooFewDrives;
+pub use placement::balance::{BalancePlan, DriveUsage};
+pub use placement::spread::{FragmentMove, Spread};
 pub use put::{Debt, MultiRegionPutError, PutError, PutSpec, QuorumLost, Receipt, Stray};
-pub use readers::{OpenReads, Reader, Readers};
+pub use rebuild::check::FragmentCheck;
+pub use rebuild::parity::ParityCheck;
 pub use rebuild::{CopyError, RebuildError, Rebuilt};
-pub use spread::{FragmentMove, Spread};

@@ -18,11 +18,14 @@ use std::fmt;
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Pool};
 use rand::{Rng, RngExt as _};
 
-use crate::quorum::{FragmentSet, WriteRule, write_quorum};
+use crate::put::quorum::{FragmentSet, WriteRule, write_quorum};
 
+pub(crate) mod balance;
 mod draw;
 mod groups;
 mod index;
+mod pools;
+pub(crate) mod spread;
 mod substitute;
 
 pub(crate) use groups::Group;

@@ -38,10 +38,13 @@ use crate::budget::{Busy, Share};
 use crate::failure::{FragmentFailure, Reasons};
 use crate::health::Use;
 use crate::placement::{PlacementRequest, Plan, TooFewDrives};
-use crate::quorum::write_quorum;
+use crate::put::quorum::write_quorum;
 use crate::stripe::{BodyError, StripeReader};
 
+pub(crate) mod quorum;
+pub(crate) mod slow_drives;
 mod together;
+mod writer;
 mod writing;
 
 pub use together::MultiRegionPutError;

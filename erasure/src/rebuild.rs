@@ -3,8 +3,11 @@
 //! It reads, verifies and hedges like a get (`run.rs`), one run of stripes at a time, so a blob of
 //! any length needs only the memory of one run. The fragments being rebuilt are never read.
 
+mod background;
+pub(crate) mod check;
 mod copy;
 mod encode;
+pub(crate) mod parity;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +17,13 @@ use bytes::Bytes;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentWriter, StoreError};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
 use crate::budget::Busy;
 use crate::failure::{FragmentFailure, Reasons};
+use crate::get::reading::{Reading, Unavailable, Wanted};
+use crate::get::run::{Begun, Run};
 use crate::location::{BlobLocationExt as _, MalformedPlacement};
-use crate::reading::{Reading, Unavailable, Wanted};
-use crate::run::{Begun, Run};
+use crate::rebuild::background::{Reads, Runs};
 
 pub use self::copy::CopyError;
 

@@ -9,6 +9,6 @@ pub mod listeners;
 pub mod metrics;
 pub mod ops;
 pub mod outcomes;
+pub mod pipeline;
 pub mod rate;
 pub mod request;
-pub mod s3;

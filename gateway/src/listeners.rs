@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use holdfast_net::server::{Limits, Listener, Stopped, Transport, serve};
 use tokio_util::sync::CancellationToken;
 
-use crate::s3::pipeline::Pipeline;
+use crate::pipeline::Pipeline;
 
 /// Serves S3 until `stop` is cancelled. See [`serve`].
 pub fn serve_s3(

@@ -9,18 +9,18 @@ use std::sync::Arc;
 
 use holdfast_identity::{Account, Identity, Principal, arn};
 use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::write_order::RequestTimer;
+use holdfast_metadata::objects::write_order::RequestTimer;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_net::server::ClientKey;
+use holdfast_s3::header::own::RequestedCommitMode;
 use holdfast_s3::name::BucketName;
 use holdfast_s3::op::{GroupId, OperationKind};
-use holdfast_s3::own_headers::RequestedCommitMode;
 use holdfast_types::caller::Caller;
 
 use crate::access::{Facts, action_of};
 use crate::audit::Trail;
+use crate::pipeline::{Arrival, OtherWrite};
 use crate::rate::Meters;
-use crate::s3::pipeline::{Arrival, OtherWrite};
 
 /// An authenticated or anonymous request, with the buckets that it names.
 #[derive(Debug, Clone)]

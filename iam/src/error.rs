@@ -3,7 +3,7 @@
 use holdfast_metadata::MetadataError;
 use http::StatusCode;
 
-use super::pair::KeyRuleBroken;
+use crate::keys::pair::KeyRuleBroken;
 use crate::oidc::OidcError;
 
 /// Why an IAM call failed. The message goes to the client and never contains a secret.

@@ -5,8 +5,8 @@ use holdfast_metadata::identity::{IamChange, IamGroup, IamUser};
 
 use super::error::{IamError, Result};
 use super::names::{self, Entity, MAX_NAME_LEN};
-use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits};
+use crate::keys::pair::random_id;
 
 impl Session {
     /// Creates a group without members or policies.

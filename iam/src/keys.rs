@@ -5,6 +5,8 @@
 //! role session, the expiry of the key that assumed the role applies. Otherwise an administrator
 //! who signs in could not create a long-lived key.
 
+pub(crate) mod pair;
+
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccountId, PolicyKind, arn};
 use holdfast_metadata::identity::{IamChange, IamUser, KeyUse, SessionRights};
@@ -13,8 +15,8 @@ use holdfast_model::timestamp::Timestamp;
 
 use super::error::{IamError, Result};
 use super::names::Entity;
-use super::pair::{KeyPair, ROOT_KEY_DESCRIPTION, check_description};
 use super::{Page, PageRequest, Session, limits, rights};
+use pair::{KeyPair, ROOT_KEY_DESCRIPTION, check_description};
 
 /// The end of the year 9999. Later dates can't be written as ISO 8601.
 const LATEST_EXPIRY_MS: u64 = 253_402_300_799_000;

@@ -8,32 +8,23 @@
 //! concurrently.
 
 mod accounts;
-mod attachments;
-mod bucket_grants;
-mod checker;
 mod error;
 mod groups;
 mod holders;
-mod inline;
-mod instance_profiles;
 mod keys;
 pub mod limits;
 pub mod names;
 pub mod oidc;
 mod page;
-mod pair;
 mod policies;
 mod providers;
 mod removal;
 mod rights;
 mod roles;
-mod session_tags;
 mod sessions;
 #[cfg(test)]
 mod tests;
 mod users;
-mod versions;
-mod web_identity;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,20 +34,20 @@ use holdfast_metadata::identity::IamChange;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Clock, Region};
 
-pub use self::attachments::PolicyHolder;
-pub use self::checker::PolicyChecker;
 pub use self::error::{IamError, Result};
 pub use self::holders::Holder;
+pub use self::keys::pair::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION, check_description};
 pub use self::keys::{KeyBounds, KeyInfo, KeyStatus, NewKey};
 pub use self::names::Entity;
 pub use self::page::{Page, PageRequest};
-pub use self::pair::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION, check_description};
+pub use self::policies::attachments::PolicyHolder;
+pub use self::policies::checker::PolicyChecker;
+pub use self::policies::versions::{Activation, VersionInfo};
 pub use self::policies::{NewPolicy, PolicyInfo, PolicyScope};
 pub use self::providers::provider_name;
 pub use self::rights::{AuditNotes, Connection};
 pub use self::roles::{MAX_SESSION_SECONDS, NewRole, RoleUpdate, account_trust};
 pub use self::sessions::{AssumeRole, ListedSession, SessionSelector, TemporaryCredentials};
-pub use self::versions::{Activation, VersionInfo};
 use crate::oidc::Issuers;
 
 /// Maximum number of attempts for a change, enough for dozens of busy gateways. Each failed attempt

@@ -1,5 +1,11 @@
 //! Managed policies and their tags. Built-in policies look like managed ones and can't be changed.
 
+pub(crate) mod attachments;
+pub(crate) mod bucket_grants;
+pub(crate) mod checker;
+mod inline;
+pub(crate) mod versions;
+
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
@@ -10,8 +16,8 @@ use holdfast_metadata::identity::{IamChange, ManagedPolicy, PolicyVersion};
 
 use super::error::{IamError, Result};
 use super::names::{self, MAX_NAME_LEN, TagCase};
-use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits, rights};
+use crate::keys::pair::random_id;
 
 const MAX_DESCRIPTION_CHARS: usize = 1000;
 /// Prefix of the sort keys of built-in policies. It sorts before every character that a name can

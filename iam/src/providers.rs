@@ -14,8 +14,8 @@ use holdfast_net::Trust;
 
 use super::error::{IamError, Result};
 use super::names::{self, Entity};
-use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits};
+use crate::keys::pair::random_id;
 use crate::oidc::check_url;
 
 const MAX_TEXT_LEN: usize = 255;

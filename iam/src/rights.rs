@@ -14,10 +14,10 @@ use holdfast_metadata::model::AccessKey;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_net::server::UnknownClient;
 
-use super::bucket_grants::Subject;
 use super::error::{IamError, Result};
 use super::sessions::HOUR_SECONDS;
 use super::{AssumeRole, Entity, Iam, Session};
+use crate::policies::bucket_grants::Subject;
 
 /// Receives the facts about one call for the audit log.
 pub trait AuditNotes: std::fmt::Debug + Send + Sync {

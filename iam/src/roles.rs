@@ -3,6 +3,8 @@
 //! The author of a trust policy can name themselves in it, so writing one requires all the role's
 //! permissions.
 
+mod instance_profiles;
+
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
@@ -13,8 +15,8 @@ use serde_json::json;
 
 use super::error::{IamError, Result};
 use super::names::{self, MAX_USER_NAME_LEN, TagCase};
-use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits, rights};
+use crate::keys::pair::random_id;
 
 const MAX_DESCRIPTION_CHARS: usize = 1000;
 

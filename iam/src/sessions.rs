@@ -5,6 +5,9 @@
 //! are loaded for each request. Its session policies are fixed at creation, so they can never be
 //! widened.
 
+mod tags;
+mod web_identity;
+
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
@@ -22,9 +25,9 @@ use holdfast_sealing::SessionSalt;
 
 use super::error::{IamError, Result};
 use super::names::{self, Entity, MAX_USER_NAME_LEN};
-use super::pair::random_id;
-use super::session_tags::{self, SessionConditions, TAG_SESSION};
 use super::{Connection, Iam, Page, PageRequest, Session, limits, rights};
+use crate::keys::pair::random_id;
+use tags::{SessionConditions, TAG_SESSION};
 
 pub(super) const HOUR_SECONDS: u32 = 3600;
 /// The default and maximum duration for GetSessionToken, as on AWS.
@@ -237,7 +240,7 @@ impl Session {
             .await?
             .map(|it| it.attributes)
             .unwrap_or_default();
-        let attributes = session_tags::inherit(inherited, &asked.tags, &asked.transitive_tag_keys)?;
+        let attributes = tags::inherit(inherited, &asked.tags, &asked.transitive_tag_keys)?;
         let refusal = |action: &str, advice: &str| {
             let (caller, role) = (self.caller.arn(), asked.role_arn);
             IamError::AccessDenied(format!(

@@ -7,8 +7,8 @@ use holdfast_metadata::identity::{IamChange, IamUser};
 
 use super::error::{IamError, Result};
 use super::names::{self, MAX_USER_NAME_LEN, TagCase};
-use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits};
+use crate::keys::pair::random_id;
 
 impl Session {
     /// Creates a user without permissions. Setting tags also requires `iam:TagUser`.

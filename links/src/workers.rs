@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
+use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
-use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::{Backoff, TaskSet};
 use holdfast_types::Region;

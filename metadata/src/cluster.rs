@@ -1,6 +1,21 @@
 //! The members of a cluster other than its drives: storage nodes, and the processes that share the
 //! metadata.
 
+pub mod clock_guard;
+pub(crate) mod commands;
+pub mod drives;
+pub mod lease;
+pub mod marks;
+pub(crate) mod master_keys;
+pub mod membership;
+mod methods;
+pub(crate) mod queries;
+pub mod queues;
+pub(crate) mod settings;
+pub(crate) mod statistics;
+pub(crate) mod upgrade;
+pub mod vitals;
+
 use std::collections::BTreeMap;
 
 use holdfast_types::{DriveId, Region};

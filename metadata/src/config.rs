@@ -1,11 +1,13 @@
 //! Configuration of the metadata database.
 
+pub(crate) mod postgres_url;
+
 use serde::{Deserialize, Serialize};
 
+use crate::buckets::lifecycle::LifecycleDay;
 use crate::command::GARBAGE_GRACE;
-use crate::lifecycle::LifecycleDay;
-use crate::samples::SampleRule;
-use crate::servers::DatabaseServer;
+use crate::engine::servers::DatabaseServer;
+use crate::repair::samples::SampleRule;
 
 /// How PostgreSQL replaces a leader that has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

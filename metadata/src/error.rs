@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::engine::commits::MAY_HAVE_TAKEN_EFFECT;
-use crate::engine::room;
+use crate::engine::sqlite::free_space;
 use crate::identity::AccessRefusal;
 use crate::model::{OpId, OverQuota};
 use crate::snapshots::HistoryError;
@@ -142,7 +142,7 @@ pub enum MetadataError {
     /// was changed.
     #[error("too many writes of this key are waiting")]
     KeyBusy,
-    /// Respond with 503: see [`crate::write_order`]. Nothing was changed.
+    /// Respond with 503: see [`crate::objects::write_order`]. Nothing was changed.
     #[error("the write was delayed, and a later one has changed its key")]
     Overtaken,
     /// Respond with 503, retry later: too many commands are waiting, or the database is offline.
@@ -256,7 +256,7 @@ impl OpenError {
         if !matches!(error, Self::Database(_) | Self::Io { .. }) {
             return error;
         }
-        room::lack(path).await.map_or(error, Self::NoRoom)
+        free_space::lack(path).await.map_or(error, Self::NoRoom)
     }
 }
 
@@ -357,7 +357,7 @@ impl From<sqlx::Error> for MetadataError {
             | sqlx::Error::PoolTimedOut
             | sqlx::Error::PoolClosed
             | sqlx::Error::WorkerCrashed => Self::Unavailable(error.to_string()),
-            _ if room::is_lacking(&error) => Self::NoRoom(error.to_string()),
+            _ if free_space::is_lacking(&error) => Self::NoRoom(error.to_string()),
             sqlx::Error::Database(database) => {
                 let code = database.code().unwrap_or_default();
                 let sqlite = code.parse::<i64>().map(|code| code & 0xff);

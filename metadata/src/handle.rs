@@ -5,6 +5,11 @@
 //! Dropping the future never cancels a commit. `Ok` means committed and durable. A query sees
 //! everything that was committed before it began.
 
+mod cached_contexts;
+mod clients;
+mod pinning;
+mod read_modes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,38 +19,38 @@ use futures::future::BoxFuture;
 use holdfast_model::session::LogPosition;
 use holdfast_types::{BlobLocation, Clock, Region};
 
-use crate::clock_guard::ClockGuard;
+use crate::buckets::lifecycle::rule_cache::RuleCache;
 use crate::cluster::SlowDatabase;
-use crate::commands::Apply;
-use crate::commands::leases::LeaseTerm;
+use crate::cluster::clock_guard::ClockGuard;
+use crate::cluster::lease::Fence;
+use crate::cluster::lease::commands::LeaseTerm;
+use crate::cluster::queues::floors::FloorTracker;
 use crate::config::MetadataConfig;
-use crate::context_cache::{Assumption, ContextCache};
-use crate::drive_numbers::{DriveNumbers, UnknownNumber};
+use crate::engine::apply::Apply;
 use crate::engine::commits::may_have_committed;
 use crate::engine::database_clock::DatabaseClock;
+use crate::engine::hook::StatementHook;
 use crate::engine::postgres::{PostgresEngine, Replica};
 use crate::engine::requester::Requester;
-use crate::engine::settings_cache::Cached;
+use crate::engine::servers::DatabaseProbe;
+use crate::engine::sqlite::settings_cache::Cached;
 use crate::engine::{self, Engine, Surroundings};
 use crate::error::{OpenError, Result};
-use crate::hook::StatementHook;
+use crate::identity::context::cache::{Assumption, ContextCache};
+use crate::identity::context::parsed::ParsedPolicies;
 use crate::identity::keys::RecentUses;
-use crate::identity::parsed::ParsedPolicies;
 use crate::identity::secrets::Secrets;
-use crate::lease::Fence;
 use crate::model::Upload;
-use crate::pin::Pin;
-use crate::queries::found::ReplicationHint;
-use crate::queues::floors::FloorTracker;
-use crate::restore_points::Hold;
-use crate::rule_cache::RuleCache;
-use crate::servers::DatabaseProbe;
+use crate::objects::authorized_target::Pin;
+use crate::objects::lookup::ReplicationHint;
+use crate::objects::write_order::RequestTimer;
+use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
+use crate::placement::placements::PackedBlob;
+use crate::recovery::restore_points::Hold;
 use crate::sql::Tx;
-use crate::tables::placements::PackedBlob;
-use crate::write_order::RequestTimer;
 
-pub use self::journal::ImageStream;
 pub use self::read_modes::LocalView;
+pub use crate::recovery::journal::methods::ImageStream;
 
 /// One entry in a page of uploads.
 // Nearly all entries are of the larger kind.
@@ -71,40 +76,40 @@ pub struct UploadPage {
 }
 
 /// Maximum number of rows that one query returns, whatever limit its caller requests.
-const MAX_ROWS: usize = 10_000;
+pub(crate) const MAX_ROWS: usize = 10_000;
 
 /// The metadata of one store, as one region sees it.
 #[derive(Clone)]
 pub struct Metadata {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
     /// The lease under which every command of this handle runs.
-    fence: Option<Fence>,
+    pub(crate) fence: Option<Fence>,
     /// The ids to which the bucket and version names in this handle's commands must resolve.
-    pin: Pin,
+    pub(crate) pin: Pin,
     /// The cached contexts on which this handle's request relies.
-    assumption: Option<Arc<Assumption>>,
+    pub(crate) assumption: Option<Arc<Assumption>>,
     /// The replica that serves this handle's queries instead of the leader.
-    replica: Option<Arc<Replica>>,
-    requester: Requester,
+    pub(crate) replica: Option<Arc<Replica>>,
+    pub(crate) requester: Requester,
     /// The timer of the client request whose writes this handle commits.
-    timer: Option<RequestTimer>,
+    pub(crate) timer: Option<RequestTimer>,
 }
 
-struct Inner {
-    engine: Engine,
-    region: Region,
-    drives: Arc<DriveNumbers>,
-    rules: Arc<RuleCache>,
-    guard: Arc<ClockGuard>,
-    parsed_policies: ParsedPolicies,
-    key_uses: RecentUses,
-    secrets: Arc<Secrets>,
-    contexts: Arc<ContextCache>,
-    replication_hint: ReplicationHint,
-    hold: parking_lot::RwLock<Option<Hold>>,
-    floors: parking_lot::Mutex<FloorTracker>,
+pub(crate) struct Inner {
+    pub(crate) engine: Engine,
+    pub(crate) region: Region,
+    pub(crate) drives: Arc<DriveNumbers>,
+    pub(crate) rules: Arc<RuleCache>,
+    pub(crate) guard: Arc<ClockGuard>,
+    pub(crate) parsed_policies: ParsedPolicies,
+    pub(crate) key_uses: RecentUses,
+    pub(crate) secrets: Arc<Secrets>,
+    pub(crate) contexts: Arc<ContextCache>,
+    pub(crate) replication_hint: ReplicationHint,
+    pub(crate) hold: parking_lot::RwLock<Option<Hold>>,
+    pub(crate) floors: parking_lot::Mutex<FloorTracker>,
     /// Held while a short page of a snapshot is completed in the background.
-    storing_ranges: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) storing_ranges: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl std::fmt::Debug for Metadata {
@@ -274,7 +279,7 @@ impl Metadata {
         })
     }
 
-    async fn run<C: Apply>(&self, command: C) -> Result<C::Outcome> {
+    pub(crate) async fn run<C: Apply>(&self, command: C) -> Result<C::Outcome> {
         let term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         let (engine, assumption) = (&self.inner.engine, self.assumption.clone());
         let place = self.timer.as_ref().map(|it| it.place(self.now_ms()));
@@ -288,7 +293,7 @@ impl Metadata {
         outcome
     }
 
-    fn run_fn<T: Send + 'static, F>(&self, command: F) -> BoxFuture<'_, Result<T>>
+    pub(crate) fn run_fn<T: Send + 'static, F>(&self, command: F) -> BoxFuture<'_, Result<T>>
     where
         F: for<'a> FnOnce(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>>,
         F: Clone + Send + Sync + 'static,
@@ -297,7 +302,7 @@ impl Metadata {
     }
 
     /// Returns the row called `name` from the engine's cache, or runs `query` on a miss.
-    async fn cached<T: Cached>(
+    pub(crate) async fn cached<T: Cached>(
         &self,
         name: &str,
         query: impl Future<Output = Result<Option<T>>>,
@@ -366,7 +371,7 @@ macro_rules! query {
         query!($self.$how(Any), $($query)+)
     };
     ($self:ident . $how:ident ($extent:ident), $($query:ident)::+ ( $($argument:expr),* )) => {{
-        let query: futures::future::BoxFuture<'_, crate::handle::Result<_>> = Box::pin(async {
+        let query: futures::future::BoxFuture<'_, crate::error::Result<_>> = Box::pin(async {
             let engine = $self.query_source();
             let mut tries = crate::engine::postgres::Tries::default();
             loop {
@@ -396,63 +401,9 @@ macro_rules! command {
     }};
 }
 
-mod access;
-mod audit;
-mod backups;
-mod bucket_replication;
-mod buckets;
-mod cached_contexts;
-mod clients;
-mod clock;
-mod cluster;
-mod console;
-mod copying;
-mod dead_letters;
-mod demand;
-mod drills;
-mod duty;
-mod find_many;
-mod groups;
-mod housekeeping;
-mod iam;
-mod imports;
-mod inventory;
-mod journal;
-mod leases;
-mod lifecycle;
-mod links;
-mod marks;
-mod move_tasks;
-mod notifications;
-mod objects;
-mod pinning;
-mod pins;
-mod placement_index;
-mod placements;
-mod policies;
-mod polls;
-mod protection;
-mod rate_limits;
-mod read_modes;
-mod reencode;
-mod regions;
-mod repair;
-mod restore_points;
-mod row_journal;
-mod safe_points;
-mod samples;
-mod sealing;
-mod secrets;
-mod sessions;
-mod settings;
-mod snapshot_jobs;
-mod snapshot_reads;
-mod snapshots;
-mod space;
-mod transfer;
-mod uploads;
+pub(crate) use {command, query};
 
-fn unpack_blob(
+pub(crate) fn unpack_blob(
     numbers: &DriveNumbers,
     blob: &PackedBlob,
 ) -> std::result::Result<BlobLocation, UnknownNumber> {

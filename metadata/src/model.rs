@@ -86,7 +86,7 @@ pub struct Bucket {
     /// The account that owns it.
     pub owner: AccountId,
     /// Whether the bucket has history, an import or links, or is a fork.
-    pub mode: crate::bucket_mode::BucketMode,
+    pub mode: crate::buckets::mode::BucketMode,
     /// The remaining quota of its account. Set only inside the commands that write to the bucket.
     pub account_room: AccountRoom,
 }
@@ -240,7 +240,7 @@ pub struct Attributes {
     pub has_foreign_etag: bool,
     /// The origin of a version that no client wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub provenance: Option<crate::foreign::Provenance>,
+    pub provenance: Option<crate::objects::foreign::Provenance>,
 }
 
 /// Selects a version of a key.
@@ -292,7 +292,7 @@ pub struct Version {
     /// Its object lock.
     pub lock: VersionLock,
     /// Whether it has rows and bytes in this store.
-    pub location: crate::foreign::VersionLocation,
+    pub location: crate::objects::foreign::VersionLocation,
 }
 
 /// A run of an object's bytes: `len` bytes from `blob_offset` of a blob.

@@ -11,6 +11,13 @@
 //! (marked for deletion) under the same lock before it is deleted. A doomed stray can be neither
 //! reserved nor settled.
 
+pub mod audit;
+mod commands;
+pub mod inventory;
+mod methods;
+pub mod move_tasks;
+pub mod samples;
+
 use holdfast_types::{
     BlobId, BlobLocation, DriveId, FragmentId, FragmentIndex, Generation, Region,
 };

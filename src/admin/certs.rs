@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use holdfast_admin_cli::dates;
-use holdfast_admin_cli::show::headed;
+use holdfast_admin_cli::text::dates;
+use holdfast_admin_cli::text::show::headed;
 use holdfast_net::peers::{Peer, PeerCertificate, PeerRole};
 use holdfast_types::shell_word;
 use serde::Serialize;

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use holdfast_admin::https::Https;
+use holdfast_admin::settings::https::Https;
 use holdfast_admin_cli::client::Credentials;
-use holdfast_admin_cli::endpoint::Endpoint;
+use holdfast_admin_cli::client::endpoint::Endpoint;
 use holdfast_s3_client::Key;
 
 use crate::cli::ConnectionArgs;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use holdfast_admin::master_keys::StoredKeys;
+use holdfast_admin::settings::master_keys::StoredKeys;
 use holdfast_admin_cli::{command, out};
 use holdfast_storage_node::folders::{FoundDrive, identities, paths_in};
 use holdfast_storage_node::read_identity;

@@ -12,14 +12,16 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin_api::units::bytes;
-use holdfast_admin_cli::backups::{BackupArgs, BackupsCommand, ReconcileArgs, RestorePointCommand};
-use holdfast_admin_cli::progress::Progress;
-use holdfast_admin_cli::show::headed;
+use holdfast_admin_cli::maintenance::backups::{
+    BackupArgs, BackupsCommand, ReconcileArgs, RestorePointCommand,
+};
+use holdfast_admin_cli::text::progress::Progress;
+use holdfast_admin_cli::text::show::headed;
 use holdfast_admin_cli::{Admin, out};
 use holdfast_metadata::PostgresUrl;
-use holdfast_metadata::backup::{Restore, RestoreInto, restore};
-use holdfast_metadata::image::{ImageInfo, ImageReader};
-use holdfast_metadata::row_journal::rfc3339;
+use holdfast_metadata::recovery::backup::{Restore, RestoreInto, restore};
+use holdfast_metadata::recovery::image::{ImageInfo, ImageReader};
+use holdfast_metadata::recovery::row_journal::rfc3339;
 use holdfast_storage_node::FileStoreFolder;
 use holdfast_types::{Clock as _, SystemClock};
 

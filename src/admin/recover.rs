@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use futures::{Stream, StreamExt as _};
-use holdfast_admin::master_keys::StoredKeys;
-use holdfast_admin_cli::progress::{Position, Progress};
+use holdfast_admin::settings::master_keys::StoredKeys;
+use holdfast_admin_cli::text::progress::{Position, Progress};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
-use holdfast_metadata::backup::{Manifest, ManifestPiece, Manifests};
-use holdfast_metadata::row_journal::Survey;
+use holdfast_metadata::recovery::backup::{Manifest, ManifestPiece, Manifests};
+use holdfast_metadata::recovery::row_journal::Survey;
 use holdfast_runtime::durable::NewFile;
 use holdfast_sealing::{DataKey, Keyring, Open, sealed_len};
 use holdfast_storage_node::{AsyncFileStore, FileStoreFolder};
@@ -32,7 +32,7 @@ use holdfast_types::{
 use self::nodes::Nodes;
 use super::master_keys::stored_keys;
 use crate::minio_server::variables::{Variables, master_key_of};
-use crate::start::{DataFolder, closed_shelves, look};
+use crate::start::{DataFolder, closed_shelves, inspect};
 
 /// The drives of a store whose metadata is lost.
 pub(super) enum Drives {
@@ -94,7 +94,7 @@ impl Drives {
 
     async fn fragments(&self) -> anyhow::Result<Arc<dyn FragmentStore>> {
         Ok(match self {
-            Self::Here(data) => Arc::new(look::open_drives(data).await?),
+            Self::Here(data) => Arc::new(inspect::open_drives(data).await?),
             Self::OnNodes(nodes) => Arc::new(nodes.store.clone()),
         })
     }

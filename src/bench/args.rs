@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use holdfast_admin_cli::units::{self, object_size};
+use holdfast_admin_cli::text::units::{self, object_size};
 
 /// Benchmark an S3 endpoint and verify every byte that it returns.
 ///

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_admin_cli::progress::{Position, Progress, Unit};
+use holdfast_admin_cli::text::progress::{Position, Progress, Unit};
 
 use super::load::{Load, Until};
 

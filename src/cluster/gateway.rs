@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_admin::master_keys::MasterKeys;
+use holdfast_admin::settings::master_keys::MasterKeys;
 use holdfast_admin::{
     AdminFacts, Api, BalancerCheck, GatewayFront, LocalWorker, PolicyCache, Prober, serve_admin,
 };

@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
-use holdfast_admin::drives::DriveSet;
-use holdfast_admin::https::Https;
-use holdfast_admin::master_keys::MasterKeys;
+use holdfast_admin::settings::https::Https;
+use holdfast_admin::settings::master_keys::MasterKeys;
+use holdfast_admin::storage::drives::DriveSet;
 use holdfast_admin::{AdminFacts, KeyPair, RequestHealth};
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::AuditLog;

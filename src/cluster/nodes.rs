@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::membership::Membership;
+use holdfast_metadata::cluster::membership::Membership;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_remote::RemoteStore;
 use holdfast_types::FragmentStore;
-use holdfast_workers::nodes::refresh_members;
+use holdfast_workers::cluster::nodes::refresh_members;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 

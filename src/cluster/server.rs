@@ -7,13 +7,13 @@ use std::os::fd::AsFd as _;
 use std::sync::Arc;
 
 use holdfast_admin::alerts::Alerts;
-use holdfast_admin::https::Https;
+use holdfast_admin::settings::https::Https;
 use holdfast_admin::{LocalWorker, serve_admin, watch_peers};
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::{Limits, Proxies, Tls, Transport};
 use holdfast_workers::ClockWatch;
-use holdfast_workers::journal::{JournalDrives, JournalWriter};
+use holdfast_workers::recovery::journal::{JournalDrives, JournalWriter};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};

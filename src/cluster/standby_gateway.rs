@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use holdfast_admin::master_keys::MasterKeys;
+use holdfast_admin::settings::master_keys::MasterKeys;
 use holdfast_admin::{AdminFacts, RequestHealth};
 use holdfast_iam::oidc::Watched;
 use holdfast_metadata::{Metadata, ReadMode};

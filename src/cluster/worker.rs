@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_admin::drives::{DriveHost, NodeDrives};
-use holdfast_admin::nodes::NodeReadiness;
+use holdfast_admin::storage::drives::{DriveHost, NodeDrives};
+use holdfast_admin::storage::nodes::NodeReadiness;
 use holdfast_admin::{Admin, Api};
 use holdfast_workers::{Copier, CopyHelper, NodeWatch, SafePoints};
 

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use holdfast_admin_cli::invalid::{Invalid, position};
-use holdfast_admin_cli::units;
+use holdfast_admin_cli::text::invalid::{Invalid, position};
+use holdfast_admin_cli::text::units;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
-use holdfast_admin_cli::units;
+use holdfast_admin_cli::text::units;
 use holdfast_minio::Volume;
 
 use super::variables::Variables;

@@ -12,8 +12,8 @@ use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_admin_api::links::registry::DEFAULT_PARALLEL;
 use holdfast_admin_api::units::count;
+use holdfast_admin_cli::client::endpoint::Endpoint;
 use holdfast_admin_cli::client::{Connection, Credentials};
-use holdfast_admin_cli::endpoint::Endpoint;
 use holdfast_links::{
     ImportOptions, ImportStep, NO_KMS_KEY, OWN_VOLUME_LINK as LINK, TAKEOVER_SETTING as SETTING,
     refused_setting,

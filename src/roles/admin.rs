@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use holdfast_admin::backups::Backups;
-use holdfast_admin::forecast::SpaceHistory;
-use holdfast_admin::lag_history::LagHistory;
-use holdfast_admin::master_keys::MasterKeys;
+use holdfast_admin::maintenance::backups::Backups;
+use holdfast_admin::maintenance::verification::LiveVerification;
 use holdfast_admin::metrics::Sources;
-use holdfast_admin::nodes::NodeSet;
-use holdfast_admin::verification::LiveVerification;
+use holdfast_admin::regions::lag_history::LagHistory;
+use holdfast_admin::settings::master_keys::MasterKeys;
+use holdfast_admin::status::forecast::SpaceHistory;
+use holdfast_admin::storage::nodes::NodeSet;
 use holdfast_admin::{Admin, AdminFacts, Catalog, MetricsReaders, PolicyCache, findings};
 use holdfast_admin_api::ADMIN_SERVICE;
 use holdfast_remote::RemoteStore;
 use holdfast_types::{FileStore, FragmentStore};
 use holdfast_workers::WorkerConfig;
-use holdfast_workers::verify::Verifier;
+use holdfast_workers::healing::verify::Verifier;
 
 use super::Cluster;
 use super::gateway::Gateway;

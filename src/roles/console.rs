@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_admin::AdminService;
 use holdfast_console::{Console, ConsoleParts};
-use holdfast_gateway::s3::pipeline::{HealthProbe, Pipeline};
+use holdfast_gateway::pipeline::{HealthProbe, Pipeline};
 use holdfast_net::server::Scheme;
 use http::{Request, Uri};
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::Context;
-use holdfast_admin::traffic::TrafficHistory;
+use holdfast_admin::status::traffic::TrafficHistory;
 use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::Blobs;
@@ -14,8 +14,8 @@ use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::iam_api::IamApi;
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{self, Compatibility, DebtReporter, DebtWriter, GatewayParts};
+use holdfast_gateway::pipeline::{Pipeline, PipelineParts};
 use holdfast_gateway::rate::RateLimitReloader;
-use holdfast_gateway::s3::pipeline::{Pipeline, PipelineParts};
 use holdfast_iam::Iam;
 use holdfast_iam::oidc::{Issuers, Watched};
 use holdfast_metadata::Metadata;

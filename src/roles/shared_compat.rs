@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_admin::gateway_settings::minio_compat;
+use holdfast_admin::settings::gateways::minio_compat;
 use holdfast_metadata::{Metadata, MetadataError};
 
 use crate::start::S3Settings;

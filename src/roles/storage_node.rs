@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_admin::drives::{DriveHost, LocalDrives};
+use holdfast_admin::storage::drives::{DriveHost, LocalDrives};
 use holdfast_storage_node::folders::{DriveLocator, FileSystems};
 use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::FragmentStore;
 use holdfast_workers::{DriveWatch, Workers};
 
 use super::Cluster;
-use crate::start::drive_links;
+use crate::start::drives::links;
 
 /// The local drives and their monitor.
 pub(crate) struct StorageNode {
@@ -59,7 +59,7 @@ impl StorageNode {
             zone: config.zone.clone(),
             node: config.node.clone(),
             data: data.to_owned(),
-            link: drive_links::add_drive,
+            link: links::add_drive,
             scrubs: HashMap::new().into(),
         };
         for drive in self.store.drives() {

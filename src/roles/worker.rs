@@ -4,16 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_admin::drives::{DriveHost, DriveSet, RetireDrives};
-use holdfast_admin::upkeep::{Maintenance, remember_orders};
+use holdfast_admin::maintenance::control::{Maintenance, remember_orders};
+use holdfast_admin::storage::drives::{DriveHost, DriveSet, RetireDrives};
 use holdfast_erasure::Blobs;
 use holdfast_links::workers::{ImportWorker, LinkWorker};
-use holdfast_metadata::drill::DrillJournal;
-use holdfast_metadata::drives::DriveDuty;
+use holdfast_metadata::cluster::drives::DriveDuty;
+use holdfast_metadata::recovery::drill::DrillJournal;
 use holdfast_sealing::Keyring;
 use holdfast_types::{FileStore, FragmentStore, JournalStore};
-use holdfast_workers::drill::DrillWorker;
-use holdfast_workers::journal::{JournalDrives, JournalMaintenance, JournalWriter};
+use holdfast_workers::recovery::drill::DrillWorker;
+use holdfast_workers::recovery::journal::{JournalDrives, JournalMaintenance, JournalWriter};
 use holdfast_workers::{
     Census, DrainHandle, Drainer, EventFacts, HistoryCuts, HistoryJobs, Inventory, InventoryReport,
     Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MetadataMaintenance,

@@ -4,8 +4,8 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
 
-use holdfast_admin::journal_size;
-use holdfast_admin_api::promise::ProtectionView;
+use holdfast_admin::storage::journal_size;
+use holdfast_admin_api::status::promise::ProtectionView;
 use holdfast_admin_api::units::count;
 use holdfast_admin_api::{DEFAULT_POLICY, DEFAULT_REGION};
 use holdfast_console::{SIGN_IN_LINK_MINUTES, sign_in_path};

@@ -9,15 +9,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_admin::master_keys::MasterKeys;
+use holdfast_admin::settings::master_keys::MasterKeys;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::journal::JournalState;
 use holdfast_metadata::model::AccessKey;
+use holdfast_metadata::recovery::journal::JournalState;
 use holdfast_storage_node::LocalStore;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::first_start::DriveChanges;
-use super::{own_drives, root_key};
+use super::root_key;
+use crate::start::drives::open;
 
 /// Interval between checks for writability, which read only memory. It is short, because encrypted
 /// writes fail until a new master key is recorded.
@@ -71,7 +72,7 @@ impl Changes {
         let metadata = &self.metadata;
         self.master_keys.admit().await?;
         self.drives.record(metadata, &self.data_folder).await?;
-        own_drives::read_classes(metadata, &self.store).await?;
+        open::read_classes(metadata, &self.store).await?;
         if let Err(error) = metadata.finish_upgrade().await {
             tracing::warn!(%error, "can't finish the upgrade yet");
         }

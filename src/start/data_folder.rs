@@ -14,6 +14,9 @@
 //! DATA/drives/link-01...  links to the folders that `--drive` lists
 //! ```
 
+pub(crate) mod marker;
+pub(crate) mod original;
+
 use std::fs::{self, File};
 use std::io;
 use std::io::{Read, Seek, Write};
@@ -26,7 +29,7 @@ use holdfast_storage_node::folders::DRIVES;
 use holdfast_storage_node::read_identity;
 use rustix::fs::{FlockOperation, flock};
 
-use super::marker::Marker;
+use marker::Marker;
 
 /// A data folder that this process has locked exclusively.
 #[derive(Debug)]

@@ -31,11 +31,11 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::adoption::{self, Adoption};
-use super::data_folder::{DataFolder, has_store};
+use super::data_folder::{DataFolder, has_store, original};
+use super::drives::adoption::{self, Adoption};
 use super::settings::Asked;
-use super::{drive_folders, drive_links, original};
 use crate::config::{DEFAULT_DRIVES, MAX_DRIVES, check_drives, layout_for};
+use crate::start::drives::{folders, links};
 
 /// The settings that the first start fixes permanently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ pub(super) fn is_new(root: &Path, asked: &Asked) -> bool {
 /// The settings that a first start of `serve` in the data folder `root` would fix.
 fn plan_store(root: &Path, asked: &Asked) -> anyhow::Result<Fixed> {
     plan(&Asked {
-        drives: Some(drive_folders::check(root, asked)?),
+        drives: Some(folders::check(root, asked)?),
         ..asked.clone()
     })
 }
@@ -219,7 +219,7 @@ fn lost_database(data: &DataFolder, path: &Path, identity: DriveIdentity) -> any
          without it. Put the database back, or restore a backup (`holdfast admin metadata \
          recover-backup` lists those on the drives). For a new store, use another --data folder and \
          empty drive folders",
-        drive_folders::real_path(path).display(),
+        folders::real_path(path).display(),
         identity.cluster,
         data.database().display()
     )
@@ -230,7 +230,7 @@ fn other_database(path: &Path, identity: DriveIdentity) -> anyhow::Error {
         "{} is a drive of cluster {}, but the PostgreSQL database has no store: check its URL. If the \
          database was lost, rebuild it from the drives with `holdfast admin metadata recover-backup --to FILE` and \
          `holdfast admin metadata restore FILE --into URL`",
-        drive_folders::real_path(path).display(),
+        folders::real_path(path).display(),
         identity.cluster
     )
 }
@@ -253,7 +253,7 @@ pub(crate) async fn settle(
                 });
             }
             let text = serde_json::to_string(&plan_store(data.root(), asked)?)?;
-            drive_links::replace(data, &drive_folders::listed(asked))?;
+            links::replace(data, &folders::listed(asked))?;
             metadata.fix_setting(SETTING, &text).await?
         }
     };
@@ -289,7 +289,7 @@ fn confirm_folders(data: &DataFolder, fixed: &Fixed, asked: &Asked) -> anyhow::R
         ..asked.clone()
     };
     if asked.folders.is_empty() {
-        asked.folders = drive_links::targets(data);
+        asked.folders = links::targets(data);
     }
     let count = asked.folders.len();
     if count != 0 && count != usize::from(fixed.drives) {
@@ -300,8 +300,8 @@ fn confirm_folders(data: &DataFolder, fixed: &Fixed, asked: &Asked) -> anyhow::R
             fixed.drives
         );
     }
-    drive_folders::check(data.root(), &asked)?;
-    drive_links::replace(data, &drive_folders::listed(&asked))
+    folders::check(data.root(), &asked)?;
+    links::replace(data, &folders::listed(&asked))
 }
 
 fn refuse_changes(fixed: &Fixed, asked: &Asked, root: &Path) -> anyhow::Result<()> {
@@ -357,7 +357,7 @@ pub(super) async fn drives(
         let unknown = adoption::unknown_drives(metadata, data, fixed.cluster, &known).await?;
         let all = [&known[..], &unknown].concat();
         let found = find(data.root(), fixed.cluster, &all, &last_served)?;
-        let found = drive_links::resolve(data, found);
+        let found = links::resolve(data, found);
         let changes = DriveChanges {
             adoption: Adoption::new(unknown, &known, &found),
             moved: match last_served {
@@ -367,9 +367,9 @@ pub(super) async fn drives(
         };
         return Ok((found, changes));
     }
-    let mut folders = drive_links::targets(data);
+    let mut folders = links::targets(data);
     if folders.is_empty() {
-        folders = drive_folders::numbered(data.root(), fixed.drives);
+        folders = folders::numbered(data.root(), fixed.drives);
     }
     let made = folders
         .iter()
@@ -468,7 +468,7 @@ pub(crate) async fn finished(
     let fixed = Fixed::parse(&text)?;
     let last_served = original::last_served(metadata, data, fixed.cluster, &known).await?;
     let drives = find(data.root(), fixed.cluster, &known, &last_served)?;
-    Ok((fixed, drive_links::resolve(data, drives)))
+    Ok((fixed, links::resolve(data, drives)))
 }
 
 /// Creates the default policy for buckets, unless it exists.

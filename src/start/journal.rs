@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use holdfast_admin::journal_size;
+use holdfast_admin::storage::journal_size;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::journal::{
+use holdfast_metadata::recovery::journal::{
     self, JournalConfig, Permission, Recovered, Recovery, recover, setting_of,
 };
 use holdfast_storage_node::{FileStoreFolder, LocalStore, ReadOnlyFileStore};

@@ -16,7 +16,7 @@ pub(super) fn over(set: Option<OsString>, file: WorkerConfig) -> anyhow::Result<
     let Some(set) = set.filter(|set| !set.is_empty()) else {
         return Ok(file);
     };
-    let seconds = holdfast_admin_cli::units::seconds(&set.to_string_lossy())
+    let seconds = holdfast_admin_cli::text::units::seconds(&set.to_string_lossy())
         .map_err(|reason| anyhow!("{LIFECYCLE_DAY_SECONDS}: {reason}"))?;
     let config = WorkerConfig {
         lifecycle_day_seconds: Some(seconds),

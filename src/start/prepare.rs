@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::KeyPair;
-use holdfast_admin::master_keys::{KeyLocations, MasterKeys};
-use holdfast_metadata::journal::{Permission, Recovered};
+use holdfast_admin::settings::master_keys::{KeyLocations, MasterKeys};
+use holdfast_metadata::recovery::journal::{Permission, Recovered};
 use holdfast_metadata::{Metadata, MetadataConfig, SoleServer};
 use holdfast_sealing::NoWrappingKey;
 use holdfast_storage_node::LocalStore;
@@ -18,11 +18,12 @@ use super::changes::Changes;
 use super::data_folder::DataFolder;
 use super::database::Database;
 use super::first_start::{self, Fixed};
-use super::machine_clock::MachineClock;
+use super::machine::clock::MachineClock;
 use super::root_key::{self, RootKey};
 use super::settings::Settings;
-use super::{drive_folders, drive_links, journal, lifecycle_day, own_drives, relocation};
+use super::{journal, lifecycle_day, relocation};
 use crate::minio_server::variables::master_key_of;
+use crate::start::drives::{folders, links, open};
 
 /// An opened and validated store, ready to be served.
 pub(crate) struct Prepared {
@@ -51,8 +52,8 @@ pub(crate) async fn prepare(
     let clock: Arc<dyn Clock> = Arc::new(MachineClock::default());
     let data = DataFolder::take(&settings.data)?;
     let database = Database::of(&data, settings.metadata_url.clone())?;
-    let listed = drive_folders::listed(&settings.asked);
-    drive_links::add_listed(&data, &listed)?;
+    let listed = folders::listed(&settings.asked);
+    links::add_listed(&data, &listed)?;
     let recovered = match &database {
         Database::Embedded(_) => {
             data.make_database_folder()?;
@@ -88,9 +89,9 @@ pub(crate) async fn prepare(
     let sole = metadata.serve_alone().await?;
     relocation::admit(&metadata, &data).await?;
     let (drives, drive_changes) = first_start::drives(&metadata, &data, &fixed).await?;
-    drive_links::prune(&data, &drives);
-    drive_links::add_known(&data, &drives);
-    drive_folders::warn_of_differences(&listed, &drives);
+    links::prune(&data, &drives);
+    links::add_known(&data, &drives);
+    folders::warn_of_differences(&listed, &drives);
     first_start::default_policy(&metadata, &fixed).await?;
     let master_keys = master_keys(settings, &data, &fixed, &drives, &metadata, &clock).await?;
     let master_keys = Arc::new(master_keys);
@@ -99,7 +100,7 @@ pub(crate) async fn prepare(
         root_key::restore(&metadata, &data.root_key(), fixed.cluster).await?;
     }
     let root = root_key::find_or_make(environment_key, &data.root_key(), fixed.cluster)?;
-    let store = own_drives::open(&metadata, &fixed, &drives, &settings.store).await?;
+    let store = open::open(&metadata, &fixed, &drives, &settings.store).await?;
     let changes = Changes {
         metadata: metadata.clone(),
         store: Arc::clone(&store),
@@ -152,7 +153,7 @@ async fn master_keys(
         file: data.master_keys(),
         drives: drives.to_vec(),
         strangers: present,
-        server_folders: folders.map(|it| drive_folders::real_path(it)).collect(),
+        server_folders: folders.map(|it| folders::real_path(it)).collect(),
     };
     let derived = settings.minio_kms_key.as_ref().map(master_key_of);
     let keys = MasterKeys::open(places, derived, metadata, clock).await?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use holdfast_net::server::Limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::machine_memory;
+use crate::start::machine::memory;
 
 /// With less memory, requests within the limits can get the process killed.
 const MIN_MEMORY_MIB: u64 = 192;
@@ -15,7 +15,7 @@ const BYTES_PER_ARENA: u64 = 256 << 20;
 
 /// Prepares the process of a server, before it creates any pool.
 pub(crate) fn prepare() -> anyhow::Result<()> {
-    let memory_bytes = machine_memory::available_bytes();
+    let memory_bytes = memory::available_bytes();
     if memory_bytes > 0 {
         let mib = memory_bytes >> 20;
         anyhow::ensure!(
@@ -40,7 +40,7 @@ pub(crate) fn limit_arenas() {
     const ARENAS: &str = "MALLOC_ARENA_MAX";
     // glibc removes its own variable from a program with file capabilities.
     const RESTARTED: &str = "_HOLDFAST_RESTARTED";
-    let memory_bytes = machine_memory::available_bytes();
+    let memory_bytes = memory::available_bytes();
     let is_set = |name| std::env::var_os(name).is_some();
     if !(1..2 << 30).contains(&memory_bytes) || is_set(ARENAS) || is_set(RESTARTED) {
         return;
@@ -101,7 +101,7 @@ pub(crate) fn limits() -> Limits {
 /// Returns the limits for one of `parts` servers that share the process's files and memory equally.
 pub(crate) fn limits_of_part(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    Limits::for_process(files / parts, machine_memory::available_bytes() / parts)
+    Limits::for_process(files / parts, memory::available_bytes() / parts)
 }
 
 /// Returns the limits for a storage node. A rejected request counts as a drive failure, and each
@@ -109,7 +109,7 @@ pub(crate) fn limits_of_part(parts: u64) -> Limits {
 /// gateway.
 pub(crate) fn node_limits(parts: u64) -> Limits {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let memory_bytes = machine_memory::available_bytes() / parts;
+    let memory_bytes = memory::available_bytes() / parts;
     let counted_bytes = memory_bytes.max((4 * memory_bytes).min(2 << 30));
     let own = limits_of_part(parts);
     Limits {
@@ -122,7 +122,7 @@ pub(crate) fn node_limits(parts: u64) -> Limits {
 /// Returns the memory budget to use if none is configured.
 pub(crate) fn default_memory_budget_bytes() -> u64 {
     let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    memory_budget_bytes(files, machine_memory::available_bytes())
+    memory_budget_bytes(files, memory::available_bytes())
 }
 
 /// Returns an eighth of the memory, or up to a quarter on a small machine. A low open file limit

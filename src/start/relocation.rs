@@ -11,24 +11,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
-use holdfast_admin::journal_size;
+use holdfast_admin::storage::journal_size;
 use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::cluster::StorageNode;
-use holdfast_metadata::journal::{JournalState, Permission, newest_epoch, notices_needed};
-use holdfast_metadata::transfer::{self, Copied, Left, Rows, Transfer};
-use holdfast_metadata::{
-    Metadata, MetadataConfig, PostgresUrl, SoleServer, journal as drives_journal,
+use holdfast_metadata::recovery::journal::{
+    self as drives_journal, JournalState, Permission, newest_epoch, notices_needed,
 };
+use holdfast_metadata::recovery::transfer::{self, Copied, Left, Rows, Transfer};
+use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
 use holdfast_remote::NodeAddress;
 use holdfast_runtime::durable;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
 use holdfast_storage_node::{DriveConfig, FileStoreFolder, LocalStore, StoreConfig};
 use holdfast_types::{Clock as _, Drive, Region, SystemClock};
 
-use super::data_folder::DataFolder;
+use super::data_folder::{DataFolder, original};
 use super::database::Database;
 use super::first_start::{self, DriveChanges, Fixed, SETTING};
-use super::{journal, original};
+use super::journal;
 
 /// A step of a move. Each is reported once it is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]

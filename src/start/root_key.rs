@@ -21,8 +21,9 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::durable::NewFile;
 use holdfast_types::ClusterId;
 
-use super::{Prepared, Settings, drive_folders, first_start, root_key_file};
+use super::{Prepared, Settings, first_start, root_key_file};
 use crate::minio_server::variables::ROOT_KEY;
+use crate::start::drives::folders;
 
 /// The variables that set the root key.
 pub(crate) const ACCESS_KEY: &str = "HOLDFAST_ACCESS_KEY";
@@ -95,7 +96,7 @@ pub(crate) fn check_place(settings: &Settings) -> anyhow::Result<()> {
     let (data, asked) = (&settings.data, &settings.asked);
     if first_start::is_new(data, asked)
         && !root_key_file(data).exists()
-        && drive_folders::is_on_one_of(data, &asked.folders)
+        && folders::is_on_one_of(data, &asked.folders)
     {
         let [user, password] = variables_of(settings);
         bail!(
@@ -114,7 +115,7 @@ pub(crate) fn finding(prepared: &Prepared, settings: &Settings) -> Option<Findin
     };
     let drives = Vec::from_iter(prepared.drives.iter().map(|it| it.path.clone()));
     let [user, password] = variables_of(settings);
-    drive_folders::is_on_one_of(file, &drives).then(|| {
+    folders::is_on_one_of(file, &drives).then(|| {
         Finding::new(
             Severity::Warning,
             Code::Secrets,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use holdfast_admin::{KeyPair, MetricsReaders};
-use holdfast_metadata::journal::Permission;
+use holdfast_metadata::recovery::journal::Permission;
 use holdfast_metadata::{DatabaseServer, Failover, PostgresUrl};
 use holdfast_minio::StaticKey;
 use holdfast_net::server::{Proxies, TlsFiles};

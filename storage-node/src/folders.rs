@@ -8,7 +8,7 @@
 
 mod disks;
 mod file_systems;
-mod find;
+pub(crate) mod find;
 mod new_drive;
 mod whereabouts;
 
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_types::DriveId;
 
-use crate::patience::within_limit;
+use crate::timeouts::within_limit;
 
 pub use disks::{DiskId, disk_of};
 pub use file_systems::FileSystems;

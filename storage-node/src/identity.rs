@@ -26,8 +26,8 @@ use crate::counters::Counters;
 use crate::disk::{Cache, Disk, RealDisk, Volume};
 use crate::drive::{FRAGMENTS, SEGMENTS};
 use crate::failure::{Context, Failure, Op};
-use crate::patience;
 use crate::staged::{PublishError, STAGING, Staged, Tree};
+use crate::timeouts;
 
 /// The identity file's name.
 pub(crate) const IDENTITY: &str = "holdfast-drive";
@@ -190,7 +190,7 @@ pub fn read_identity(path: &Path) -> Result<DriveIdentity, IdentityError> {
         let place = place.clone();
         move || read_from(&*attach(&disk, &place)?, &place)
     };
-    patience::within_limit(&place, read)
+    timeouts::within_limit(&place, read)
         .unwrap_or_else(|source| Err(IdentityError::Io { place, source }))
 }
 

@@ -12,9 +12,11 @@
 #[cfg(feature = "testing")]
 pub mod conformance;
 pub mod disk;
+mod file_store;
 pub mod folders;
 #[cfg(feature = "testing")]
 pub mod memory;
+mod timeouts;
 
 mod checksum;
 mod counters;
@@ -24,9 +26,7 @@ mod fan_out;
 mod format;
 mod identity;
 mod marks;
-mod patience;
 mod scrub;
-mod shelf;
 mod staged;
 mod store;
 mod zero_fill;
@@ -34,12 +34,12 @@ mod zero_fill;
 pub use checksum::BlockChecksum;
 pub use counters::DriveStats;
 pub use drive::MAX_READ_BYTES;
+pub use file_store::{AsyncFileStore, FileStoreFolder, ReadOnlyFileStore};
 pub use identity::{
     DriveIdentity, FormatError, IdentityError, check_formattable, format_disk, format_drive,
     read_identity,
 };
 pub use marks::LocalMarks;
 pub use scrub::{Finding, NotTaken, Scrub, ScrubProgress, ScrubReport, ScrubStep};
-pub use shelf::{AsyncFileStore, FileStoreFolder, ReadOnlyFileStore};
 pub use staged::STAGING;
 pub use store::{AddError, DriveConfig, LocalStore, OpenError, StoreConfig};

@@ -15,7 +15,7 @@ use holdfast_types::mark::{Mark, MarkChange, MarkStore, ReadMarks};
 use holdfast_types::{DriveId, FileStore as _};
 use parking_lot::Mutex;
 
-use crate::shelf::DriveFileStore;
+use crate::file_store::DriveFileStore;
 use crate::{FileStoreFolder, LocalStore, fan_out};
 
 /// A [`MarkStore`] over local drives.

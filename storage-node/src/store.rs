@@ -23,9 +23,9 @@ use crate::counters::DriveStats;
 use crate::disk::{Cache, Disk, RealDisk};
 use crate::drive::blocks::check_range;
 use crate::drive::{LocalDrive, ShortReads};
+use crate::file_store::{DriveFileStore, FileStoreFolder};
 use crate::format::segment;
 use crate::scrub::{Scrub, ScrubProgress};
-use crate::shelf::{DriveFileStore, FileStoreFolder};
 
 /// How often the clock of the disk timeouts advances.
 const PASS_EVERY: Duration = Duration::from_secs(1);

@@ -4,8 +4,9 @@ import re
 
 from lab import ROOT
 
-SOURCES = [*(ROOT / "admin/src/findings").glob("*.rs"), *(ROOT / "admin/src/alerts").glob("*.rs"),
-           ROOT / "admin/src/master_keys/secrets.rs"]
+SOURCES = [*(it for it in (ROOT / "admin/src/findings").rglob("*.rs") if it.parent.name != "tests"),
+           *(ROOT / "admin/src/alerts").glob("*.rs"),
+           ROOT / "admin/src/settings/master_keys/secrets.rs"]
 NOT_COMMANDS = {"[metadata] servers", r"region = \"global\""}
 # Tests that take the command from the finding without `lab.advice`.
 OTHER_TESTS = {

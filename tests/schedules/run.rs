@@ -8,7 +8,7 @@ use holdfast_metadata::command::{CopyObject, DeleteObject, PutObject, WriteCondi
 use holdfast_metadata::model::{Attributes, Bucket, OpId, Origin, Version, VersionSelector};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::disk::{Fault, SimDisk, SimOp, Survival};
-use holdfast_workers::verify::Depth;
+use holdfast_workers::healing::verify::Depth;
 use md5::{Digest as _, Md5};
 
 use super::world::{BUCKET, DRIVES, Machine, Process};

@@ -11,7 +11,7 @@ use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, Damage, DebtObserver, FragmentReport, PutSpec};
 use holdfast_metadata::command::{NewBlob, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind, Policy, Version};
-use holdfast_metadata::samples::{SampleRule, Share};
+use holdfast_metadata::repair::samples::{SampleRule, Share};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_storage_node::disk::{Disk, SimDisk, Survival};
 use holdfast_storage_node::{
@@ -22,7 +22,7 @@ use holdfast_types::{
     BlobId, BlobLocation, Clock, ClusterId, DriveId, FailureDomain, FragmentId, FragmentStore,
     Generation, Layout, ManualClock, Pool, Region, SizeRule,
 };
-use holdfast_workers::verify::{Depth, Report, Verifier, Watch};
+use holdfast_workers::healing::verify::{Depth, Report, Verifier, Watch};
 use holdfast_workers::{
     Inventory, LostDrives, Patience, Progress, Repairer, Sampler, Sweeper, WorkError, Worker,
 };

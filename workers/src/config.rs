@@ -3,7 +3,7 @@
 //! There are few settings, because a constant with a reason is better than an option. The grace
 //! period for deleted data is one, because tests need it short and some operators want it longer.
 
-use holdfast_metadata::samples::{SampleRule, Share};
+use holdfast_metadata::repair::samples::{SampleRule, Share};
 use serde::{Deserialize, Serialize};
 
 /// The `[worker]` section.

@@ -8,17 +8,18 @@
 //! other. One worker of the region holds the lease and [offers] the other workers the copies that
 //! exceed its own bandwidth.
 
+mod backfill;
 mod batch;
+mod copy_blob;
 mod demand;
 mod helper;
 mod lane;
 mod offers;
-mod one;
 mod pause;
 mod points;
 mod queue;
 mod rate;
-mod search;
+pub(crate) mod safe_points;
 mod source;
 mod throttle;
 mod transfers;
@@ -29,14 +30,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::move_tasks::COPY_WORKER;
-use holdfast_metadata::queues::Queue;
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::repair::move_tasks::COPY_WORKER;
 use tokio_util::sync::CancellationToken;
 
+use self::backfill::Search;
+use self::copy_blob::Copied;
 use self::demand::Demand;
 pub use self::helper::CopyHelper;
-use self::one::Copied;
-use self::search::Search;
 use self::transfers::Transfers;
 use crate::worker::{Progress, WorkError, Worker};
 

@@ -19,18 +19,20 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::lease::Leases;
-use crate::moves::MOVING;
+use crate::placement::moves::MOVING;
+use crate::runner::lease::Leases;
 use crate::worker::{Progress, RETRY, WorkError, Worker};
 
 mod forecast;
+pub mod lease;
+mod lease_guard;
 mod queues;
+pub(crate) mod status;
 mod table;
-mod tenure;
 
 use self::forecast::Forecast;
+use self::lease_guard::{LeaseGuard, Turn};
 pub use self::table::{LeaseStatus, Orders, WorkerState, WorkerStatus, WorkerTable};
-use self::tenure::{LeaseGuard, Turn};
 
 /// The workers of this process. Cheap to clone: all clones share one set.
 #[derive(Debug, Clone, Default)]
@@ -59,7 +61,7 @@ impl Workers {
         let table = WorkerTable::default();
         let pending = queues::Pending::default();
         let poll = queues::poll(leases.metadata().clone(), pending.clone());
-        let renew = tenure::keep(leases.clone(), table.clone());
+        let renew = lease_guard::keep(leases.clone(), table.clone());
         let keeper = tokio::spawn(futures::future::join(poll, renew)).abort_handle();
         Self(Arc::new(Running {
             pending,
@@ -178,7 +180,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: 
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = nudge.notified() => {}
-                () = tenure::lost(tenure.as_ref()) => {}
+                () = lease_guard::lost(tenure.as_ref()) => {}
             }
             continue;
         }
@@ -231,7 +233,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: 
                             () = stop.cancelled() => {}
                             () = nudge.notified() => {}
                             () = queues::wait_for_work(&mut *worker, pending) => {}
-                            () = tenure::lost(tenure.as_ref()) => {}
+                            () = lease_guard::lost(tenure.as_ref()) => {}
                         }
                     }
                 }
@@ -439,7 +441,7 @@ mod tests {
         });
         let read = async |ends_meanwhile| {
             drop(ends_meanwhile);
-            Ok(vec![holdfast_metadata::drives::WorkerOrders {
+            Ok(vec![holdfast_metadata::cluster::drives::WorkerOrders {
                 name: "some".to_owned(),
                 pace_percent: None,
                 paused: false,

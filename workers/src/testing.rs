@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures::stream;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec, Receipt};
+use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::command::{CopyObject, DeleteObject, NewBlob, PutObject, WriteCondition};
-use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::model::{
     Attributes, Bucket, OpId, Origin, Policy, Seal, Version, VersionSelector,
 };
-use holdfast_metadata::samples::{SampleRule, Share};
+use holdfast_metadata::repair::samples::{SampleRule, Share};
 use holdfast_metadata::{Metadata, MetadataConfig, MetadataError};
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{

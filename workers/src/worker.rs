@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_metadata::queues::Queue;
+use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::Backoff;
 

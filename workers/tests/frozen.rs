@@ -14,14 +14,14 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use holdfast_metadata::command::{PutObject, WriteCondition};
-use holdfast_metadata::lifecycle::{
+use holdfast_metadata::buckets::lifecycle::{
     Expiration, LifecycleChange, LifecycleFilter, LifecycleOutcome, LifecycleRule, LifecycleRules,
 };
+use holdfast_metadata::command::{PutObject, WriteCondition};
+use holdfast_metadata::events::{NotificationRule, Webhook, WebhookDetail};
 use holdfast_metadata::model::{
     Attributes, ChangeCursor, ChangeEvent, LockState, OpId, Origin, Policy,
 };
-use holdfast_metadata::notification::{NotificationRule, Webhook, WebhookDetail};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
 use holdfast_workers::{

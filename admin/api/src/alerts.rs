@@ -1,7 +1,7 @@
 //! The API for the alert webhook.
 
 use crate::endpoint::endpoints;
-use crate::route::DoneView;
+use crate::endpoint::route::DoneView;
 
 endpoints! {
     /// Posts a test message to the responding worker's alert webhook.

@@ -1,12 +1,17 @@
 //! The API for buckets.
 
+pub mod quotas;
+pub mod rate_limits;
+pub mod read_modes;
+pub mod retention;
+
 use holdfast_model::change::Versioning;
 use serde::{Deserialize, Serialize};
 
+use crate::buckets::quotas::QuotaView;
+use crate::buckets::rate_limits::RateLimitView;
 use crate::endpoint::endpoints;
-use crate::quotas::QuotaView;
-use crate::rate_limits::RateLimitView;
-use crate::route::{DeletedView, DoneView};
+use crate::endpoint::route::{DeletedView, DoneView};
 use crate::status::CountView;
 
 endpoints! {

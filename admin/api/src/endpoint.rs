@@ -5,6 +5,7 @@
 //! are all derived from that declaration.
 
 pub(crate) mod declare;
+pub mod route;
 
 use std::marker::PhantomData;
 

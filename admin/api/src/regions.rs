@@ -1,6 +1,7 @@
 //! The API for regions and their replication.
 
 pub mod backlog_totals;
+pub mod bandwidth;
 pub mod outage;
 pub mod safe_points;
 
@@ -13,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use self::backlog_totals::BacklogTotals;
 use self::safe_points::{LossPointView, ReturnedObjectView, SafePointView};
 use crate::endpoint::endpoints;
+use crate::endpoint::route::DoneView;
 use crate::findings::RegionState;
-use crate::policies::DemandUsageView;
-use crate::route::DoneView;
 use crate::status::UnreadableView;
+use crate::storage::policies::DemandUsageView;
 
 endpoints! {
     /// Lists the regions.

@@ -1,6 +1,9 @@
 //! The API for the status of the store.
 
 pub mod cluster;
+pub mod probes;
+pub mod promise;
+pub mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +13,15 @@ use serde::{Deserialize, Serialize};
 use self::cluster::{
     DatabaseStatus, DrillView, NodeStatus, ProcessStatus, RecoveryPointView, RegionStatus,
 };
-use crate::backups::RestorePointView;
-use crate::clock::ClockView;
-use crate::drives::DriveView;
 use crate::endpoint::endpoints;
 use crate::findings::{Finding, Verdict};
-use crate::probes::Readiness;
-use crate::promise::ProtectionView;
+use crate::maintenance::backups::RestorePointView;
+use crate::maintenance::clock::ClockView;
+use crate::maintenance::workers::WorkerView;
+use crate::status::probes::Readiness;
+use crate::status::promise::ProtectionView;
+use crate::storage::drives::DriveView;
 use crate::units::{bytes, count};
-use crate::workers::WorkerView;
 
 endpoints! {
     /// Shows the verdict, findings and state of the store. `brief` omits drives, nodes and, without `processes`, processes.

@@ -6,8 +6,8 @@ use holdfast_model::status::WebhookStatus;
 use serde::{Deserialize, Serialize};
 
 use self::dead_letters::DeadLetterView;
+use crate::endpoint::route::DeletedView;
 use crate::endpoint::{WorkerChoice, endpoints};
-use crate::route::DeletedView;
 
 endpoints! {
     /// Lists the webhooks.

@@ -6,6 +6,7 @@
 //! was lost.
 
 mod access;
+mod export;
 mod file;
 mod plan;
 mod report;
@@ -18,9 +19,9 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_admin_api::api;
-use holdfast_admin_api::applied::AppliedChange;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
-use holdfast_admin_api::nodes::{EMPTY_DATABASE, FOREIGN_DRIVES, NodeView};
+use holdfast_admin_api::settings::applied::AppliedChange;
+use holdfast_admin_api::storage::nodes::{EMPTY_DATABASE, FOREIGN_DRIVES, NodeView};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -84,7 +85,7 @@ pub fn nodes_in(file: &std::path::Path) -> anyhow::Result<Vec<(String, Option<St
 }
 
 /// Checks the text of a cluster file.
-pub(super) fn validate(text: &str) -> Result<(), crate::invalid::Invalid> {
+pub(super) fn validate(text: &str) -> Result<(), crate::text::invalid::Invalid> {
     ClusterFile::parse(text).map(drop)
 }
 

@@ -1,19 +1,24 @@
 //! `holdfast admin bucket`: lists, creates, configures and deletes buckets.
 
+pub(crate) mod quota;
+pub(crate) mod rate_limit;
+mod read_mode;
+
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::{BucketChange, BucketView, StreamedUploadsChoice};
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::route::DeletedView;
+use holdfast_admin_api::endpoint::route::DeletedView;
 
+use crate::buckets::quota::BucketQuotaArgs;
+use crate::buckets::rate_limit::BucketRateArgs;
+use crate::buckets::read_mode::BucketReadModeArgs;
 use crate::iam::publish::PublishArgs;
-use crate::policies::ReencodeArgs;
-use crate::quota::BucketQuotaArgs;
-use crate::rate_limit::BucketRateArgs;
-use crate::read_mode::BucketReadModeArgs;
 use crate::regions::BucketConfineArgs;
-use crate::{Admin, done, show};
+use crate::storage::policies::ReencodeArgs;
+use crate::text::show;
+use crate::{Admin, done};
 use holdfast_admin_api::regions::safe_points::SafePointsChoice;
 
 #[derive(Debug, Subcommand)]

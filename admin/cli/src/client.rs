@@ -1,5 +1,7 @@
 //! The client of the admin API. Each signed request has its own connection and a timeout.
 
+pub mod endpoint;
+
 use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -18,7 +20,7 @@ use hyper::client::conn::http1;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
-use crate::endpoint::Endpoint;
+use crate::client::endpoint::Endpoint;
 
 /// The global options of a command. The binary implements it, because it can read a local server's configuration.
 pub trait Connection {

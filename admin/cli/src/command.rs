@@ -5,26 +5,27 @@ use async_recursion::async_recursion as boxed;
 use clap::{Args, Subcommand};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::probes::ReadyView;
+use holdfast_admin_api::status::probes::ReadyView;
 
 use crate::apply::ApplyArgs;
 use crate::buckets::BucketCommand;
+use crate::buckets::rate_limit::KeyRateArgs;
 use crate::client::{Answer, Client, Connection};
-use crate::clock::ClockArgs;
 use crate::https::HttpsCommand;
 use crate::iam::IamArgs;
-use crate::key_pair::KeyPairArgs;
-use crate::nodes::NodeCommand;
-use crate::policies::PolicyCommand;
-use crate::rate_limit::KeyRateArgs;
+use crate::iam::key_pair::KeyPairArgs;
+use crate::maintenance::clock::ClockArgs;
+use crate::maintenance::verify::AdminVerifyArgs;
+use crate::maintenance::workers::{DriveCommand, RepairCommand, WorkerCommand};
 use crate::regions::{RegionCommand, ReplicationCommand};
 use crate::snapshots::SnapshotCommand;
 use crate::snapshots::forks::ForkCommand;
 use crate::snapshots::history::HistoryCommand;
-use crate::upkeep::{DriveCommand, RepairCommand, WorkerCommand};
-use crate::verify::AdminVerifyArgs;
+use crate::storage::nodes::NodeCommand;
+use crate::storage::policies::PolicyCommand;
+use crate::text::show;
 use crate::webhook::WebhookCommand;
-use crate::{Admin, done, out, show};
+use crate::{Admin, done, out};
 
 // The commands about the whole store, which the help lists first.
 #[derive(Debug, Subcommand)]
@@ -36,7 +37,7 @@ pub enum StoreCommand {
     /// Show a verdict, each problem with its next step, and the state of every part of the store.
     Status(crate::status::StatusArgs),
     /// Show where the space is: each kind of data, with the command that frees it.
-    Space(crate::space::SpaceArgs),
+    Space(crate::storage::space::SpaceArgs),
     /// Exit 0 if the server is ready. From another machine you need a key to see why it is not.
     Ready(ReadyArgs),
     /// Check a running store for damage, and queue bad fragments for repair.

@@ -8,12 +8,12 @@ use clap::{Args, Subcommand};
 use comfy_table::{Table, presets};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::https::{HttpsServerView, HttpsView, NewCertificate};
+use holdfast_admin_api::settings::https::{HttpsServerView, HttpsView, NewCertificate};
 use holdfast_net::server::{TlsFiles, TlsPair};
 
 use super::Admin;
 use super::client::Connection;
-use crate::dates;
+use crate::text::dates;
 
 #[derive(Debug, Subcommand)]
 pub enum HttpsCommand {

@@ -6,39 +6,21 @@
 #![allow(missing_docs, reason = "clap turns doc comments into help text")]
 
 pub mod apply;
-pub mod backups;
-mod bandwidth;
 mod buckets;
 pub mod client;
-mod clock;
 pub mod command;
-pub mod dates;
-pub mod endpoint;
-mod export;
 pub mod https;
 mod iam;
 mod import;
-pub mod invalid;
-mod key_pair;
 mod link;
-mod link_conflicts;
+pub mod maintenance;
 pub mod mc;
-mod nodes;
-pub mod pin;
-mod policies;
-pub mod progress;
-mod quota;
-mod rate_limit;
-mod read_mode;
-mod regions;
-pub mod show;
+pub mod regions;
 mod snapshots;
-mod space;
 mod status;
+mod storage;
+pub mod text;
 mod trace;
-pub mod units;
-mod upkeep;
-pub mod verify;
 mod webhook;
 
 use std::io::{ErrorKind, Read, Write};
@@ -47,9 +29,9 @@ use std::path::Path;
 use anyhow::Context;
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketsView;
+use holdfast_admin_api::endpoint::route::{DeletedView, DoneView};
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
-use holdfast_admin_api::keys::{CreateKey, NewKeyView};
-use holdfast_admin_api::route::{DeletedView, DoneView};
+use holdfast_admin_api::iam::keys::{CreateKey, NewKeyView};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -169,7 +151,7 @@ impl Admin {
                 )
             });
         }
-        self.print(&answer, show::new_key)
+        self.print(&answer, text::show::new_key)
     }
 
     async fn retire_master_key(&self, id: &str, lost: bool) -> anyhow::Result<()> {

@@ -1,5 +1,7 @@
 //! `holdfast admin link`: other S3 services, and the state of replication to other buckets.
 
+pub(crate) mod conflicts;
+
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -10,10 +12,11 @@ use holdfast_admin_api::links::registry::{LinkFields, LinksView};
 use holdfast_admin_api::links::routes::{KeyProblem, RoutesView};
 use holdfast_admin_api::units::{bytes, duration};
 
-use super::link_conflicts::{ResolveArgs, Scope};
-use super::show::headed;
 use super::snapshots::text::printable;
-use super::{Admin, bandwidth, done, first_line};
+use super::{Admin, done, first_line};
+use crate::regions::bandwidth;
+use crate::text::show::headed;
+use conflicts::{ResolveArgs, Scope};
 
 const SECRET_VARIABLE: &str = "HOLDFAST_REMOTE_SECRET_KEY";
 const TOKEN_VARIABLE: &str = "HOLDFAST_REMOTE_SESSION_TOKEN";

@@ -1,7 +1,9 @@
 //! `holdfast admin region` and `replication`: manage the regions and show their replication
 //! backlog.
 
+pub(crate) mod bandwidth;
 mod outage;
+pub mod pin;
 mod restore;
 pub(crate) mod safe_points;
 mod status;
@@ -22,10 +24,10 @@ use holdfast_admin_api::regions::{
 use holdfast_admin_api::units::{bytes, duration};
 use serde::Serialize;
 
-use super::bandwidth::LimitArgs;
-use super::show::{headed, number};
 use super::{Admin, done, out};
-use crate::progress::{Position, Progress};
+use crate::text::progress::{Position, Progress};
+use crate::text::show::{headed, number};
+use bandwidth::LimitArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum RegionCommand {
@@ -472,7 +474,7 @@ fn offline_warning(plan: &Plan) -> String {
 }
 
 fn pending(versions: &[PendingVersionView]) -> String {
-    let now_ms = crate::dates::now_ms();
+    let now_ms = crate::text::dates::now_ms();
     let mut text = String::new();
     for version in versions {
         let ago = duration(now_ms.saturating_sub(version.since_ms) / 1000);

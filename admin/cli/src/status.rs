@@ -12,14 +12,14 @@ use clap::Args;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::findings::{Code, Finding, Severity, Verdict};
-use holdfast_admin_api::probes::STARTING;
 use holdfast_admin_api::status::StatusView;
+use holdfast_admin_api::status::probes::STARTING;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use super::Admin;
 use super::client::{Answer, Client, Connection};
-use crate::progress::Progress;
+use crate::text::progress::Progress;
 
 /// Time after which the status counts as slow. It normally arrives sooner, even if one database
 /// server hangs.

@@ -6,8 +6,8 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::route::DeletedView;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
-use holdfast_admin_api::route::DeletedView;
 use holdfast_admin_api::units::duration;
 use holdfast_admin_api::webhooks::dead_letters::{DeadLettersView, LettersAsked, LettersDoneView};
 use holdfast_admin_api::webhooks::{
@@ -15,8 +15,8 @@ use holdfast_admin_api::webhooks::{
 };
 use holdfast_model::status::WebhookStatus;
 
-use super::show::{headed, number};
 use super::{Admin, first_line, out};
+use crate::text::show::{headed, number};
 
 #[derive(Debug, Subcommand)]
 pub enum WebhookCommand {
@@ -310,7 +310,7 @@ fn waiting(delivery: &WebhookStatus) -> String {
 }
 
 fn age(since_ms: u64) -> String {
-    let now = crate::dates::now_ms() / 1000;
+    let now = crate::text::dates::now_ms() / 1000;
     duration(now.saturating_sub(since_ms / 1000))
 }
 

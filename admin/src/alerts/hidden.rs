@@ -6,7 +6,7 @@ use holdfast_types::Region;
 
 use super::tracker::names;
 use crate::findings::facts::Facts;
-use crate::outcomes::explains;
+use crate::status::outcomes::explains;
 
 /// Returns whether `old` may still be true, although it is not among the `current` findings.
 pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bool {

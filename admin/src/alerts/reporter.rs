@@ -28,9 +28,9 @@ use super::ledger::{Event, Failure, Ledger, SETTING};
 use super::message::Webhook;
 use super::tracker::{ROUNDS_PER_DELAY, Tracker};
 use crate::findings::evaluate;
-use crate::front::GatewayFront;
-use crate::sampled::QUERY_LIMIT;
+use crate::http::front::GatewayFront;
 use crate::state::Admin;
+use crate::status::sampled::QUERY_LIMIT;
 
 /// Extra rounds that a gateway waits, so that a worker's more detailed finding is posted first.
 const GATEWAY_EXTRA_ROUNDS: u32 = 2;

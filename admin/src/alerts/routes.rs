@@ -1,11 +1,11 @@
 //! The handler that tests the alert webhook.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::route::DoneView;
+use holdfast_admin_api::endpoint::route::DoneView;
 use http::StatusCode;
 
-use crate::error::AdminError;
-use crate::route::{Call, Reply, done, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
 handlers!(Admin: test);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_admin_api::findings::{Code, Finding, Severity, Subject};
 use serde::{Deserialize, Serialize};
 
-use crate::outcomes::explains;
+use crate::status::outcomes::explains;
 
 pub(super) const ROUNDS_PER_DELAY: u32 = 4;
 /// A finding that returns within this many rounds of its end is flapping.

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 use super::facts::Facts;
 use super::text::listed;
-use crate::sampled::{QUERY_LIMIT, Sampled};
+use crate::status::sampled::{QUERY_LIMIT, Sampled};
 
 const PLACES: [(PolicyPlace, &str); 5] = [
     (PolicyPlace::Bucket, "the policy of bucket"),

@@ -10,10 +10,11 @@ use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_metadata::cluster::RequestFailure;
 use holdfast_types::Drive;
 
+use super::database;
 use super::facts::Facts;
-use super::requests::{self, Suspect};
+use super::processes::requests::{self, Suspect};
 use super::runbooks::runbook;
-use super::{database, database_age, database_disks};
+use crate::findings::database::{age, disks};
 
 /// The categories of findings, ordered so that causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -281,10 +282,7 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
     let is_named =
         |it: &&Drive| subject.nodes.contains(&it.node) && subject.folders.contains(&it.path);
     let mut drives = facts.drives.iter().filter(is_named);
-    let has_full_database = facts
-        .database
-        .iter()
-        .any(|it| database_disks::count_full(it) > 0);
+    let has_full_database = facts.database.iter().any(|it| disks::count_full(it) > 0);
     match finding.code {
         _ if finding.severity == Severity::Info => Kind::Other,
         Code::DatabaseEmpty | Code::ReconcilePending => Kind::LostMetadata,
@@ -343,7 +341,7 @@ fn kind(facts: &Facts, finding: &Finding) -> Kind {
         }
         // This finding is critical days before writes stop, and must not be blamed for another
         // outage meanwhile.
-        Code::DatabaseWraparound if !database_age::stops_writes(facts) => Kind::DatabaseRisk,
+        Code::DatabaseWraparound if !age::stops_writes(facts) => Kind::DatabaseRisk,
         code if !code.to_string().starts_with("database-") => Kind::Other,
         _ if finding.severity == Severity::Critical => Kind::DatabaseFault,
         _ => Kind::DatabaseRisk,

@@ -1,16 +1,26 @@
 //! Findings about the metadata: PostgreSQL's servers, or SQLite's journal.
 
+mod access;
+pub(crate) mod age;
+pub(crate) mod disks;
+pub(crate) mod drills;
+mod failover;
+mod may_stop;
+pub(crate) mod old_transaction;
+pub(crate) mod recovery;
+pub(crate) mod restore_points;
+pub(crate) mod write_stop;
+
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject, Verdict};
 use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
 use holdfast_admin_api::units::{bytes, count};
-use holdfast_metadata::journal::JournalState;
+use holdfast_metadata::recovery::journal::JournalState;
 use holdfast_metadata::{DatabaseProbe, Failover, ServerProbe, ServerState};
 
 use super::facts::Facts;
 use super::text::listed;
-use super::{database_access, database_age, failover};
-use crate::drives::below_quorum::ways_out;
+use crate::storage::drives::below_quorum::ways_out;
 
 /// Maximum lag of a standby: four segments of PostgreSQL's log, far more than a healthy standby
 /// lags.
@@ -18,9 +28,8 @@ pub(super) const LAG_LIMIT_BYTES: u64 = 64 << 20;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let servers = facts.database_statuses();
-    let mut findings = database_access::findings(facts);
-    let is_explained =
-        Verdict::of(&findings) == Verdict::Critical || database_age::stops_writes(facts);
+    let mut findings = access::findings(facts);
+    let is_explained = Verdict::of(&findings) == Verdict::Critical || age::stops_writes(facts);
     // Each of these findings names the servers that cause it.
     let no_leader = no_leader(facts, &servers).filter(|_| !is_explained);
     match no_leader.or_else(|| no_standby(facts, &servers)) {
@@ -222,7 +231,7 @@ fn unwell_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
     if probe.single_site().is_some() {
         return None;
     }
-    // `database_access.rs` reports a server that is running but can't be used.
+    // `database/access.rs` reports a server that is running but can't be used.
     let mut failing = probe
         .servers
         .iter()

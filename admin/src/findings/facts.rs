@@ -4,46 +4,46 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
+use holdfast_admin_api::maintenance::workers::WorkerView;
 use holdfast_admin_api::status::cluster::NodeStatus;
-use holdfast_admin_api::workers::WorkerView;
 use holdfast_gateway::access::BypassedDenies;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
 use holdfast_iam::oidc::Issuers;
-use holdfast_metadata::backup::Backup;
-use holdfast_metadata::clock_guard::ClockStatus;
+use holdfast_metadata::cluster::clock_guard::ClockStatus;
+use holdfast_metadata::cluster::drives::DriveDuty;
+use holdfast_metadata::cluster::queues::OldestTransaction;
 use holdfast_metadata::cluster::{
     AuditFailure, HttpsReport, ProviderFailure, SeenProcess, SlowDatabase,
 };
-use holdfast_metadata::drill::DrillRecord;
-use holdfast_metadata::drives::DriveDuty;
-use holdfast_metadata::journal::{JournalState, JournalStatus};
-use holdfast_metadata::protection::Underprotected;
-use holdfast_metadata::queues::OldestTransaction;
+use holdfast_metadata::objects::protection::Underprotected;
+use holdfast_metadata::recovery::backup::Backup;
+use holdfast_metadata::recovery::drill::DrillRecord;
+use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
+use holdfast_metadata::recovery::row_journal::RegionJournal;
 use holdfast_metadata::regions::Lags;
 use holdfast_metadata::repair::OldCopies;
-use holdfast_metadata::row_journal::RegionJournal;
 use holdfast_metadata::{DatabaseProbe, Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
-use holdfast_workers::drain::drained_drives;
-use holdfast_workers::verify::Inconsistencies;
+use holdfast_workers::healing::verify::Inconsistencies;
+use holdfast_workers::placement::drain::drained_drives;
 use holdfast_workers::{Risk, WorkerConfig};
 
 use super::access_policies::{PolicyFacts, PolicySource};
+use super::database::restore_points::Losses;
 use super::history::{HistoryFacts, HistorySource};
 use super::links::LinkFacts;
-use super::peers::PeerFacts;
-use super::repair_timer::RepairTimer;
-use super::restore_points::Losses;
+use super::processes::peers::PeerFacts;
+use super::storage::repair_timer::RepairTimer;
 use crate::alerts::ledger::{Failure, recorded_failure};
 use crate::alerts::message::Webhook;
 use crate::catalog::AdminFacts;
-use crate::master_keys::keeper::MasterKeys;
-use crate::outcomes::Reports;
-use crate::sampled::{QUERY_LIMIT, Sampled};
-use crate::unreadable::{Availability, AvailabilitySource};
-use crate::writability::{PolicyCache, Writability};
+use crate::settings::master_keys::keeper::MasterKeys;
+use crate::status::outcomes::Reports;
+use crate::status::sampled::{QUERY_LIMIT, Sampled};
+use crate::status::unreadable::{Availability, AvailabilitySource};
+use crate::status::writability::{PolicyCache, Writability};
 
 /// The state that any gateway or worker can observe, with or without a database.
 #[derive(Debug, Clone)]

@@ -8,9 +8,9 @@ use holdfast_types::{Drive, FragmentStore as _};
 
 use super::facts::{Background, Facts, Observer};
 use super::links::LinkFacts;
-use crate::master_keys::secrets;
-use crate::sampled::QUERY_LIMIT;
+use crate::settings::master_keys::secrets;
 use crate::state::Admin;
+use crate::status::sampled::QUERY_LIMIT;
 
 impl Admin {
     /// Returns the drives of all regions, as this process sees them.

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use super::facts::Facts;
 use super::safe_points::{self, PointFacts};
 use super::text::listed;
-use crate::sampled::{QUERY_LIMIT, Sampled};
 use crate::snapshots;
+use crate::status::sampled::{QUERY_LIMIT, Sampled};
 
 /// Time after which a cut is late. A cut normally takes about a second, and a failover of the
 /// worker's lease takes less than this limit.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::maintenance::workers::WorkerView;
 use holdfast_admin_api::units::duration;
-use holdfast_admin_api::workers::WorkerView;
-use holdfast_metadata::clock_guard::ClockDoubt;
+use holdfast_metadata::cluster::clock_guard::ClockDoubt;
 
 use super::facts::Facts;
 use super::text::listed;

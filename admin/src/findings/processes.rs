@@ -1,5 +1,13 @@
 //! Findings about gateways and workers, and the versions of all processes.
 
+pub(crate) mod clocks;
+pub(crate) mod cut_off;
+pub(crate) mod https;
+pub(crate) mod peers;
+pub(crate) mod requests;
+pub(crate) mod restarts;
+pub(crate) mod services;
+
 use std::collections::BTreeMap;
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};

@@ -7,8 +7,8 @@ use holdfast_admin_api::units::{bytes, count};
 use holdfast_metadata::regions::{Lag, MOST_LOST_COUNTED};
 use holdfast_types::Region;
 
-use super::availability::reads_without;
 use super::facts::Facts;
+use super::storage::availability::reads_without;
 use super::text::listed;
 use crate::regions::metadata_loss::{MANAGED_REGION, is_stretched};
 

@@ -8,8 +8,8 @@ use holdfast_admin_api::units::duration;
 
 use super::facts::Facts;
 use super::text::listed;
-use crate::sampled::MAX_AGE;
 use crate::state::Admin;
+use crate::status::sampled::MAX_AGE;
 
 impl Admin {
     pub(super) fn sample_ages_seconds(&self) -> BTreeMap<String, u64> {

@@ -1,5 +1,12 @@
 //! Findings about zones, nodes, drives and their space.
 
+pub(crate) mod availability;
+pub(crate) mod old_copies;
+pub(crate) mod redundancy;
+pub(crate) mod repair_timer;
+pub(crate) mod replaced_drives;
+pub(crate) mod slow_drives;
+
 use std::collections::BTreeMap;
 
 use holdfast_admin_api::findings::Severity::{Critical, Info, Warning};
@@ -8,11 +15,11 @@ use holdfast_admin_api::status::cluster::NodeStatus;
 use holdfast_admin_api::units::{bytes, duration};
 use holdfast_types::{Drive, DriveState, Region};
 
-use super::cut_off::is_running_unreached;
 use super::facts::Facts;
-use super::redundancy::readability;
+use super::processes::cut_off::is_running_unreached;
 use super::runbooks::runbook;
 use super::text::{listed, quoted};
+use redundancy::readability;
 
 /// Space is low when less than this fraction of a drive is free: one tenth.
 pub(super) const LOW_SPACE_DIVISOR: u64 = 10;

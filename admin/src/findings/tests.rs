@@ -10,11 +10,11 @@ mod requests;
 use std::collections::BTreeSet;
 
 use holdfast_admin_api::findings::{RegionState, Verdict};
+use holdfast_admin_api::maintenance::workers::WorkerView;
 use holdfast_admin_api::status::cluster::NodeStatus;
-use holdfast_admin_api::workers::WorkerView;
-use holdfast_metadata::backup::Backup;
-use holdfast_metadata::clock_guard::ClockStatus;
+use holdfast_metadata::cluster::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::{ClusterProcess, FolderReport, ProcessRole, SeenProcess};
+use holdfast_metadata::recovery::backup::Backup;
 use holdfast_metadata::regions::Lag;
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState, Region};
@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::evaluate;
 use super::facts::{Background, Facts, Records};
-use crate::writability::Writability;
+use crate::status::writability::Writability;
 
 const NOW_MS: u64 = 1_000_000_000;
 
@@ -115,7 +115,7 @@ fn serve() -> Facts {
         node_hosts: Default::default(),
         reached_by_others: BTreeSet::new(),
         drive_conflicts: Vec::new(),
-        certificates: super::peers::PeerFacts::default(),
+        certificates: super::processes::peers::PeerFacts::default(),
         missing_keys: Vec::new(),
         audit_failure: None,
         kms_failure: None,
@@ -382,7 +382,7 @@ fn healthy_stores_have_no_findings() {
     regions.add_backup(NOW_MS + 1);
     regions.certificates.own = Some(certificate(200));
     // An external issuer renews a one-day certificate after 16 hours.
-    let short = super::peers::Validity::new(8 * 3600, 86_400);
+    let short = super::processes::peers::Validity::new(8 * 3600, 86_400);
     regions.certificates.nodes.push(("n1".to_owned(), short));
     for facts in [serve(), cluster(), regions] {
         assert_eq!(evaluate(&facts), []);

@@ -17,10 +17,10 @@ use holdfast_s3::name::BucketName;
 use http::StatusCode;
 
 use super::published::Parts;
-use crate::access::Caller;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers};
+use crate::http::access::Caller;
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers};
 
 handlers!(Catalog: show, change);
 

@@ -11,8 +11,8 @@ use holdfast_metadata::model::AccessKey;
 use super::roles::put_provider;
 use super::whole_list;
 use crate::catalog::Catalog;
+use crate::http::route::{Call, Reply, handlers};
 use crate::iam::roles::role_update;
-use crate::route::{Call, Reply, handlers};
 
 handlers!(Catalog: change);
 

@@ -10,8 +10,8 @@ use holdfast_identity::arn;
 
 use super::{map_page, whole_list};
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers};
 
 handlers!(Catalog: list, show, keys);
 

@@ -10,8 +10,8 @@ use holdfast_identity::{Identity, Principal};
 use holdfast_s3::name::BucketName;
 
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers};
 
 handlers!(Catalog: explain);
 
@@ -27,7 +27,7 @@ async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<Ex
         principal: principal.clone(),
         region: catalog.facts.first_region.as_str(),
         is_like_minio: catalog.operations.is_like_minio()
-            || crate::gateway_settings::minio_compat(&catalog.metadata).await?,
+            || crate::settings::gateways::minio_compat(&catalog.metadata).await?,
         action: &request.action,
         bucket: request.bucket.as_deref(),
         key: request.key.as_deref(),

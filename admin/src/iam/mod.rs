@@ -3,10 +3,12 @@
 //! The IAM service of the gateway validates and authorizes every call, as it does for the AWS IAM API. A caller
 //! therefore needs the route's `admin:` action and the `iam:` actions of the calls that the route makes.
 
+pub(crate) mod account_limits;
 pub(crate) mod bucket_access;
 pub(crate) mod changes;
 pub(crate) mod entities;
 pub(crate) mod explain;
+pub(crate) mod keys;
 mod published;
 pub(crate) mod roles;
 pub(crate) mod sessions;
@@ -16,10 +18,10 @@ use std::sync::Arc;
 use holdfast_iam::{Connection, Iam, IamError, Page, PageRequest, PolicyChecker, Session};
 use holdfast_identity::AccountId;
 
-use crate::access::Caller;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::Reply;
+use crate::http::access::Caller;
+use crate::http::error::AdminError;
+use crate::http::route::Reply;
 
 impl Catalog {
     /// Returns the checker for the policies of `account`.

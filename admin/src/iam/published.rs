@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use holdfast_identity::{AccessPolicy, PolicyKind, arn, escape_invisible};
 use serde_json::{Value, json};
 
-use crate::error::AdminError;
-use crate::route::Reply;
+use crate::http::error::AdminError;
+use crate::http::route::Reply;
 
 const SID: &str = "HoldfastPublish";
 /// The only version of the policy language in which `*`, `?` and `$` can be escaped.

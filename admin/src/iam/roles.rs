@@ -4,7 +4,7 @@ use holdfast_admin_api::iam::roles::RoleSettings;
 use holdfast_iam::{IamError, RoleUpdate, Session};
 use holdfast_metadata::identity::OidcSettings;
 
-use crate::route::Reply;
+use crate::http::route::Reply;
 
 pub(super) fn role_update(settings: &RoleSettings) -> RoleUpdate<'_> {
     RoleUpdate {

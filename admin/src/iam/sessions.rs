@@ -3,12 +3,12 @@
 use holdfast_admin_api::api;
 use holdfast_admin_api::iam::sessions::{RevokeRequest, RevokedView, SessionView, SessionsView};
 use holdfast_iam::{ListedSession, PageRequest, SessionSelector};
-use holdfast_metadata::console::RecordKind;
+use holdfast_metadata::identity::console::RecordKind;
 use holdfast_metadata::identity::{SessionRecord, SessionSource};
 
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers};
 
 handlers!(Catalog: list, revoke);
 

@@ -8,9 +8,9 @@ use holdfast_admin_api::links::differences::{
 use holdfast_metadata::links::{Choice, DifferenceKind, DifferenceRecord, Pair, Subject};
 
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::listing::LIST_BUCKET;
-use crate::route::{Call, Reply, handlers, page_limit};
+use crate::http::error::AdminError;
+use crate::http::listing::LIST_BUCKET;
+use crate::http::route::{Call, Reply, handlers, page_limit};
 use crate::snapshots::{end_page, find_bucket};
 
 const MAX_PAGE: usize = 500;

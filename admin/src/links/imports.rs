@@ -16,9 +16,9 @@ use super::steps::plan;
 use super::views::{import_view, key_problems, missing_worker};
 use super::{registry, release};
 use crate::buckets;
-use crate::error::AdminError;
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers};
 use crate::links::registry::open_remote;
-use crate::route::{Call, Reply, handlers};
 use crate::snapshots::find_bucket;
 use crate::state::Admin;
 

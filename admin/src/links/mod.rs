@@ -10,7 +10,7 @@ pub(crate) mod views;
 
 use holdfast_links::TransferError;
 
-use crate::error::AdminError;
+use crate::http::error::AdminError;
 
 impl From<TransferError> for AdminError {
     fn from(error: TransferError) -> Self {

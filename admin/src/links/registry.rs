@@ -4,16 +4,16 @@
 use std::sync::Arc;
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::links::registry::{
     DEFAULT_PARALLEL, DEFAULT_REGION, LinkFields, LinkView, LinksView, SecretComparisonView,
 };
-use holdfast_admin_api::route::DoneView;
 use holdfast_links::{NO_KMS_KEY, Remote, is_volume};
 use holdfast_metadata::links::{Link, LinkSettings};
 use sha2::{Digest as _, Sha256};
 
-use crate::error::AdminError;
-use crate::route::{Call, Reply, done, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
 const MAX_PARALLEL: usize = 256;

@@ -11,8 +11,8 @@ use holdfast_metadata::imports::Import;
 
 use super::registry;
 use super::steps::{conflict, plan};
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers};
 use crate::snapshots::find_bucket;
 use crate::state::Admin;
 

@@ -1,16 +1,16 @@
 //! The state of replication to other buckets.
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::links::routes::{ConflictView, ConflictsView, KeyProblem, RoutesView};
-use holdfast_admin_api::route::DoneView;
 use holdfast_links::workers::{self, LINKS};
 use holdfast_metadata::links::{Comparison, Pair, Route};
 use uuid::Uuid;
 
 use super::views::route_view;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, done, handlers, page_limit};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, done, handlers, page_limit};
 use crate::snapshots::{end_page, find_bucket};
 
 const MAX_PAGE: usize = 500;

@@ -6,8 +6,8 @@ use holdfast_metadata::imports::{Import, ImportJob, ImportPhase};
 use holdfast_metadata::model::Bucket;
 use holdfast_types::Region;
 
-use crate::error::AdminError;
-use crate::route::Reply;
+use crate::http::error::AdminError;
+use crate::http::route::Reply;
 use crate::state::Admin;
 
 /// Maps a refusal to a conflict, because it depends on the store's state.

@@ -3,8 +3,8 @@
 use holdfast_metadata::model::Usage;
 
 use super::page::{Page, Row, gauge, label};
-use crate::sampled::QUERY_LIMIT;
 use crate::state::Admin;
+use crate::status::sampled::QUERY_LIMIT;
 
 const BUCKETS: [Row<Usage>; 2] = [
     gauge(

@@ -1,12 +1,12 @@
 //! Metrics on PostgreSQL's transaction ids, replication slots and tables.
 
 use holdfast_metadata::DatabaseProbe;
-use holdfast_metadata::vitals::{TableStatistics, Vitals};
+use holdfast_metadata::cluster::vitals::{TableStatistics, Vitals};
 
 use super::page::{Page, Row, gauge, label};
 use crate::findings::facts::Facts;
-use crate::sampled::QUERY_LIMIT;
 use crate::state::Admin;
+use crate::status::sampled::QUERY_LIMIT;
 
 const VITALS: [Row<Vitals>; 2] = [
     gauge(

@@ -1,6 +1,6 @@
 //! Metrics on lifecycle rules and re-encoding.
 
-use holdfast_metadata::lifecycle::LifecycleOutcome;
+use holdfast_metadata::buckets::lifecycle::LifecycleOutcome;
 use holdfast_workers::{LifecycleReport, ReencodeStatus};
 
 use super::page::{Page, Row, counter, gauge, label, seconds_since};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use holdfast_metadata::clock_guard::ClockStatus;
-use holdfast_metadata::journal::{JournalState, JournalStatus};
+use holdfast_metadata::cluster::clock_guard::ClockStatus;
+use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
 
 use super::page::{Page, Row, gauge, gauge_if_known, seconds_since};
 use crate::state::Admin;

@@ -1,7 +1,7 @@
 //! The metric that shows whether this process's requests keep failing.
 
 use super::page::{Page, Row, gauge, label};
-use crate::outcomes::RequestHealth;
+use crate::status::outcomes::RequestHealth;
 
 const FAILING: [Row<bool>; 1] = [gauge(
     "holdfast_s3_failing",

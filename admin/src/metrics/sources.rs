@@ -2,15 +2,15 @@
 
 use holdfast_erasure::Blobs;
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
+use holdfast_metadata::cluster::vitals::TableStatistics;
 use holdfast_metadata::regions::Lags;
-use holdfast_metadata::vitals::TableStatistics;
 use holdfast_workers::{
     InventoryReport, LifecycleReport, ParityReport, RebalanceHandle, ReencodeHandle, SampleReport,
     SpreadHandle,
 };
 use tokio::sync::watch;
 
-use crate::sampled::Sampled;
+use crate::status::sampled::Sampled;
 
 /// The handles that only the metrics page reads.
 pub struct Sources {

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::policies::DemandUsageView;
 use holdfast_admin_api::regions::{
     AloneVersionView, AloneView, LagView, PendingVersionView, PendingView, ReplicationView,
     RestoredView, UnsearchedView, parse_region,
 };
+use holdfast_admin_api::storage::policies::DemandUsageView;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, PendingCursor, PendingVersion};
 use holdfast_types::FragmentStore as _;
 
 use super::{point_views, safe_points};
-use crate::error::AdminError;
-use crate::lag_history::complete_until_ms;
-use crate::listing::KeyFilter;
-use crate::route::{Call, Reply, page_limit};
+use crate::http::error::AdminError;
+use crate::http::listing::KeyFilter;
+use crate::http::route::{Call, Reply, page_limit};
+use crate::regions::lag_history::complete_until_ms;
 use crate::state::Admin;
-use crate::traffic::routes::parse_minutes;
+use crate::status::traffic::routes::parse_minutes;
 
 fn lag_view(lag: Lag) -> LagView {
     LagView {

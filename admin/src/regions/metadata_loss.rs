@@ -13,10 +13,10 @@ use holdfast_admin_api::units::{count, duration};
 use holdfast_metadata::{DatabaseProbe, ServerState};
 use holdfast_types::Region;
 
-use crate::error::AdminError;
-use crate::sampled::QUERY_LIMIT;
+use crate::http::error::AdminError;
 use crate::state::Admin;
 use crate::status::cluster::database_status;
+use crate::status::sampled::QUERY_LIMIT;
 
 /// The lag that the journal promises not to exceed. An idle store's journal is 0 s behind, but the
 /// loss may happen under load.

@@ -2,9 +2,9 @@
 //! or continue without it.
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::regions::outage::{OutageView, PromiseView, RegionDown};
 use holdfast_admin_api::regions::parse_region;
-use holdfast_admin_api::route::DoneView;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::regions::Outage;
@@ -13,8 +13,8 @@ use holdfast_types::Region;
 use holdfast_workers::Terms;
 
 use super::metadata_loss::MetadataCopies;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, done, handlers};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, done, handlers};
 use crate::state::Admin;
 
 handlers!(Admin: show, down, up);

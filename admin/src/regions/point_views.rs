@@ -7,8 +7,8 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::snapshots::SafePoint;
 use holdfast_types::Region;
 
-use crate::listing::KeyFilter;
-use crate::route::Reply;
+use crate::http::listing::KeyFilter;
+use crate::http::route::Reply;
 use crate::snapshots::history::kept_view;
 
 /// Returns the views of `points`, the oldest first.

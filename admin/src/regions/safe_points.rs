@@ -2,15 +2,15 @@
 //! loss of a region.
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::regions::parse_region;
 use holdfast_admin_api::regions::safe_points::{RecoveredView, ReturnedObjectView};
-use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
 use holdfast_admin_api::snapshots::restores::SkippedKeyView;
 use holdfast_metadata::snapshots::{DiffCursor, LaterProtection, Recovery, Returned, SnapshotName};
 
 use crate::catalog::Catalog;
-use crate::route::{Call, Reply, done, handlers};
+use crate::http::route::{Call, Reply, done, handlers};
 use crate::snapshots::{find_bucket, named};
 
 handlers!(Catalog: set, name, recover);

@@ -11,8 +11,8 @@ use holdfast_metadata::snapshots::{DiffCursor, DiffEntry, FeedCursor, Point};
 
 use super::find_bucket;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers, page_limit};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers, page_limit};
 
 handlers!(Catalog: diff, feed);
 

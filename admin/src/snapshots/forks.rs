@@ -4,7 +4,7 @@
 //! be used to read any object.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::route::DoneView;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::snapshots::forks::{ForkDenies, ForkView, ForksView, NewFork};
 use holdfast_gateway::access::deny_passed_by_fork;
 use holdfast_metadata::MetadataError;
@@ -13,8 +13,8 @@ use holdfast_metadata::snapshots::{BaseDenies, Fork, Point};
 use super::{MAX_PAGE, after_name, end_page, find_bucket};
 use crate::buckets;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, done, handlers, page_limit};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, done, handlers, page_limit};
 
 handlers!(Catalog: create, list, show, detach, set_denies, delete);
 

@@ -9,8 +9,8 @@ use holdfast_types::Region;
 
 use super::{MAX_PAGE, after_name, check_drives, destinations, end_page, find_bucket};
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::route::{Call, Reply, handlers, page_limit};
+use crate::http::error::AdminError;
+use crate::http::route::{Call, Reply, handlers, page_limit};
 
 handlers!(Catalog: list, show, set);
 

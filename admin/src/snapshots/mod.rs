@@ -10,16 +10,16 @@ pub(crate) mod history;
 pub(crate) mod named;
 pub(crate) mod restores;
 
-use holdfast_erasure::what_if::{Writes, as_if_well};
+use holdfast_erasure::forecast::what_if::{Writes, as_if_well};
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::drives::DriveDuty;
+use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::Bucket;
 use holdfast_types::{Drive, Region};
 
 use crate::catalog::{Catalog, find_region};
-use crate::error::AdminError;
-use crate::placement::shortfall;
-use crate::route::Reply;
+use crate::http::error::AdminError;
+use crate::http::route::Reply;
+use crate::storage::placement::shortfall;
 
 /// Maximum number of snapshots, histories or forks per page.
 const MAX_PAGE: usize = 500;

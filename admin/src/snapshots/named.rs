@@ -10,10 +10,10 @@ use holdfast_types::Region;
 
 use super::{MAX_PAGE, check_drives, destinations, end_page, find_bucket};
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::listing::KeyFilter;
+use crate::http::error::AdminError;
+use crate::http::listing::KeyFilter;
+use crate::http::route::{Call, Reply, handlers, page_limit};
 use crate::regions::point_views;
-use crate::route::{Call, Reply, handlers, page_limit};
 use crate::snapshots::history::kept_view;
 
 handlers!(Catalog: create, list, show, newest_in, lock, copy, preview_deletion, delete);

@@ -10,9 +10,9 @@ use holdfast_metadata::snapshots::{Point, Restore, RestoreRequest};
 
 use super::find_bucket;
 use crate::catalog::Catalog;
-use crate::error::AdminError;
-use crate::listing::KeyFilter;
-use crate::route::{Call, Reply, handlers};
+use crate::http::error::AdminError;
+use crate::http::listing::KeyFilter;
+use crate::http::route::{Call, Reply, handlers};
 
 handlers!(Catalog: start, show, cancel);
 

@@ -1,5 +1,7 @@
 //! The parts of a cluster in `GET /admin/v1/status`: regions, nodes, processes and database servers.
 
+pub(crate) mod successors;
+
 use holdfast_admin_api::findings::RegionState;
 use holdfast_admin_api::status::DriveCount;
 use holdfast_admin_api::status::cluster::{
@@ -9,7 +11,7 @@ use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use holdfast_types::{DriveState, Region};
 
-use super::successors::{replaces, without_replaced};
+use self::successors::{replaces, without_replaced};
 use crate::findings::facts::Facts;
 
 /// A process that has sent no heartbeat for this long has missed at least three.

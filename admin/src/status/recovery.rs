@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_admin_api::status::cluster::{DrillView, RecoveryPointView};
 use holdfast_admin_api::units::count;
-use holdfast_metadata::drill::DrillPass;
+use holdfast_metadata::recovery::drill::DrillPass;
 
 use crate::findings::facts::Facts;
 

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::samples;
 use super::server::{NOW_SECS, ROOT, Server, Signing, drives, signed, unsigned};
-use crate::auth;
+use crate::http::auth;
 
 #[tokio::test]
 async fn nobody_gets_in_without_the_right_signature() {

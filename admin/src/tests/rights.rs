@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::samples;
 use super::server::{ROOT, Server, Signing, drives, signed, unsigned};
-use crate::origin::{FORWARDED, name_client};
+use crate::http::origin::{FORWARDED, name_client};
 
 const SECRET: &str = "a-secret-for-tests";
 const OTHER_ACCOUNT: &str = "200000000002";

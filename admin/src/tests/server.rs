@@ -29,7 +29,7 @@ use holdfast_types::{
     Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FailureDomain, FragmentStore, Layout,
     ManualClock, Region, SizeRule,
 };
-use holdfast_workers::verify::Verifier as StoreVerifier;
+use holdfast_workers::healing::verify::Verifier as StoreVerifier;
 use holdfast_workers::{
     DrainHandle, EventFacts, Misplaced, Notifier, RebalanceHandle, ReencodeHandle, RepairHandle,
     Risk, SpreadHandle, Workers,
@@ -41,17 +41,17 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::backups::keeper::Backups;
 use crate::catalog::AdminFacts;
-use crate::drives::local::LocalDrives;
-use crate::drives::set::DriveSet;
-use crate::master_keys::{KeyLocations, MasterKeys};
+use crate::http::open::MetricsReaders;
+use crate::http::server::Api;
+use crate::maintenance::backups::keeper::Backups;
+use crate::maintenance::control::Maintenance;
+use crate::maintenance::verification::live::LiveVerification;
 use crate::metrics::sources::Sources;
-use crate::open::MetricsReaders;
-use crate::server::Api;
+use crate::settings::master_keys::{KeyLocations, MasterKeys};
 use crate::state::Admin;
-use crate::upkeep::Maintenance;
-use crate::verification::live::LiveVerification;
+use crate::storage::drives::local::LocalDrives;
+use crate::storage::drives::set::DriveSet;
 
 /// 2026-01-01T00:00:00Z.
 pub(super) const NOW_SECS: u64 = 1_767_225_600;
@@ -152,7 +152,7 @@ impl Server {
         let layout: Layout = "4+2".parse().unwrap();
         let facts = AdminFacts {
             requests: crate::RequestHealth::new(String::new(), std::time::Duration::MAX),
-            https: crate::https::Https::default(),
+            https: crate::settings::https::Https::default(),
             version: "0.1.0",
             cluster,
             first_region: region.clone(),
@@ -235,7 +235,7 @@ impl Server {
             lag_history: Arc::default(),
             space_history: Arc::default(),
             catalog: Arc::new(crate::catalog::Catalog {
-                traffic: crate::traffic::TrafficHistory::start(
+                traffic: crate::status::traffic::TrafficHistory::start(
                     Default::default(),
                     Arc::clone(&clock),
                 ),
@@ -280,7 +280,7 @@ impl Server {
                 lag: Default::default(),
                 tables: Default::default(),
             },
-            policies: crate::writability::PolicyCache::start(metadata.clone()),
+            policies: crate::status::writability::PolicyCache::start(metadata.clone()),
         };
         let admin = Arc::new(admin);
         let api = Api::new(Arc::clone(&admin));

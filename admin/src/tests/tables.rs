@@ -4,7 +4,7 @@
 //! key. The text around the tables is edited in the page.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::route::Route;
+use holdfast_admin_api::endpoint::route::Route;
 
 use super::server::{Server, drives};
 

@@ -7,12 +7,12 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::webhooks::dead_letters::{
     DeadLetterView, DeadLettersView, LettersAsked, LettersDoneView,
 };
+use holdfast_metadata::events::{DeadLetter, Letters};
 use holdfast_metadata::model::ChangeCursor;
-use holdfast_metadata::notification::{DeadLetter, Letters};
 
-use crate::error::AdminError;
-use crate::listing::KeyFilter;
-use crate::route::{Call, Reply, handlers, page_limit};
+use crate::http::error::AdminError;
+use crate::http::listing::KeyFilter;
+use crate::http::route::{Call, Reply, handlers, page_limit};
 use crate::state::Admin;
 
 handlers!(Admin: list, retry, discard);

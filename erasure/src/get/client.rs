@@ -12,7 +12,7 @@ use super::open::Open;
 use super::read_ahead::Ahead;
 use super::speed::Speed;
 use crate::blobs::Blobs;
-use crate::route::Flow;
+use crate::get::congestion::Flow;
 
 #[derive(Default)]
 pub(crate) struct Client {

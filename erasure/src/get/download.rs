@@ -24,7 +24,7 @@ use super::run_task::{RunMemory, RunTask};
 use super::speed::{MAX_LAG, Pace, Speed};
 use crate::blobs::Shared;
 use crate::budget::{Budget, Share, Sharer};
-use crate::reading::Reading;
+use crate::get::reading::Reading;
 
 /// Size of a piece, which is read at once without read-ahead: one default block, or several smaller
 /// blocks.

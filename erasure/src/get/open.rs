@@ -20,9 +20,9 @@ use super::run_task::{RunMemory, RunTask, read_in_place};
 use super::{GetError, acquire};
 use crate::blobs::Blobs;
 use crate::budget::{Busy, Share, Sharer};
+use crate::get::reading::Reading;
+use crate::get::run::Begun;
 use crate::location::BlobLocationExt as _;
-use crate::reading::Reading;
-use crate::run::Begun;
 
 pub(super) struct Open {
     reading: Arc<Reading>,

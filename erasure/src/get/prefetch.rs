@@ -26,11 +26,11 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::read_ahead::stripes_with;
+use crate::get::reading::Reading;
+use crate::get::run::{READ_DEADLINE, sources};
 use crate::health::Use;
 use crate::location::BlobLocationExt as _;
-use crate::quorum::FragmentSet;
-use crate::reading::Reading;
-use crate::run::{READ_DEADLINE, sources};
+use crate::put::quorum::FragmentSet;
 
 /// Length per fragment of a download's first windows. They are short, because many clients read
 /// only the start of a file.

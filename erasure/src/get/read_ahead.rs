@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use holdfast_types::{BlobLocation, Layout};
 
-use crate::reading::Reading;
-use crate::run::sources;
+use crate::get::reading::Reading;
+use crate::get::run::sources;
 
 /// Number of concurrent runs, including the one that is being sent.
 const RUNS_AHEAD: usize = 3;
@@ -38,7 +38,7 @@ const MAX_FAR_BYTES: u64 = 256 << 20;
 const WINDOWS_AHEAD: u64 = 8;
 const MAX_FAR_RUNS: usize = 512;
 /// Maximum bytes per call to a far drive. Shorter calls need more connections, each with its own
-/// slow start. Longer calls would outlast the route's horizon (see `route/window.rs`), because at
+/// slow start. Longer calls would outlast the route's horizon (see `congestion/window.rs`), because at
 /// 0.01 % packet loss a TCP connection carries about 200 KB per round trip.
 const MAX_FAR_CALL_BYTES: u64 = 1 << 20;
 /// Number of runs among which a route's bytes in flight are divided. Calls then grow along with

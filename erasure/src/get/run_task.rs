@@ -20,8 +20,8 @@ use super::speed::Pace;
 use super::spooled::SpooledRun;
 use super::{GetError, acquire};
 use crate::budget::{Share, Sharer};
-use crate::reading::{Reading, Wanted};
-use crate::run::{Begun, Run};
+use crate::get::reading::{Reading, Wanted};
+use crate::get::run::{Begun, Run};
 
 /// A read of one stripe that takes longer has probably missed the page cache of a busy hard disk.
 const CACHED_READ_TIME: Duration = Duration::from_millis(20);

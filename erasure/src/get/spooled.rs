@@ -23,8 +23,8 @@ use tokio::time::{Instant, timeout};
 use super::GetError;
 use super::run_task::wanted;
 use crate::blobs::Blobs;
-use crate::reading::{Reading, Unavailable};
-use crate::run::{Begun, Run};
+use crate::get::reading::{Reading, Unavailable};
+use crate::get::run::{Begun, Run};
 
 /// Interval at which a run polls for its pending blocks while earlier runs of its reader are
 /// unfinished. Only the first run keeps a request open, so that a long read-ahead does not use one

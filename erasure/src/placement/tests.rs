@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 
 use super::index::DriveIndex;
 use super::*;
-use crate::room::{NodeRoom, room};
+use crate::forecast::room::{NodeRoom, room};
 use crate::testing::{drive_in, pool};
 
 fn want<'a>(layout: &str, pool: &'a Pool, protect: FailureDomain) -> PlacementRequest<'a> {

@@ -17,9 +17,9 @@ use crate::blobs::Shared;
 use crate::health::Use;
 use crate::location::fragment_index;
 use crate::placement::Plan;
-use crate::quorum::{FragmentSet, WriteRule};
-use crate::slow_drives::CommitTime;
-use crate::writer::{Attempt, FragmentWrite, Message};
+use crate::put::quorum::{FragmentSet, WriteRule};
+use crate::put::slow_drives::CommitTime;
+use crate::put::writer::{Attempt, FragmentWrite, Message};
 
 mod outcome;
 mod peers;

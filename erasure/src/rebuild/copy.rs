@@ -5,10 +5,10 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
 use super::{RebuildError, Rebuilt, Target, check_targets};
-use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
-use crate::check::FragmentCheck;
 use crate::location::BlobLocationExt as _;
+use crate::rebuild::background::{Reads, Runs};
+use crate::rebuild::check::FragmentCheck;
 
 /// The reason why a fragment was not copied. No new fragment is visible.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

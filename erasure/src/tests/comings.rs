@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use holdfast_types::{DriveId, FragmentStore as _};
 
 use super::{Lab, body_with, bytes, location, read, spec};
-use crate::reading::{Reading, Wanted};
-use crate::run::{Begun, Run};
+use crate::get::reading::{Reading, Wanted};
+use crate::get::run::{Begun, Run};
 use crate::{GetError, PutError, Receipt};
 
 const STRIPE: usize = 4 * 4096;

@@ -12,8 +12,8 @@ use proptest::prelude::{any, prop_assert_eq, proptest};
 use tokio::time::Instant;
 
 use super::{Lab, body, bytes, location, read, spec};
+use crate::get::run::READ_DEADLINE;
 use crate::health::{HEDGE_INITIAL, HEDGE_MAX, HEDGE_MIN, SUSPECT};
-use crate::run::READ_DEADLINE;
 use crate::{Damage, FragmentReport, GetError, MalformedPlacement, Receipt};
 
 const STRIPE: usize = 4 * 4096;

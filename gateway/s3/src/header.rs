@@ -1,5 +1,7 @@
 //! The names of AWS's and Holdfast's custom headers.
 
+pub mod own;
+
 use http::HeaderName;
 
 macro_rules! headers {

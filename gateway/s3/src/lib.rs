@@ -17,7 +17,6 @@ pub mod minio;
 pub mod name;
 pub mod op;
 mod operations;
-pub mod own_headers;
 pub mod parse;
 pub mod post;
 pub mod query;

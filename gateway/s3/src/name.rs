@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use holdfast_model::bucket_name::{ALIAS_SUFFIX, is_bucket_name};
-use holdfast_model::point::Point;
+use holdfast_model::history::point::Point;
 
 use super::error::{ErrorCode, S3Error};
 

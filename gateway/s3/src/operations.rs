@@ -1,7 +1,7 @@
 //! The single list of implemented S3 operations.
 //!
-//! It generates `op/kind.rs` and the match in `parse`, and in the gateway `s3/service.rs`,
-//! `s3/dispatch.rs` and `ops/service.rs`. An entry consists of:
+//! It generates `op/kind.rs` and the match in `parse`, and in the gateway `pipeline/service.rs`,
+//! `pipeline/dispatch.rs` and `ops/service.rs`. An entry consists of:
 //!
 //! - `read` or `write`. When the client disconnects, a read is cancelled, and a write is rolled
 //!   back unless its commit has begun.

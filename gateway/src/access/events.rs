@@ -2,9 +2,9 @@
 //! must not subscribe a webhook to them.
 
 use holdfast_identity::{Conditions, Decision, Identity, Lookup, Principal, Query, arn, evaluate};
+use holdfast_metadata::events::{NotificationRule, decode_filter};
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::RuleAuthor;
-use holdfast_metadata::notification::{NotificationRule, decode_filter};
 use holdfast_s3::error::S3Error;
 
 use super::check::{Check, refusal};

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccessPolicy, AccountId, Conditions, Identity, Lookup, PolicyKind, arn};
+use holdfast_metadata::events::NotificationRule;
 use holdfast_metadata::identity::{Author, BucketContext, PolicyPlace};
 use holdfast_metadata::links::{Route, RuleAuthor};
 use holdfast_metadata::model::BucketId;
-use holdfast_metadata::notification::NotificationRule;
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::sync::OnceCell;
 

@@ -2,9 +2,9 @@
 //! requests of a multipart upload, and the commit of a group.
 
 use holdfast_identity::{Account, CannedAcl, ConditionValues, Grantee, ObjectAccess, Permission};
-use holdfast_metadata::groups::GroupWrite;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Attributes, Encryption, Version};
+use holdfast_metadata::objects::groups::GroupWrite;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::op::OperationKind;
 

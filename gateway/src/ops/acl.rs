@@ -22,7 +22,7 @@ use holdfast_s3::op::{
 
 use super::Handler;
 use super::error::{Target, corrupt};
-use super::version::{LOOKUPS, kept_changing};
+use super::get::version::{LOOKUPS, kept_changing};
 use crate::access::uses_acls;
 
 impl Handler {

@@ -6,6 +6,16 @@
 //! on status 200. There the owner's request succeeds if the bucket already has the requested
 //! settings.
 
+pub(crate) mod cors;
+mod lifecycle;
+mod notifications;
+mod pins;
+mod policy;
+pub(crate) mod public_access;
+mod replication;
+mod snapshots;
+pub(crate) mod website;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::model::{Bucket, Versioning};

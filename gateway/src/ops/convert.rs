@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_metadata::bucket_mode::BucketMode;
+use holdfast_metadata::buckets::mode::BucketMode;
 use holdfast_metadata::command::{EtagSet, WriteCondition as StoredCondition};
 use holdfast_metadata::model::{
     Attributes, StoredChecksum, UploadChecksum, Version, VersionId as StoredVersionId,

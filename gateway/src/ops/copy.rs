@@ -6,6 +6,10 @@
 //! object (AWS rewrites the data and computes new ones). The data is read only if a requested
 //! checksum can't be derived from the stored ones.
 
+mod rename;
+pub(crate) mod rewrite;
+mod sharing;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -30,10 +34,10 @@ use super::Handler;
 use super::convert;
 use super::encryption::{Chosen, check_key};
 use super::error::{Target, provoked};
-use super::version::Found;
-use super::whole::whole;
+use super::get::verify::whole;
+use super::get::version::Found;
 use crate::access;
-use crate::s3::pipeline::Arrival;
+use crate::pipeline::Arrival;
 
 /// Maximum number of attempts if the source disappears between the lookup and the command.
 const ATTEMPTS: u32 = 3;

@@ -6,8 +6,8 @@
 use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_metadata::command::{DeleteObject, WriteCondition};
-use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::model::{Bypass, OpId};
+use holdfast_metadata::objects::foreign::ForeignWrite;
 use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::name::BucketName;
@@ -21,7 +21,7 @@ use super::convert;
 use super::error::Target;
 use super::handler::WriteMode;
 use crate::access::{self, Object};
-use crate::s3::pipeline::Arrival;
+use crate::pipeline::Arrival;
 
 /// Number of concurrent deletes per request. It is enough to fill a group commit, but leaves space
 /// in the queue for other requests.

@@ -5,6 +5,8 @@
 //! its own wrapped data key. Copies with unchanged encryption can therefore share blobs and their
 //! keys, and a new master key changes no version.
 
+pub(crate) mod kms;
+
 use futures::FutureExt;
 use holdfast_metadata::model::{
     Attributes, Bucket, Encryption as StoredEncryption, KmsEncryption, OpId, Seal, Upload, Version,
@@ -19,8 +21,8 @@ use holdfast_sealing::{
 };
 use holdfast_types::BlobId;
 
+use super::Handler;
 use super::error::{Target, corrupt, unavailable};
-use super::{Handler, kms};
 use crate::access::KeyUse;
 use crate::kms::KmsKeyName;
 

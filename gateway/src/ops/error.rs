@@ -6,8 +6,8 @@
 use std::error::Error as StdError;
 
 use holdfast_erasure::{GetError, PutError};
-use holdfast_metadata::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::model::OverQuota;
+use holdfast_metadata::objects::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::snapshots::HistoryError;
 use holdfast_metadata::{ErrorKind, MAY_HAVE_TAKEN_EFFECT, MetadataError};
 use holdfast_net::server::AbortReason;
@@ -142,7 +142,7 @@ impl<'a> Target<'a> {
             | MetadataError::KeyBusy
             | MetadataError::StaleContext
             | MetadataError::Secret(_) => metadata_failure(error),
-            MetadataError::Refused(refusal) => super::public_access::refusal(&refusal),
+            MetadataError::Refused(refusal) => super::bucket::public_access::refusal(&refusal),
             MetadataError::History(error) => self.history_error(&error),
             MetadataError::Conflict(message) => {
                 S3Error::message(ErrorCode::InvalidBucketState, message)

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 
 use futures::FutureExt;
 use holdfast_metadata::command::{Published, PutObject};
-use holdfast_metadata::foreign::ForeignWrite;
-use holdfast_metadata::groups::{CommitGroup, GroupState, GroupWrite};
 use holdfast_metadata::model::{Bucket, CommitMode, OpId};
+use holdfast_metadata::objects::foreign::ForeignWrite;
+use holdfast_metadata::objects::groups::{CommitGroup, GroupState, GroupWrite};
 use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::regions::{CommitRequirement, StoredBytes};
 use holdfast_metadata::{MetadataError, may_have_committed};
@@ -20,7 +20,7 @@ use super::error::Target;
 use super::handler::WriteMode;
 use super::{Handler, convert};
 use crate::access;
-use crate::s3::pipeline::Arrival;
+use crate::pipeline::Arrival;
 
 impl Handler {
     pub(super) async fn create_group(

@@ -4,13 +4,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use holdfast_erasure::Sharer;
-use holdfast_metadata::foreign::Foreign;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Bucket, ChangeCause, CommitMode, Origin};
+use holdfast_metadata::objects::foreign::Foreign;
 use holdfast_net::server::ClientKey;
 use holdfast_s3::error::S3Error;
+use holdfast_s3::header::own::RequestedCommitMode;
 use holdfast_s3::name::BucketName;
-use holdfast_s3::own_headers::RequestedCommitMode;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 

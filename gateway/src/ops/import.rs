@@ -1,6 +1,9 @@
 //! The gateway's part of an import: decides which requests need the source, and defines the trait
 //! for accessing it.
 
+mod moves;
+pub(crate) mod overlay;
+
 use std::ops::Range;
 
 use async_trait::async_trait;
@@ -13,8 +16,8 @@ use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
 use holdfast_s3::op::{ByteStream, OperationKind, WriteCondition};
 
 use super::error::{Target, unavailable};
-use super::overlay::KeyWrite;
 use super::{Gateway, Handler, convert};
+use overlay::KeyWrite;
 
 /// Number of keys of one DeleteObjects request that are imported concurrently.
 const KEYS_AT_ONCE: usize = 8;

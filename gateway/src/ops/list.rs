@@ -4,6 +4,11 @@
 //! common prefix. The only state between pages is the last entry, which is a key or a common
 //! prefix.
 
+mod metadata;
+pub(crate) mod owners;
+mod uploads;
+mod versions;
+
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::model::{BucketId, ListEntry, ListPage, ListQuery, Version};
 use holdfast_model::timestamp::Timestamp;
@@ -13,9 +18,8 @@ use holdfast_s3::op::{
     ListPosition, MAX_KEYS, ObjectEntry, Owner,
 };
 
-use super::Handler;
 use super::error::corrupt;
-use super::{convert, owners};
+use super::{Handler, convert};
 
 impl Handler {
     pub(super) async fn list_objects(
@@ -142,7 +146,7 @@ fn object_entry(bucket: &BucketAccess, version: Version) -> Result<ObjectEntry, 
     }
     Ok(ObjectEntry {
         metadata: None,
-        is_restored: super::restore::is_restored(&version),
+        is_restored: super::get::restore::is_restored(&version),
         owner: owners::of_object(bucket, &version.attributes),
         last_modified: Timestamp::from_ms(version.last_modified_ms),
         etag: ETag::from_stored(version.etag),

@@ -1,6 +1,6 @@
 //! The S3 operations, built on the metadata database and on `erasure`, which stores the data.
 //!
-//! [`Gateway`] implements [`S3Service`](crate::s3::service::S3Service) with one `Handler` method
+//! [`Gateway`] implements [`S3Service`](crate::pipeline::service::S3Service) with one `Handler` method
 //! per operation. Related operations share a file.
 //!
 //! Every write follows the same order. Its data becomes durable on a write quorum, one metadata
@@ -13,58 +13,23 @@
 
 mod acl;
 mod bucket;
-mod bucket_policy;
-mod complete;
 mod convert;
 mod copy;
-mod copy_bytes;
-mod copy_part;
-mod cors;
 mod data_probe;
-mod debts;
 mod delete;
-mod demand;
 mod encryption;
 mod error;
-mod get_objects;
+mod get;
 mod group;
 mod handler;
 mod import;
-mod import_moves;
-mod kms;
-mod lifecycle;
 mod list;
-mod list_metadata;
-mod list_uploads;
-mod list_versions;
-mod notifications;
-mod object_attributes;
+mod multipart;
 mod object_lock;
-mod overlay;
-mod owners;
-mod part;
-mod pins;
-mod plan;
-mod public_access;
 mod put;
-mod quota;
-mod read;
-mod receive;
-mod regions;
-mod rename;
-mod replication;
-mod restore;
 mod service;
-mod sharing;
-mod snapshots;
-mod stream_in;
-mod streamed;
 mod tags;
 pub mod transfer;
-mod upload;
-mod version;
-mod website;
-mod whole;
 mod write;
 
 use std::fmt;
@@ -88,12 +53,12 @@ use self::handler::Handler;
 use crate::kms::{Kms, RecentFailure};
 use crate::metrics::Metrics;
 
-pub(crate) use cors::stored_cors_rules;
+pub(crate) use bucket::cors::stored_cors_rules;
+pub(crate) use bucket::website::stored_website;
 pub use data_probe::{DataFault, DataProbe};
-pub use debts::{DebtReporter, DebtWriter};
 pub(crate) use error::{may_have_taken_effect, metadata_failure};
-pub use stream_in::NewObject;
-pub(crate) use website::stored_website;
+pub use get::debts::{DebtReporter, DebtWriter};
+pub use put::from_stream::NewObject;
 
 /// Serves the S3 operations of one region. Cheap to clone.
 #[derive(Clone)]
@@ -115,10 +80,10 @@ pub struct GatewayState {
     kms_failure: RecentFailure,
     tasks: TaskTracker,
     import_source: Option<Arc<dyn import::ImportSource>>,
-    batch_memory: Arc<get_objects::BatchMemory>,
-    maps: Arc<read::Maps>,
-    stream_slots: streamed::StreamSlots,
-    read_counter: Arc<demand::ReadCounter>,
+    batch_memory: Arc<get::many::BatchMemory>,
+    maps: Arc<get::Maps>,
+    stream_slots: put::streamed::StreamSlots,
+    read_counter: Arc<get::demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,
     compatibility: Compatibility,
 }
@@ -167,7 +132,7 @@ impl Gateway {
     #[must_use]
     pub fn new(parts: GatewayParts) -> Self {
         let state = GatewayState {
-            read_counter: demand::ReadCounter::new(parts.metadata.clone()),
+            read_counter: get::demand::ReadCounter::new(parts.metadata.clone()),
             region: parts.region,
             default_policy: parts.default_policy.into(),
             metrics: parts.metrics,
@@ -178,7 +143,7 @@ impl Gateway {
             import_source: None,
             batch_memory: Arc::default(),
             maps: Arc::default(),
-            stream_slots: streamed::StreamSlots::default(),
+            stream_slots: put::streamed::StreamSlots::default(),
             new_bucket_ownership: parts.new_bucket_ownership,
             compatibility: Compatibility::default(),
         };

@@ -21,7 +21,7 @@ use holdfast_s3::parse::has_digest;
 
 use super::Handler;
 use super::error::{Target, corrupt, no_object_lock};
-use super::version::{LOOKUPS, kept_changing};
+use super::get::version::{LOOKUPS, kept_changing};
 
 /// The operation that uploads the data of a locked object. It selects AWS's error message.
 #[derive(Debug, Clone, Copy)]

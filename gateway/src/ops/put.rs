@@ -4,6 +4,10 @@
 //! checked before the body is read, so that a request that already fails it need not upload its
 //! data.
 
+pub(crate) mod from_stream;
+pub(crate) mod replica;
+pub(crate) mod streamed;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::PutObject;
 use holdfast_metadata::model::{Attributes, Bucket, ChangeCause, VersionSelector};
@@ -19,8 +23,8 @@ use super::convert;
 use super::error::Target;
 use super::handler::WriteMode;
 use super::object_lock::UploadKind;
-use super::quota::WriteTarget;
 use super::write::Written;
+use super::write::quota::WriteTarget;
 
 /// A gateway far from the database leader writes this many bytes faster than it can check a
 /// condition there.

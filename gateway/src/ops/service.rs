@@ -16,10 +16,10 @@ use holdfast_s3::op::{
 use holdfast_s3::operations;
 use tokio_util::sync::CancellationToken;
 
-use super::overlay::Write as _;
+use super::import::overlay::Write as _;
 use super::{Gateway, Handler};
-use crate::s3::pipeline::LocalStore;
-use crate::s3::service::{RequestContext, S3Service};
+use crate::pipeline::LocalStore;
+use crate::pipeline::service::{RequestContext, S3Service};
 
 /// Returns the cause that the change log records for an operation's changes.
 const fn cause(kind: OperationKind) -> ChangeCause {

@@ -18,7 +18,7 @@ use holdfast_s3::op::{
 use super::Handler;
 use super::convert;
 use super::error::{Target, corrupt};
-use super::version::{LOOKUPS, kept_changing};
+use super::get::version::{LOOKUPS, kept_changing};
 
 /// Name of the bucket setting that holds the tags as a JSON object.
 const SETTING: &str = "tags";

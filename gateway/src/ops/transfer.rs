@@ -8,21 +8,21 @@ use async_recursion::async_recursion as boxed;
 use futures::TryStreamExt;
 use holdfast_identity::{AccountId, Identity, Principal};
 use holdfast_metadata::Metadata;
-use holdfast_metadata::foreign::Foreign;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Bucket, BucketId, ChangeCause, Version};
+use holdfast_metadata::objects::foreign::Foreign;
 use http::Response;
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 
 pub use super::convert::{stored_attributes, stored_class, tags, text};
-pub use super::copy_bytes::digested;
+pub use super::copy::rewrite::digested;
+pub use super::encryption::kms::context_json;
 pub use super::error::{metadata_failure, provoked, unavailable};
 use super::handler::WriteMode;
 pub use super::import::{CopyUp, ImportSource, SourceLookup};
-pub use super::kms::context_json;
 pub use super::object_lock::{shown_lock, stored_lock};
-pub use super::receive::{replica_header, replica_id};
+pub use super::put::replica::{replica_header, replica_id};
 use holdfast_s3::address::Addressing;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::head::Headers;
@@ -34,8 +34,8 @@ use holdfast_s3::route::Route;
 
 use super::{Gateway, Handler};
 use crate::access::{self, Facts};
+use crate::pipeline::dispatch::{Asked, dispatch};
 use crate::request::Request;
-use crate::s3::dispatch::{Asked, dispatch};
 
 /// Makes requests to one bucket on behalf of its owner, without authorization. Cheap to clone.
 #[derive(Clone)]

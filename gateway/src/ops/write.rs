@@ -6,6 +6,10 @@
 //! is unknown, nothing is deleted. The inventory finds fragments that a crash leaves behind, and
 //! those on drives that were not in the receipt.
 
+pub(crate) mod plan;
+pub(crate) mod quota;
+mod regions;
+
 use std::future::Future;
 use std::time::Duration;
 
@@ -23,8 +27,8 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 use super::Handler;
 use super::encryption::Chosen;
 use super::error::{commit_failure, corrupt, unavailable};
-use super::plan::WritePlan;
 use crate::metrics::PutFailure;
+use plan::WritePlan;
 
 /// A body that is durable but not yet published.
 pub(super) struct Written {

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_net::server::BodyError;
+use holdfast_s3::header::own::SESSION;
 use holdfast_s3::op::OperationKind;
-use holdfast_s3::own_headers::SESSION;
 use http::request::Parts;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Counter, Fault, Outcomes, chooses_placement};
-use crate::s3::pipeline::InternalBody;
+use crate::pipeline::InternalBody;
 
 /// Threshold for a long wait. It is twice the queueing time at which an overloaded gateway responds
 /// with `SlowDown`, and below the common client timeout of 5 s.

@@ -7,8 +7,8 @@
 //! most two minutes. A rejected request is not charged, so retries can't lock a client out. Each
 //! process counts separately. The design follows the rate limits of Ceph's object gateway.
 
-mod keeper;
 mod metered;
+mod refresh;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use holdfast_runtime::TokenBucket;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-pub use self::keeper::RateLimitReloader;
 pub use self::metered::Metered;
+pub use self::refresh::RateLimitReloader;
 
 /// All rate limits that this process enforces. Cheap to clone, and clones share their state.
 #[derive(Debug, Clone, Default)]

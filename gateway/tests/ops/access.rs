@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_gateway::access::{Question, explain};
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_identity::Principal;
 use holdfast_metadata::identity::BucketAccessChange;
 use holdfast_s3::error::ErrorCode;

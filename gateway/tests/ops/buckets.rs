@@ -1,6 +1,6 @@
 //! Tests creating, finding, listing and deleting buckets.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::op::{
     BucketInput, CreateBucketInput, DeleteBucketInput, GetBucketLocationInput,

@@ -1,6 +1,6 @@
 //! Tests UploadPartCopy.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::name::{PartNumber, UploadId};
 use holdfast_s3::op::{

@@ -1,6 +1,6 @@
 //! Tests that CopyObject rewrites no data, and that the copy is independent of its source.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::op::{
     ChecksumAlgorithm, ContentHeaders, CopyObjectInput, ETagCondition, MetadataDirective,

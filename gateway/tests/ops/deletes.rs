@@ -1,6 +1,6 @@
 //! Tests DeleteObject and DeleteObjects in each versioning state.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::op::{
     DeleteObjectOutput, DeleteObjectsInput, ETag, ObjectToDelete, VersioningStatus, WriteCondition,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_identity::{Account, Identity, KeyLimit, Principal};
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::op::{GetObjectsInput, GetObjectsOutput, ObjectToGet, ObjectsPiece};

@@ -1,6 +1,6 @@
 //! Tests paginated listings of objects, versions and uploads.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::op::{
     ListMultipartUploadsInput, ListObjectVersionsInput, ListObjectsInput, ListObjectsV2Input,

@@ -1,6 +1,6 @@
 //! Tests requests that interleave at an exact SQL statement, and commits whose replies are lost.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::name::{PartNumber, VersionId};
 use holdfast_s3::op::{

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_erasure::PutSpec;
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_metadata::command::{CompleteUpload, CreateUpload, NewBlob, PutPart};
 use holdfast_metadata::model::{Attributes, OpId, VersionSelector};
 use holdfast_s3::error::{ErrorCode, S3Error};

@@ -1,6 +1,6 @@
 //! Tests PutObject: stored data, rejected requests, and clean-up after a rejection.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::op::{
     ChecksumAlgorithm, ContentHeaders, ETag, ObjectAttributes, ObjectChecksum, PutObjectInput,
@@ -260,7 +260,7 @@ async fn an_internal_write_outlives_its_caller() {
     let gateway = lab.gateway.clone();
     let (context, whole) = (lab.context.clone(), body(&bytes));
     let request = async move {
-        use holdfast_gateway::s3::service::S3Service;
+        use holdfast_gateway::pipeline::service::S3Service;
         gateway.put_object(&context, put_input("a"), whole).await
     };
     let mut request = Box::pin(request);

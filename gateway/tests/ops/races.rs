@@ -1,6 +1,6 @@
 //! Tests concurrent requests: exactly one wins, and the stored state matches the winner.
 
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::ErrorCode;
 use holdfast_s3::op::{
     AbortMultipartUploadInput, CopyObjectInput, PutObjectInput, VersioningStatus, WriteCondition,

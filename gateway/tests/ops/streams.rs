@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::stream;
 use holdfast_gateway::ops::NewObject;
-use holdfast_gateway::s3::service::S3Service;
+use holdfast_gateway::pipeline::service::S3Service;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::op::ListMultipartUploadsInput;
 

@@ -4,12 +4,12 @@
 //! choice clears the record.
 
 use futures::FutureExt;
-use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
 use holdfast_metadata::links::{
     Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
 };
 use holdfast_metadata::model::Version;
+use holdfast_metadata::objects::foreign::ImportPlace;
 use holdfast_s3::op::{ETag, WriteCondition};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};

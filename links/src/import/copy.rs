@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_gateway::ops::transfer::{self, Owner, digested};
-use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace, Provenance};
 use holdfast_metadata::model::{BucketId, Upload, Version, VersionLock};
+use holdfast_metadata::objects::foreign::{Arrival, Foreign, ImportPlace, Provenance};
 use holdfast_metadata::{MetadataError, UploadEntry};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::name::{ObjectKey, PartNumber, UploadId, VersionId};

@@ -7,7 +7,7 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{ImportJob, KeyState, PassCursor};
 use holdfast_metadata::model::Version;
 
-use super::page::{AFTER_ALL_KEYS, Page};
+use super::pass::page::{AFTER_ALL_KEYS, Page};
 use super::source::Source;
 use super::sync_key::listed_fields;
 use crate::remote::{Result, TransferError, retrying};

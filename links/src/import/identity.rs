@@ -7,8 +7,8 @@ use holdfast_model::timestamp::Timestamp;
 use holdfast_s3_client::{is_from_aws, xml};
 use http::Method;
 
-use super::follow_settings::has_earlier_setting;
-use super::page::Page;
+use super::pass::page::Page;
+use super::settings::follow::has_earlier_setting;
 use super::source::Source;
 use crate::remote::{Result, TransferError};
 

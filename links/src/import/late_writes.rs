@@ -13,7 +13,7 @@ use holdfast_metadata::model::{BucketId, Version};
 use holdfast_model::timestamp::Timestamp;
 use md5::{Digest, Md5};
 
-use super::page::Page;
+use super::pass::page::Page;
 use super::source::Source;
 use super::sync_key::listed_fields;
 use crate::Engine;

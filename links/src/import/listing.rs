@@ -4,6 +4,8 @@
 //! Keys only move from the source to this store, so a key that is copied in between is found twice
 //! and never missed.
 
+mod minio;
+
 use std::collections::BTreeMap;
 
 use futures::FutureExt;

@@ -18,39 +18,29 @@ mod choices;
 mod copy;
 mod deleted;
 mod emptied;
-mod follow_settings;
-mod foreign_tags;
 mod identity;
 mod labels;
 mod late_writes;
 mod listing;
-mod minio_listing;
 mod mirrored;
-mod page;
 mod pass;
-mod progress;
 mod read_through;
-mod release;
-mod release_space;
-mod returned;
 mod serve;
-mod setting;
 mod settings;
 mod source;
-mod space;
 mod start;
 mod steps;
 mod sync_key;
-mod volume_pass;
+mod volume;
 
 pub use deleted::set_aside_bucket;
 pub use late_writes::LateWrites;
-pub use release::{
-    OWN_VOLUME_LINK, ReleaseForecast, ReleaseOutlook, TAKEOVER_SETTING, VolumeEnd, users_activity,
-};
-pub use release_space::SpaceForecast;
 pub use settings::refused_setting;
-pub(crate) use space::SpaceLedger;
-pub use space::{Room, RoomGauge};
 pub use start::{ImportOptions, ImportPreview};
 pub use steps::ImportStep;
+pub use volume::release::{
+    OWN_VOLUME_LINK, ReleaseForecast, ReleaseOutlook, TAKEOVER_SETTING, VolumeEnd, users_activity,
+};
+pub use volume::release_space::SpaceForecast;
+pub(crate) use volume::space::SpaceLedger;
+pub use volume::space::{Room, RoomGauge};

@@ -3,6 +3,9 @@
 //! Keys are worked on in parallel and counted in order. The cursor is saved at the ends of pages, so a pass that
 //! resumes compares some keys again and copies none twice.
 
+pub(crate) mod page;
+mod progress;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,14 +23,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::choices::Outcome;
 use super::emptied::EmptiedCheck;
-use super::page::Page;
-use super::progress::{Forecast, KeysAhead, cost};
-use super::returned::AfterReturn;
 use super::source::{PAGE_LEN, Source};
 use super::sync_key::{Depth, KeySync, Mode};
-use super::volume_pass::{Admission, VolumePass};
+use super::volume::pass::{Admission, VolumePass};
+use super::volume::returned::AfterReturn;
 use crate::Engine;
 use crate::remote::{Result, TransferError, retrying};
+use page::Page;
+use progress::{Forecast, KeysAhead, cost};
 
 /// Maximum number of keys by which the pass runs ahead of a slow key.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;

@@ -13,9 +13,9 @@ use http::Method;
 
 use super::labels;
 use super::source::Source;
-use super::space::Claim;
 use super::sync_key::{KeySync, Mode, is_same_write};
-use super::volume_pass::missing_bytes;
+use super::volume::pass::missing_bytes;
+use super::volume::space::Claim;
 use crate::Engine;
 use crate::remote::{Description, Result, TransferError};
 

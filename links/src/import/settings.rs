@@ -1,5 +1,9 @@
 //! Reads the settings of a source bucket, and gives them to the bucket here at the start of its import.
 
+pub(crate) mod follow;
+mod foreign_tags;
+mod setting;
+
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_habits, minio_policy};
 use holdfast_metadata::imports::{SeenSetting, SeenSettings, SourceFacts};
@@ -7,11 +11,10 @@ use holdfast_metadata::model::BucketId;
 use holdfast_s3_client::xml;
 use http::Method;
 
-use super::foreign_tags;
-use super::setting::{SETTINGS, Setting};
 use super::source::Source;
 use crate::Engine;
 use crate::remote::{ABSENT_KEY, Result, TransferError};
+use setting::{SETTINGS, Setting};
 
 /// Settings that refer to resources of the other store and are not imported. Each entry is the
 /// subresource, a string that shows that it is in use, and the note for the operator.

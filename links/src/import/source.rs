@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_gateway::ops::transfer;
-use holdfast_metadata::foreign::VersionLocation;
 use holdfast_metadata::imports::{Import, ImportPhase, SourceFacts};
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
+use holdfast_metadata::objects::foreign::VersionLocation;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::name::BucketName;

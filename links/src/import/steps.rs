@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::imports::{Import, ImportPhase, Pass};
 
-use super::release::has_run_since_copy;
+use super::volume::release::has_run_since_copy;
 use crate::Engine;
 use crate::remote::{Result, TransferError};
 

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use futures::{FutureExt, TryStreamExt};
-use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
 use holdfast_metadata::model::Version;
+use holdfast_metadata::objects::foreign::ImportPlace;
 use holdfast_s3::checksum::ChecksumHasher;
 use holdfast_s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use http::Method;

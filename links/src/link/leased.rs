@@ -44,7 +44,7 @@ mod tests {
     use bytes::Bytes;
     use futures::{TryStreamExt, stream};
     use holdfast_metadata::MetadataConfig;
-    use holdfast_metadata::lease::Fence;
+    use holdfast_metadata::cluster::lease::Fence;
     use holdfast_types::{Region, SystemClock};
     use tokio::time::{Instant, advance, pause};
 

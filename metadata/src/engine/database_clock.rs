@@ -19,7 +19,7 @@ const PROMPT: Duration = Duration::from_millis(APART_MS);
 pub(crate) const APART_MS: u64 = 200;
 
 /// A backward correction up to this size only pauses the clock briefly. A larger one means that the
-/// database's clock was set, which [`crate::clock_guard`] handles.
+/// database's clock was set, which [`crate::cluster::clock_guard`] handles.
 const SMALL_MS: u64 = 60_000;
 
 /// A clock that follows the database server's time.

@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use tokio::sync::oneshot;
 
 use super::requester::Requester;
-use crate::commands::leases::LeaseTerm;
-use crate::commands::{Apply, SetKey};
-use crate::context_cache::Assumption;
+use crate::cluster::lease::commands::LeaseTerm;
+use crate::engine::apply::{Apply, SetKey};
 use crate::error::{MetadataError, Result};
+use crate::identity::context::cache::Assumption;
 use crate::model::{BucketId, OpId};
-use crate::pin::Pin;
+use crate::objects::authorized_target::Pin;
 use crate::sql::{Purpose, Tx};
 
 /// A type-erased command that an engine runs.
@@ -39,7 +39,7 @@ pub(super) trait Job: Send {
     /// Returns the keys in whose queues the command waits. See [`Apply::locked_keys`].
     fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])>;
 
-    /// See [`crate::write_order::WriteOrder::exclude_queue_time`].
+    /// See [`crate::objects::write_order::WriteOrder::exclude_queue_time`].
     fn exclude_queue_time(&mut self, time: Duration);
 
     /// See [`Apply::set_key`].

@@ -7,21 +7,16 @@
 //! by each crate that awaits it, so without boxing, half of a release build is spent recompiling
 //! sqlx.
 
+pub(crate) mod apply;
 pub(crate) mod commits;
 pub(crate) mod database_clock;
-mod fair_queue;
+pub(crate) mod hook;
 mod job;
-pub(crate) mod journaling;
 pub(crate) mod postgres;
-mod readers;
 pub(crate) mod requester;
-pub(crate) mod reserve;
-mod resume;
-pub(crate) mod room;
-pub(crate) mod settings_cache;
+pub(crate) mod servers;
 pub(crate) mod sole_server;
-mod sqlite;
-mod writer;
+pub(crate) mod sqlite;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -38,22 +33,22 @@ use self::database_clock::DatabaseClock;
 use self::job::{Job, Pending};
 use self::postgres::{Leader, Pooled, PostgresEngine, Replica, Silence, Tries};
 use self::requester::Requester;
-use self::reserve::Reserve;
-use self::settings_cache::SettingsCache;
 use self::sole_server::{Sharing, SoleServer};
 use self::sqlite::SqliteEngine;
-use crate::clock_guard::{ClockGuard, Moment};
-use crate::commands::Apply;
-use crate::commands::leases::LeaseTerm;
+use self::sqlite::reserve::Reserve;
+use self::sqlite::settings_cache::SettingsCache;
+use crate::buckets::lifecycle::rule_cache::RuleCache;
+use crate::cluster::clock_guard::{ClockGuard, Moment};
+use crate::cluster::lease::commands::LeaseTerm;
 use crate::config::MetadataConfig;
-use crate::context_cache::Assumption;
-use crate::drive_numbers::DriveNumbers;
+use crate::engine::apply::Apply;
+use crate::engine::hook::StatementHook;
 use crate::error::{MetadataError, OpenError, Result};
-use crate::hook::StatementHook;
-use crate::journal::{JournalConfig, JournalStatus};
-use crate::pin::Pin;
-use crate::rule_cache::RuleCache;
-use crate::samples::SampleRule;
+use crate::identity::context::cache::Assumption;
+use crate::objects::authorized_target::Pin;
+use crate::placement::drive_numbers::DriveNumbers;
+use crate::recovery::journal::{JournalConfig, JournalStatus};
+use crate::repair::samples::SampleRule;
 use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, Dialect, Purpose, Tx};
 

@@ -9,36 +9,19 @@
 //! inserting the same attempt as aborted. Whichever row was inserted first determines the outcome.
 //! The outcome of a command without such a row stays [unknown](super::commits).
 
-mod acknowledged;
-mod asynchronous;
-mod barrier;
-mod commit_times;
-mod hosts;
+pub(crate) mod checks;
 mod imported;
-mod isolation;
 mod key_queues;
 mod leader;
-mod loans;
 mod local;
-mod no_leader;
 mod notices;
 mod pool;
-mod pooler;
-mod probe;
-mod progress;
 mod queues;
-mod read_lease;
 mod read_sets;
-mod refused_checks;
 mod replica;
 mod sessions;
 mod sets;
-mod settings;
-pub(crate) mod standby_rule;
 mod transaction;
-mod vitals;
-mod warnings;
-mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -53,35 +36,35 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use self::acknowledged::Acknowledged;
+use self::checks::settings::ServerSettings;
 use self::key_queues::KeyQueues;
 use self::leader::Seen;
-use self::no_leader::NoLeader;
+use self::leader::acknowledged::Acknowledged;
+use self::leader::no_leader::NoLeader;
+use self::leader::watch::{Ask, Watch};
 use self::read_sets::ReadSets;
 use self::sets::Sets;
-use self::settings::ServerSettings;
 use self::transaction::Work;
-use self::watch::{Ask, Watch};
 use super::job::{Job, Pending};
 use super::requester::Requester;
 use super::sole_server::{self, Sharing, SoleServer};
 use super::{DEADLINE, Extent, QueryLimits, Reader, Snapshot, Surroundings};
+use crate::buckets::quota::Ledger;
 use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
-use crate::commands::outcomes;
-use crate::commands::quota::Ledger;
 use crate::config::MetadataConfig;
+use crate::engine::servers::DatabaseProbe;
 use crate::error::{MetadataError, OpenError, Result};
 use crate::model::OpId;
+use crate::objects::outcomes;
 use crate::schema::{self, vacuum};
-use crate::servers::DatabaseProbe;
 
-pub(crate) use self::hosts::Hosts;
 pub(super) use self::leader::Leader;
 pub(crate) use self::leader::Need;
-pub(super) use self::loans::Silence;
+pub(crate) use self::leader::hosts::Hosts;
 pub(crate) use self::local::LocalReads;
 pub(crate) use self::pool::Pooled;
+pub(super) use self::pool::loans::Silence;
 pub(crate) use self::replica::Replica;
 
 /// Maximum number of attempts for a command that loses a deadlock, a race or its server.
@@ -153,7 +136,7 @@ impl PostgresEngine {
     ) -> Result<Self, OpenError> {
         let hosts = hosts_of(config)?;
         let mut found = hosts.wait_for_leader().await?;
-        if pooler::shares_backends(&mut found.connection, &found.options).await? {
+        if checks::pooler::shares_backends(&mut found.connection, &found.options).await? {
             return Err(NoLeader::Pooler.into());
         }
         let asked = std::time::Instant::now();
@@ -166,7 +149,7 @@ impl PostgresEngine {
         if let Some(trouble) = hosts.trouble(&look, &found.options) {
             return Err(OpenError::Unsafe(trouble));
         }
-        asynchronous::refuse_new_store(&mut found.connection, hosts.failover()).await?;
+        leader::asynchronous::refuse_new_store(&mut found.connection, hosts.failover()).await?;
         schema::migrate_postgres(&mut found.connection).await?;
         // The leader watch also does this, but on a large database it takes longer than startup
         // waits for the watch.
@@ -190,7 +173,7 @@ impl PostgresEngine {
             tokio::spawn(closed.clone().run_until_cancelled_owned(setting));
         }
         if !hosts.voters().is_empty() {
-            let watching = isolation::watch(hosts, Arc::clone(&shared.seen));
+            let watching = leader::isolation::watch(hosts, Arc::clone(&shared.seen));
             tokio::spawn(closed.clone().run_until_cancelled_owned(watching));
         }
         engine.first_connection().await?;
@@ -272,7 +255,7 @@ impl PostgresEngine {
         self.shared.seen.warnings()
     }
 
-    /// Set before any request uses a leader that has [`crate::restore_points::Hold::Promoted`].
+    /// Set before any request uses a leader that has [`crate::recovery::restore_points::Hold::Promoted`].
     pub(crate) fn found_promoted(&self) -> &AtomicBool {
         &self.shared.seen.found_promoted
     }

@@ -4,6 +4,15 @@
 //! NORMAL, a power cut loses all commits since the last checkpoint (this was measured). Readers see
 //! snapshots and never wait for the writer. A lock file keeps a second process out.
 
+mod fair_queue;
+pub(crate) mod free_space;
+pub(crate) mod journaling;
+mod readers;
+pub(crate) mod reserve;
+mod resume;
+pub(crate) mod settings_cache;
+mod writer;
+
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,18 +25,18 @@ use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection, SqlitePool};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use super::fair_queue::{FairQueue, MAX_ARRIVALS};
 use super::job::Job;
-use super::journaling::{JournalChange, JournalRequest};
-use super::readers::Readers;
-use super::reserve::{self, Reserve};
-use super::settings_cache::SettingsCache;
-use super::writer::{Room, Writer};
-use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings, room};
+use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings};
 use crate::error::{MetadataError, OpenError, Result};
-use crate::journal::{JournalConfig, JournalStatus, Position, SharedJournalState};
+use crate::recovery::journal::{JournalConfig, JournalStatus, Position, SharedJournalState};
 use crate::schema;
 use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
+use fair_queue::{FairQueue, MAX_ARRIVALS};
+use journaling::{JournalChange, JournalRequest};
+use readers::Readers;
+use reserve::Reserve;
+use settings_cache::SettingsCache;
+use writer::{Room, Writer};
 
 /// Maximum number of images that are read at once, for the journal and for backups.
 const IMAGES: u32 = 8;
@@ -83,7 +92,7 @@ impl SqliteEngine {
             Err(error) => return Err(OpenError::with_room_in_mind(error, path).await),
         };
         files.let_readers_in();
-        let short = reserve.is_given_up().then(|| room::full(path));
+        let short = reserve.is_given_up().then(|| free_space::full(path));
         let (queue, jobs) = FairQueue::new();
         let (orders, ordered) = mpsc::channel(1);
         let writer = Writer::new(

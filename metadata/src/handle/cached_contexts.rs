@@ -6,11 +6,11 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-use super::{Metadata, Result};
-use crate::context_cache::{Assumption, CacheUse, ContextStatus, RECENT};
+use super::{Metadata, query};
 use crate::engine::requester::Requester;
-use crate::error::MetadataError;
+use crate::error::{MetadataError, Result};
 use crate::identity::Context;
+use crate::identity::context::cache::{Assumption, CacheUse, ContextStatus, RECENT};
 use crate::sql::Tx;
 
 /// Clocks of two machines may run at different rates.
@@ -90,7 +90,7 @@ impl Metadata {
 
     /// Returns a handle for cleanup and bookkeeping, which must run whatever the outcome of the
     /// request.
-    pub(super) fn without_assumption(&self) -> Self {
+    pub(crate) fn without_assumption(&self) -> Self {
         Self {
             assumption: None,
             requester: self.requester.detached(),
@@ -99,7 +99,7 @@ impl Metadata {
     }
 
     /// Waits until no gateway starts a write with a context from before the command that was just committed.
-    pub(super) async fn outlast_cached_contexts(&self) {
+    pub(crate) async fn outlast_cached_contexts(&self) {
         if !self.inner.engine.is_embedded() {
             tokio::time::sleep(RECENT + CLOCK_MARGIN).await;
         }

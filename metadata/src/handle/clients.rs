@@ -7,7 +7,7 @@ use super::Metadata;
 use crate::engine::Engine;
 use crate::engine::postgres::{Need, PostgresEngine};
 use crate::engine::requester::Requester;
-use crate::write_order::RequestTimer;
+use crate::objects::write_order::RequestTimer;
 
 impl Metadata {
     /// A handle that uses only the clients' share of PostgreSQL's connections. Dropping the future of one of its commands

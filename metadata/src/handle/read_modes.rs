@@ -8,13 +8,13 @@ use futures::future::BoxFuture;
 use holdfast_model::read_mode::{ReadMode, SETTING};
 use holdfast_model::session::{LogPosition, SessionToken};
 
-use super::{Metadata, Result};
-use crate::drive_numbers::DriveNumbers;
+use super::{Metadata, query};
+use crate::buckets;
 use crate::engine::postgres::{LocalReads, Replica, Tries};
 use crate::engine::requester::Requester;
 use crate::engine::{Engine, Extent, Reader};
-use crate::error::MetadataError;
-use crate::queries::buckets;
+use crate::error::{MetadataError, Result};
+use crate::placement::drive_numbers::DriveNumbers;
 
 /// The region's own server, found fresh enough for one request.
 #[derive(Debug)]
@@ -44,7 +44,10 @@ impl Metadata {
     /// `NoSuchBucket`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn read_mode(&self, bucket: &str) -> Result<ReadMode> {
-        let value = query!(self.reader, buckets::setting_by_name(bucket, SETTING))?;
+        let value = query!(
+            self.reader,
+            buckets::queries::setting_by_name(bucket, SETTING)
+        )?;
         Ok(value.and_then(|text| text.parse().ok()).unwrap_or_default())
     }
 
@@ -122,7 +125,7 @@ impl Metadata {
         self.inner.engine.with_servers()?.local_reads()
     }
 
-    pub(super) fn query_source(&self) -> QuerySource<'_> {
+    pub(crate) fn query_source(&self) -> QuerySource<'_> {
         match &self.replica {
             Some(replica) => QuerySource::Replica(replica),
             None => QuerySource::Leader(&self.inner.engine, &self.requester),
@@ -130,7 +133,7 @@ impl Metadata {
     }
 
     /// The drive numbers that go with the rows that this handle reads.
-    pub(super) fn queried_drives(&self) -> &DriveNumbers {
+    pub(crate) fn queried_drives(&self) -> &DriveNumbers {
         self.replica
             .as_deref()
             .map_or(&self.inner.drives, Replica::drive_numbers)
@@ -139,27 +142,27 @@ impl Metadata {
 
 /// Where a handle sends its queries. The methods are those of [`Engine`].
 #[derive(Clone, Copy)]
-pub(super) enum QuerySource<'a> {
+pub(crate) enum QuerySource<'a> {
     Leader(&'a Engine, &'a Requester),
     Replica(&'a Arc<Replica>),
 }
 
 impl<'a> QuerySource<'a> {
-    pub(super) fn reader(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
+    pub(crate) fn reader(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
         match self {
             Self::Leader(engine, requester) => engine.reader(extent, requester),
             Self::Replica(replica) => replica.reader(),
         }
     }
 
-    pub(super) fn snapshot(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
+    pub(crate) fn snapshot(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
         match self {
             Self::Leader(engine, requester) => engine.snapshot(extent, requester),
             Self::Replica(replica) => replica.snapshot(),
         }
     }
 
-    pub(super) async fn asks_again(self, error: &MetadataError, tries: &mut Tries) -> bool {
+    pub(crate) async fn asks_again(self, error: &MetadataError, tries: &mut Tries) -> bool {
         match self {
             Self::Leader(engine, _) => engine.asks_again(error, tries).await,
             Self::Replica(_) => false,

@@ -1,5 +1,11 @@
 //! Changes to who may access a bucket or an object.
 
+pub(crate) mod backup_objects;
+pub(crate) mod bucket;
+mod methods;
+pub(crate) mod object_acl;
+pub(crate) mod object_tags;
+
 use holdfast_identity::{AccountId, Acl, ObjectAccess, ObjectOwnership, PublicAccessBlock};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,5 +1,9 @@
 //! Everything that is needed to authenticate and authorize one request, from one state of the metadata.
 
+pub(crate) mod cache;
+pub(crate) mod parsed;
+pub(crate) mod query;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -7,7 +11,7 @@ use holdfast_identity::{BucketAccess, Identity, ObjectOwnership, PublicAccessBlo
 use holdfast_sealing::SessionSalt;
 use uuid::Uuid;
 
-use super::backup_objects::TIMED_NAME;
+use super::access::backup_objects::TIMED_NAME;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Policy};
 use crate::sql::Row;

@@ -2,14 +2,14 @@
 
 use holdfast_identity::without_grants_to;
 
-use super::bucket_access::POLICY;
+use super::access::bucket::POLICY;
 use super::reads::account_id;
 use super::stored_policies::{self, PolicyPlace};
 use super::{IamEntity, IamRole};
-use crate::commands::{buckets, json};
+use crate::buckets;
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
-use crate::queries;
 use crate::snapshots::base_denies;
 use crate::sql::{Tx, values};
 
@@ -51,8 +51,8 @@ async fn edit_settings(
                 continue;
             }
             // Read again under the bucket's lock, so that a concurrent change is neither lost nor undoes this one.
-            buckets::lock_alone_by_id(tx, BucketId(after)).await?;
-            let current = queries::buckets::setting(tx, BucketId(after), setting).await?;
+            buckets::commands::lock_alone_by_id(tx, BucketId(after)).await?;
+            let current = crate::buckets::queries::setting(tx, BucketId(after), setting).await?;
             if let Some(edited) = current.and_then(|it| edit(&it, former)) {
                 let sql =
                     "UPDATE bucket_settings SET value = $3 WHERE bucket_id = $1 AND name = $2";

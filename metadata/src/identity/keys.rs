@@ -2,6 +2,9 @@
 //!
 //! Keys of releases before 0.24 may have no `status`. Their `disabled` and `policy` count instead: see schema 13.
 
+pub(crate) mod fingerprints;
+pub(crate) mod root_key;
+
 use std::collections::HashMap;
 
 use async_trait::async_trait;
@@ -11,7 +14,8 @@ use parking_lot::RwLock;
 use super::reads::account_id;
 use super::secrets::StoredSecret;
 use super::{KEY_USE_INTERVAL, KeyUse, sessions};
-use crate::commands::{Apply, rate_limits};
+use crate::buckets::rate_limits;
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{AccessKey, RateLimited};
 use crate::sql::{Row, Tx, values};
@@ -136,7 +140,7 @@ pub(crate) async fn of_owner(
 pub(crate) async fn insert(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> Result<()> {
     insert_row(tx, key, secret).await?;
     // An earlier key with this name may have left sign-ins, links or a record of its last use.
-    super::console_credentials::end_of_key(tx, &key.access_key).await?;
+    super::console::credentials::end_of_key(tx, &key.access_key).await?;
     forget_use(tx, &key.access_key).await
 }
 
@@ -195,7 +199,7 @@ pub(crate) async fn delete(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     delete_row(tx, access_key).await?;
     sessions::end_of_key(tx, access_key).await?;
     forget_use(tx, access_key).await?;
-    rate_limits::remove(tx, RateLimited::Key, access_key).await
+    rate_limits::commands::remove(tx, RateLimited::Key, access_key).await
 }
 
 async fn delete_row(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {

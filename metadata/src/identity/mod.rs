@@ -4,23 +4,16 @@
 //! rights are validated by the IAM service: it reads [`crate::Metadata::iam_version`], validates, and then calls
 //! [`crate::Metadata::change_iam`], which fails if any record has changed in between.
 
-mod access;
+pub(crate) mod access;
 mod change;
+pub mod console;
 pub(crate) mod context;
 mod former_names;
+mod methods;
 mod records;
 
-pub(crate) mod backup_objects;
-pub(crate) mod bucket_access;
-pub(crate) mod console_credentials;
-pub(crate) mod context_query;
-pub(crate) mod fingerprints;
 pub(crate) mod keys;
-pub(crate) mod object_acl;
-pub(crate) mod object_tags;
-pub(crate) mod parsed;
 pub(crate) mod reads;
-pub(crate) mod resealing;
 pub(crate) mod rule_authors;
 pub(crate) mod secrets;
 pub(crate) mod sessions;
@@ -29,7 +22,7 @@ pub(crate) mod writes;
 
 pub use access::{AccessRefusal, BucketAccessChange, Initiator, NewBucketAccess, SetObjectAcl};
 pub use change::{IamChange, IamVersion};
-pub use console_credentials::ConsoleCredential;
+pub use console::credentials::ConsoleCredential;
 pub(crate) use context::GENERATION_SQL;
 pub use context::{BucketContext, Caller, CallerSecret, Context, Generation};
 pub use records::{

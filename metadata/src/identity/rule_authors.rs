@@ -14,14 +14,15 @@ use holdfast_identity::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::parsed::ParsedPolicies;
+use super::context::parsed::ParsedPolicies;
 use super::reads::{self, AccountBy};
-use super::{BucketContext, IamRole, IamUser, context_query};
-use crate::commands::json;
+use super::{BucketContext, IamRole, IamUser};
+use crate::buckets;
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
+use crate::identity::context::query;
 use crate::links::RuleAuthor;
 use crate::model::BucketId;
-use crate::queries::buckets;
 use crate::sql::{Tx, values};
 
 /// The principal whose Deny statements restrict a rule.
@@ -202,7 +203,7 @@ async fn has_policy(tx: &mut Tx<'_>, id: &str) -> Result<bool> {
 }
 
 async fn former(tx: &mut Tx<'_>, bucket: BucketId, id: &str) -> Result<Option<FormerAuthor>> {
-    let stored = buckets::setting(tx, bucket, &setting(id)).await?;
+    let stored = buckets::queries::setting(tx, bucket, &setting(id)).await?;
     let parsed = stored.map(|it| serde_json::from_str(&it)).transpose();
     parsed.map_err(|error| corrupt(id, &error))
 }
@@ -221,8 +222,8 @@ pub(crate) async fn identity(
 ) -> Result<Option<Identity>> {
     let (id, present) = match author {
         RuleAuthor::Account => return Ok(None),
-        RuleAuthor::User(id) => (id, context_query::user_identity(tx, id, parsed).await?),
-        RuleAuthor::Role(id) => (id, context_query::role_identity(tx, id, parsed).await?),
+        RuleAuthor::User(id) => (id, query::user_identity(tx, id, parsed).await?),
+        RuleAuthor::Role(id) => (id, query::role_identity(tx, id, parsed).await?),
     };
     if present.as_ref().is_some_and(|it| !it.policies.is_empty()) {
         return Ok(present);

@@ -5,17 +5,19 @@
 //! process that was started with the matching secret uses its own copy. A former root key does not
 //! match, so it stays invalid.
 
+mod methods;
+mod resealing;
+
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use holdfast_sealing::{Fingerprint, Keyring, MasterKey, NoWrappingKey, SecretError};
 use parking_lot::RwLock;
 
-use crate::cluster::{ProcessRole, SeenProcess};
-use crate::commands::{sealing, wrapping_key};
+use crate::cluster::master_keys::{self, wrapping_key};
+use crate::cluster::{self, ProcessRole, SeenProcess};
 use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
-use crate::queries::cluster;
 use crate::sql::{Row, Tx, values};
 
 /// Why the secret of an access key can't be read or stored. The message holds no secret.
@@ -154,7 +156,7 @@ impl Secrets {
         if (is_alone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
             return Ok(None);
         }
-        let processes = cluster::processes(tx).await?;
+        let processes = cluster::queries::processes(tx).await?;
         let is_shared = self.wrapping().is_ok_and(|key| {
             let mut serving = processes.iter().filter(|seen| seen.may_serve());
             serving.all(|seen| seen.process.has_master_key(key.id().as_str()))
@@ -185,7 +187,7 @@ impl Secrets {
 
     async fn seal(&self, tx: &mut Tx<'_>, key: &AccessKey) -> Result<String> {
         let master = self.wrapping().map_err(SecretFault::NoMasterKey)?;
-        sealing::hold_key(tx, master.id().as_str()).await?;
+        master_keys::commands::hold_key(tx, master.id().as_str()).await?;
         Ok(master.seal_secret(&key.access_key, &key.secret_key))
     }
 

@@ -4,6 +4,8 @@
 //! itself. Backups and the journal leave the table out: a restore ends all sessions instead of reviving revoked ones.
 //! No worker cleans it. Each insert removes more expired rows than it adds.
 
+mod methods;
+
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
@@ -13,9 +15,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::keys::key_is_enabled;
-use super::{console_credentials, writes};
-use crate::commands::{Apply, json};
+use super::writes;
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
+use crate::identity::console::credentials;
 use crate::sql::{Tx, Value, values};
 
 /// The start of every session's access key, as at AWS. An imported permanent key may have it too.
@@ -301,12 +304,12 @@ pub(crate) async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> R
         tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
             .await?;
     }
-    Ok(ended + console_credentials::revoke(tx, &filter).await?)
+    Ok(ended + credentials::revoke(tx, &filter).await?)
 }
 
 /// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't come back with it.
 pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
-    console_credentials::end_of_key(tx, access_key).await?;
+    credentials::end_of_key(tx, access_key).await?;
     // Chained sessions have the same source.
     let sql = "DELETE FROM iam_sessions WHERE source = $1";
     tx.execute(sql, values![access_key]).await.map(drop)

@@ -16,7 +16,7 @@ use super::{
     InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, former_names, keys, rule_authors,
     sessions,
 };
-use crate::commands::json;
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::model::AccessKey;
 use crate::sql::{Tx, Value, values};

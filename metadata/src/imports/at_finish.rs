@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use async_trait::async_trait;
 
 use super::seen::lock_importing;
-use crate::commands::Apply;
+use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Column, ListSql, Tx, list, values};

@@ -6,7 +6,7 @@
 
 use super::Seen;
 use super::seen::UPSERT;
-use crate::commands::json;
+use crate::engine::apply::json;
 use crate::error::Result;
 use crate::model::Version;
 use crate::sql::{Tx, values};

@@ -4,18 +4,18 @@ use async_trait::async_trait;
 
 use super::place::RESERVED_SEQUENCES;
 use super::{Import, ImportJob, ImportPhase, SeenSettings, at_finish, seen};
-use crate::bucket_mode::HistoryMode;
-use crate::bucket_mode::{BaseMode, Capability};
-use crate::commands::{Apply, buckets, json};
+use crate::buckets;
+use crate::buckets::mode::{BaseMode, Capability, HistoryMode};
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
 use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
+use crate::objects::heads;
+use crate::objects::versions::write::{self, Writing};
+use crate::objects::versions::{KeyChange, Kind, LockEdit};
 use crate::snapshots::{histories, safe_points};
 use crate::sql::{Row, Tx, values};
-use crate::tables::heads;
-use crate::versions::write::{self, Writing};
-use crate::versions::{KeyChange, Kind, LockEdit};
 
 /// All imports, or that of one bucket.
 pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Import>> {
@@ -86,7 +86,7 @@ impl Apply for StartImport {
     const SHAPES_NEW_BYTES: bool = true;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
+        let mut bucket = buckets::commands::lock_alone(tx, &self.bucket).await?;
         // This comes first, because it takes the lock that a new snapshot needs.
         safe_points::give_way(tx, bucket.id).await?;
         check_importable(tx, &bucket).await?;
@@ -187,7 +187,7 @@ async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
 pub(crate) async fn begin_phase(tx: &mut Tx<'_>, import: Import) -> Result<()> {
     let phase = import.job.phase;
     if phase.is_detached()
-        && let Some(mut bucket) = buckets::lock_alone_by_id(tx, import.bucket).await?
+        && let Some(mut bucket) = buckets::commands::lock_alone_by_id(tx, import.bucket).await?
     {
         if bucket.mode.is_importing() {
             let sql = "UPDATE lifecycle_rules SET walk = 'versions', after_key = NULL, after_sequence = NULL, \
@@ -212,7 +212,7 @@ impl Apply for CleanUp {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let id = self.0.bucket;
-        let bucket = buckets::lock_by_id(tx, id).await?;
+        let bucket = buckets::commands::lock_by_id(tx, id).await?;
         let finishing = bucket.filter(|_| self.0.job.phase == ImportPhase::Locking);
         let finishes = finishing.is_some();
         update(tx, &self.0, self.0.revision).await?;

@@ -19,6 +19,7 @@
 pub(crate) mod at_finish;
 pub(crate) mod earlier_tags;
 pub(crate) mod jobs;
+mod methods;
 mod model;
 pub(crate) mod overrides;
 pub(crate) mod place;

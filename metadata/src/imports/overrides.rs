@@ -7,14 +7,15 @@ use uuid::Uuid;
 
 use super::KeyState;
 use super::place::RESERVED_SEQUENCES;
-use crate::commands::{Apply, buckets};
+use crate::buckets;
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, Version};
-use crate::queries::versions::{self, version_columns};
-use crate::regions::tables::intact::has_source;
+use crate::objects::heads;
+use crate::objects::lookup::versions::{self, version_columns};
+use crate::objects::versions::write;
+use crate::regions::intact::has_source;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
-use crate::tables::heads;
-use crate::versions::write;
 
 /// Returns the statement that records an override. The caller holds the key's lock.
 pub(crate) fn insert<'w>(
@@ -64,7 +65,7 @@ impl Apply for DetachKey {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let Self { bucket, key } = self;
-        if !buckets::lock_by_id(tx, *bucket)
+        if !buckets::commands::lock_by_id(tx, *bucket)
             .await?
             .is_some_and(|it| it.mode.is_importing())
         {
@@ -89,7 +90,7 @@ impl Apply for Readmit {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (bucket, key, id) = (self.0.bucket, &self.0.key, &self.0.version_id);
-        buckets::lock_by_id(tx, bucket)
+        buckets::commands::lock_by_id(tx, bucket)
             .await?
             .filter(|it| it.mode.is_importing())
             .ok_or(MetadataError::SourceChanged)?;

@@ -5,17 +5,18 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::overrides;
-use crate::commands::insert_foreign::Slot;
-use crate::commands::{Apply, buckets};
+use crate::buckets;
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
-use crate::foreign::ImportPlace;
 use crate::model::{
     BucketLock, LockState, RetentionMode, Version, VersionId, VersionSelector, Versioning,
 };
-use crate::queries::versions;
+use crate::objects::foreign::ImportPlace;
+use crate::objects::foreign::insert::Slot;
+use crate::objects::lookup::versions;
+use crate::objects::versions::write::{self, Existing, Writing};
+use crate::objects::versions::{KeyChange, Kind};
 use crate::sql::{Tx, values};
-use crate::versions::write::{self, Existing, Writing};
-use crate::versions::{KeyChange, Kind};
 
 /// Imported versions have lower sequences, and all other versions of their bucket higher ones.
 pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
@@ -166,7 +167,7 @@ impl Apply for Retract {
             uid,
             ..
         } = &self.0;
-        let bucket = buckets::lock_by_id(tx, *bucket)
+        let bucket = buckets::commands::lock_by_id(tx, *bucket)
             .await?
             .filter(|it| it.mode.is_importing());
         let bucket = bucket.ok_or(MetadataError::SourceChanged)?;

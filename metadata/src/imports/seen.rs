@@ -9,21 +9,22 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{at_finish, overrides, place};
-use crate::commands::insert_foreign::Content;
-use crate::commands::{Apply, buckets, json};
+use crate::buckets;
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
-use crate::foreign::{Arrival, Foreign, ImportPlace};
 use crate::links::mirror;
 use crate::model::{
     Bucket, BucketId, BucketLock, LockState, RetentionMode, Version, VersionId, VersionLock,
     VersionSelector,
 };
-use crate::queries::versions;
-use crate::regions::tables::copies::Policies;
+use crate::objects::foreign::insert::Content;
+use crate::objects::foreign::{Arrival, Foreign, ImportPlace};
+use crate::objects::heads;
+use crate::objects::lookup::versions;
+use crate::objects::versions::write::{self, Writing};
+use crate::objects::versions::{Edit, KeyChange, Kind, LockEdit};
+use crate::regions::copying::table::Policies;
 use crate::sql::{Tx, values};
-use crate::tables::heads;
-use crate::versions::write::{self, Writing};
-use crate::versions::{Edit, KeyChange, Kind, LockEdit};
 
 /// The parts of a version that can change while its id stays the same.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,7 +133,7 @@ pub(crate) async fn version_state(
 }
 
 pub(super) async fn lock_importing(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
-    let bucket = buckets::lock_by_id(tx, bucket).await?;
+    let bucket = buckets::commands::lock_by_id(tx, bucket).await?;
     bucket
         .filter(|it| it.mode.is_importing())
         .ok_or(MetadataError::SourceChanged)

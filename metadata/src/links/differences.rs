@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::queue;
-use crate::commands::{Apply, json};
+use crate::engine::apply::{Apply, json};
 use crate::error::Result;
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::sql::{Column, ListSql, Row, Tx, list, values};

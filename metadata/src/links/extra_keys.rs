@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{RoutePlan, queue};
-use crate::commands::Apply;
+use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::sql::{Column, ListSql, Tx, list, values};
 

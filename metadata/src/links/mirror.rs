@@ -4,11 +4,11 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{Receipt, queue, routes};
-use crate::commands::Apply;
-use crate::commands::insert_foreign::Content;
+use crate::engine::apply::Apply;
 use crate::error::Result;
-use crate::foreign::Foreign;
 use crate::model::{Bucket, BucketId, LockState};
+use crate::objects::foreign::Foreign;
+use crate::objects::foreign::insert::Content;
 use crate::sql::Tx;
 
 async fn route_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Uuid>> {

@@ -8,6 +8,7 @@
 
 pub(crate) mod differences;
 pub(crate) mod extra_keys;
+mod methods;
 pub(crate) mod mirror;
 mod model;
 pub(crate) mod place;

@@ -9,15 +9,15 @@ use holdfast_types::ClusterId;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
-use crate::bucket_mode::Capability;
-use crate::commands::insert_foreign::Slot;
+use crate::buckets::mode::Capability;
 use crate::error::{MetadataError, Result};
-use crate::foreign::Foreign;
 use crate::model::{BucketId, Version, Versioning};
-use crate::queries::versions;
+use crate::objects::foreign::Foreign;
+use crate::objects::foreign::insert::Slot;
+use crate::objects::lookup::versions;
+use crate::objects::versions::write::{self, Writing};
+use crate::objects::versions::{KeyChange, Kind};
 use crate::sql::{Tx, values};
-use crate::versions::write::{self, Writing};
-use crate::versions::{KeyChange, Kind};
 
 /// Number of sequences left free below a moved version, for the replicas that arrive after a
 /// partition.

@@ -13,12 +13,13 @@ use uuid::Uuid;
 use super::extra_keys::LISTING;
 use super::routes::{self, RouteChange};
 use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
-use crate::commands::change_log::{AdvanceConsumer, read_consumer};
-use crate::commands::{Apply, json, notifications};
+use crate::cleanup;
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
+use crate::events::change_log::{AdvanceConsumer, read_consumer};
+use crate::events::{self, ChangeConsumer};
 use crate::model::{BucketId, Change, ChangeCursor, Version};
-use crate::notification::ChangeConsumer;
-use crate::queries::{housekeeping, versions};
+use crate::objects::lookup::versions;
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
 
 /// The reader of the change log for all routes. A webhook's name has no slash.
@@ -55,7 +56,7 @@ pub(super) async fn has_missed_changes(tx: &mut Tx<'_>) -> Result<bool> {
 
 pub(crate) async fn has_changes(tx: &mut Tx<'_>) -> Result<bool> {
     match consumer_without_gap(tx).await? {
-        Some(consumer) => Ok(!housekeeping::changes(tx, consumer.cursor, 1)
+        Some(consumer) => Ok(!cleanup::queries::changes(tx, consumer.cursor, 1)
             .await?
             .is_empty()),
         None => Ok(true),
@@ -74,7 +75,7 @@ impl Apply for Feed {
         let Some(consumer) = consumer_without_gap(tx).await? else {
             return resynchronize(tx).await.map(|()| true);
         };
-        let changes = housekeeping::changes(tx, consumer.cursor, ROWS_AT_ONCE).await?;
+        let changes = cleanup::queries::changes(tx, consumer.cursor, ROWS_AT_ONCE).await?;
         enqueue_changes(tx, &changes, |_| true).await?;
         if let Some(last) = changes.last() {
             AdvanceConsumer {
@@ -95,7 +96,7 @@ pub(crate) async fn feed_mirrors(tx: &mut Tx<'_>, last: ChangeCursor, limit: usi
     let Some(consumer) = consumer(tx).await?.filter(|it| it.cursor < last) else {
         return Ok(());
     };
-    let mut changes = housekeeping::changes(tx, consumer.cursor, limit).await?;
+    let mut changes = cleanup::queries::changes(tx, consumer.cursor, limit).await?;
     changes.retain(|it| it.cursor <= last);
     enqueue_changes(tx, &changes, RoutePlan::is_mirror).await
 }
@@ -125,7 +126,7 @@ async fn enqueue_changes(
 /// Recovers after the log was trimmed before its changes were read, by starting a comparison on
 /// every route.
 async fn resynchronize(tx: &mut Tx<'_>) -> Result<()> {
-    notifications::register(tx, CONSUMER).await?;
+    events::commands::register(tx, CONSUMER).await?;
     tx.execute(
         "UPDATE change_consumers SET skipped_ms = NULL WHERE name = $1",
         values![CONSUMER],

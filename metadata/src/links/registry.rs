@@ -6,7 +6,8 @@ use holdfast_sealing::MasterKey;
 
 use super::routes::{self, RouteChange};
 use super::{Comparison, Link, LinkSettings};
-use crate::commands::{Apply, json, sealing};
+use crate::cluster::master_keys;
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
 use crate::identity::PlainReason;
 use crate::identity::secrets::Secrets;
@@ -98,7 +99,7 @@ pub(crate) async fn put_link(
     let master = secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {
         MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
     })?;
-    sealing::hold_key(tx, master.id().as_str()).await?;
+    master_keys::commands::hold_key(tx, master.id().as_str()).await?;
     // At another address the receipts may no longer be true.
     if list(tx, Some(&name))
         .await?

@@ -5,9 +5,10 @@ use uuid::Uuid;
 
 use super::queue::CONSUMER;
 use super::{Comparison, Route, RoutePlan, registry, starts};
-use crate::bucket_mode::Capability;
-use crate::commands::{Apply, json, notifications};
+use crate::buckets::mode::Capability;
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
+use crate::events;
 use crate::model::{Bucket, BucketId, Versioning};
 use crate::sql::{Row, Tx, values};
 
@@ -146,7 +147,7 @@ async fn store(
         ],
     )
     .await?;
-    notifications::register(tx, CONSUMER).await?;
+    events::commands::register(tx, CONSUMER).await?;
     // Finds the versions that the rules cover and that are older than the route.
     if !plan.is_mirror() && before.is_none_or(|it| it.plan.rules != plan.rules) {
         RouteChange::Compare(id, Comparison::Own).apply(tx).await?;

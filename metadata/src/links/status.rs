@@ -6,7 +6,7 @@ use super::queue::{self, CONSUMER};
 use super::{Conflict, Pair, Receipt, RouteStatus, Subject, differences, routes};
 use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, MOST_COUNTED, Version};
-use crate::queries::versions;
+use crate::objects::lookup::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
 

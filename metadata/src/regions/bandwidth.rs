@@ -1,5 +1,7 @@
 //! Limits on how fast one region copies from another, by time of day.
 
+pub(crate) mod commands;
+
 pub use holdfast_model::bandwidth::{DailyWindow, InvalidWindow, MIN_BYTES_PER_SECOND};
 use holdfast_types::Region;
 

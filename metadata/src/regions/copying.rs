@@ -4,10 +4,16 @@
 //! second fetches the owners of shared blobs, if there are any. Each entry then has everything
 //! needed to make the copy.
 
+pub(crate) mod attempts;
+mod commands;
+mod methods;
+mod queries;
+pub(crate) mod table;
+
 use holdfast_types::{BlobId, BlobLocation};
 
 use crate::model::{BucketId, StoredChecksum};
-use crate::reencode::BlobOwners;
+use crate::placement::reencode::BlobOwners;
 use crate::regions::Turn;
 
 /// Returns the id under which the parts of a bucket's open uploads are queued. No bucket has this

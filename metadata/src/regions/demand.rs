@@ -3,6 +3,11 @@
 //! Gateways count reads in memory and send a [`ReadReport`] every [`REPORT_INTERVAL`]. The region's copy worker adds
 //! the reports up, drops the coldest copies, and queues new ones like any other copy. See ADR 21.
 
+mod commands;
+mod methods;
+mod queries;
+pub(crate) mod table;
+
 use std::time::Duration;
 
 pub use holdfast_model::regions::DemandRule;

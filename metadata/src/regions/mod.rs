@@ -10,40 +10,23 @@
 //! 2. The copy worker writes the fragments.
 //! 3. *Settle* creates the placement and removes the pending copy in one transaction.
 
+pub(crate) mod backfill;
 pub mod bandwidth;
+pub(crate) mod bucket_replication;
+pub(crate) mod classes;
+mod commands;
 pub mod copying;
 pub mod demand;
 pub mod destinations;
+pub(crate) mod fallbacks;
+mod forget_region;
+pub(crate) mod intact;
+pub(crate) mod lag;
+mod methods;
+pub(crate) mod objectives;
 pub mod pins;
-
-pub(crate) mod commands {
-    pub(crate) mod bandwidth;
-    pub(crate) mod bucket_replication;
-    pub(crate) mod copying;
-    pub(crate) mod demand;
-    pub(crate) mod fallbacks;
-    pub(crate) mod forget_region;
-    pub(crate) mod regions;
-}
-
-pub(crate) mod queries {
-    pub(crate) mod copying;
-    pub(crate) mod demand;
-    pub(crate) mod lag;
-    pub(crate) mod regions;
-    pub(crate) mod replication_status;
-}
-
-pub(crate) mod tables {
-    pub(crate) mod attempts;
-    pub(crate) mod classes;
-    pub(crate) mod copies;
-    pub(crate) mod demand;
-    pub(crate) mod fallbacks;
-    pub(crate) mod intact;
-    pub(crate) mod objectives;
-    pub(crate) mod searches;
-}
+pub(crate) mod queries;
+pub(crate) mod replication_status;
 
 pub use holdfast_model::regions::{Backfill, MOST_LOST_COUNTED, MissedObjective, Outage};
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement, Region};

@@ -11,6 +11,7 @@
 //! The stored progress records which blobs have arrived. A copy can be damaged later, so [`list`]
 //! checks for damage.
 
+mod methods;
 pub(crate) mod steps;
 
 use async_trait::async_trait;
@@ -20,12 +21,13 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::steps::{PinJob, PinWindow};
-use crate::commands::{Apply, buckets, json};
+use crate::buckets;
+use crate::buckets::queries::of_id;
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
-use crate::queries::buckets::of_id;
-use crate::regions::queries::lag::damaged::Damage;
-use crate::regions::queries::regions::region;
+use crate::regions::lag::damaged::Damage;
+use crate::regions::queries::region;
 use crate::snapshots::view::View;
 use crate::sql::{Row, Tx, values};
 
@@ -108,7 +110,7 @@ impl Apply for CreatePin {
             name,
             ..
         } = &self.key;
-        let bucket = buckets::lock_for_publish(tx, &self.key.bucket).await?;
+        let bucket = buckets::commands::lock_for_publish(tx, &self.key.bucket).await?;
         let refuse = |reason: String| {
             Err(MetadataError::Conflict(format!(
                 "bucket {} {reason}",
@@ -185,7 +187,9 @@ impl Progress {
 
 /// Releases a pin and returns whether it existed. The worker drops its copies.
 pub(crate) async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
-    let id = key.id(buckets::lock_for_publish(tx, &key.bucket).await?.id);
+    let id = key.id(buckets::commands::lock_for_publish(tx, &key.bucket)
+        .await?
+        .id);
     let sql = "UPDATE pins SET expires_ms = 0 WHERE pin_id = $1 AND expires_ms > $2";
     let now_ms = tx.now_ms();
     Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)

@@ -1,5 +1,5 @@
 -- Keys that may have lost their last version, so that their rows in `heads` can be reclaimed. A surplus row is harmless.
--- See `tables/heads.rs`.
+-- See `objects/heads.rs`.
 CREATE TABLE deleted_keys (
     queued_ms BIGINT NOT NULL,
     bucket_id BIGINT NOT NULL,

@@ -1,4 +1,4 @@
--- Copies on demand: see `regions/tables/demand.rs`.
+-- Copies on demand: see `regions/demand/table.rs`.
 
 -- The placement of this blob in this region, present or pending, is a copy on demand, charged to the budget of
 -- `policy`. `read_ms` is a time at which it was read there; the copy worker may know a later one. `is_ended`: the

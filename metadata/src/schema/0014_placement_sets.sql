@@ -1,5 +1,5 @@
 -- The placement index: live placements grouped by the drives that they name. All four tables are derived from
--- `blobs`, `placements` and `debts`, and are in no backup or journal. See `placement_index/mod.rs`.
+-- `blobs`, `placements` and `debts`, and are in no backup or journal. See `placement/index/mod.rs`.
 
 -- `drives` is packed as in `placements`, but sorted. Bit n of `damaged` is set if the fragment on the n-th of them has
 -- a debt, and `debts` counts these bits. `bytes` adds up one fragment of each blob. `urgency` is NULL without debts.

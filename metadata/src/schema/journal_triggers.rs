@@ -4,7 +4,7 @@
 //! too.
 
 use super::own_tables::{self, DERIVED};
-use crate::row_journal::{LEFT_OUT, QUEUE_LIMIT_ROWS, TRIM_LOCK};
+use crate::recovery::row_journal::{LEFT_OUT, QUEUE_LIMIT_ROWS, TRIM_LOCK};
 
 const FIRST_VERSION: u64 = 19;
 

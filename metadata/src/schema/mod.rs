@@ -13,10 +13,10 @@ pub(crate) mod vacuum;
 use holdfast_types::release::{OLDEST_PEER, OURS, at_least};
 use sqlx::AssertSqlSafe;
 
-use crate::commands::upgrade::SILENT_COUNTS_MS;
+use crate::cluster::upgrade::SILENT_COUNTS_MS;
 use crate::engine::sole_server::exclude_all;
 use crate::error::OpenError;
-use crate::image::schema_of_postgres;
+use crate::recovery::image::schema_of_postgres;
 use crate::sql::Dialect;
 
 /// A migration step from the previous version to `version`.

@@ -59,7 +59,7 @@ mod tests {
     use sqlx::Connection as _;
 
     use super::*;
-    use crate::image::schema_of_sqlite;
+    use crate::recovery::image::schema_of_sqlite;
     use crate::schema::migrate_sqlite_to;
 
     /// A table that a step creates with different SQL syntax would be missing from backups.

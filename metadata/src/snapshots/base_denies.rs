@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 use holdfast_identity::without_grants_to;
 use serde::{Deserialize, Serialize};
 
-use crate::commands::{buckets, json};
+use crate::buckets;
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
-use crate::identity::bucket_access::Settings;
+use crate::identity::access::bucket::Settings;
 use crate::model::BucketId;
 use crate::sql::{Tx, values};
 
@@ -131,7 +132,7 @@ pub(crate) async fn set_base_denies(
     name: String,
     denies: BaseDenies,
 ) -> Result<()> {
-    let fork = buckets::lock_alone(tx, &name).await?;
+    let fork = buckets::commands::lock_alone(tx, &name).await?;
     if !fork.mode.is_fork() {
         if bases(tx, fork.id).await?.is_empty() {
             return Err(MetadataError::conflict(format!(

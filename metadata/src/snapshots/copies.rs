@@ -16,14 +16,15 @@ use super::cuts::Cut;
 use super::histories::{HistoryRow, request_review};
 use super::view::View;
 use super::{DiffCursor, diff, listing};
-use crate::commands::{Apply, buckets, json};
+use crate::buckets;
+use crate::engine::apply::{Apply, json};
 use crate::error::Result;
 use crate::model::{Bucket, BucketId, Version};
+use crate::regions::copying::table::Policies;
 use crate::regions::destinations::{Candidate, Destination};
-use crate::regions::queries::regions::region;
-use crate::regions::tables::copies::{self, Policies};
-use crate::regions::tables::intact::is_complete;
-use crate::regions::{StoredBytes, Turn};
+use crate::regions::intact::is_complete;
+use crate::regions::queries::region;
+use crate::regions::{StoredBytes, Turn, copying};
 use crate::sql::{Column, ListSql, Tx, list, values};
 
 const OBJECTS_AT_ONCE: usize = 200;
@@ -206,7 +207,7 @@ pub(super) async fn queue(
         }];
         debts.push((owed, StoredBytes::Version(object.uid)));
     }
-    copies::owe_all(tx, &debts, Turn::Older).await
+    copying::table::owe_all(tx, &debts, Turn::Older).await
 }
 
 #[async_trait]
@@ -216,7 +217,7 @@ impl Apply for CopyStep {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let (id, region, cut) = (self.cut.bucket, self.region.as_str(), self.cut.number);
-        let Some(bucket) = buckets::lock_by_id(tx, id).await? else {
+        let Some(bucket) = buckets::commands::lock_by_id(tx, id).await? else {
             return Ok(());
         };
         HistoryRow::lock(tx, id).await?;

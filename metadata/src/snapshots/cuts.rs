@@ -8,14 +8,14 @@
 //! 3. [`Confirm`] makes the cut readable.
 
 use async_trait::async_trait;
-use holdfast_model::point::time_text;
+use holdfast_model::history::point::time_text;
 
 use super::histories::HistoryRow;
 use super::{HistoryError, Point, safe_points};
-use crate::commands::Apply;
-use crate::commands::locks;
+use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::{Bucket, BucketId};
+use crate::objects::locks;
 use crate::sql::{Dialect, Reads, Statement, Tx, values};
 
 /// Minimum age of a moment that can be read, because a cut with an earlier time may still be

@@ -6,7 +6,7 @@ use super::view::{PRESENT, View};
 use super::{DiffCursor, DiffEntry, DiffPage, Point, cuts};
 use crate::error::Result;
 use crate::model::{Attributes, Bucket, BucketId, Version};
-use crate::regions::tables::copies;
+use crate::regions::copying;
 use crate::sql::{Tx, values};
 
 /// The keys that were written between two cuts, from one page of the undo log.
@@ -76,8 +76,8 @@ pub(super) async fn differing(tx: &mut Tx<'_>, entries: Vec<DiffEntry>) -> Resul
                 // If the same content was written twice, only one of the versions may be lost.
                 from.uid != to.uid
                     && tx.has_regions()
-                    && copies::has_lost(tx, &from.uid).await?
-                        != copies::has_lost(tx, &to.uid).await?
+                    && copying::table::has_lost(tx, &from.uid).await?
+                        != copying::table::has_lost(tx, &to.uid).await?
             }
             _ => true,
         };

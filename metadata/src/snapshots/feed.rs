@@ -7,12 +7,12 @@
 
 use super::histories::HistoryRow;
 use super::{FeedCursor, FeedPage, HistoryError};
-use crate::commands::Apply as _;
-use crate::commands::change_log::AdvanceConsumer;
-use crate::commands::notifications::register;
+use crate::cleanup;
+use crate::engine::apply::Apply as _;
 use crate::error::{MetadataError, Result};
+use crate::events::change_log::AdvanceConsumer;
+use crate::events::commands::register;
 use crate::model::{Bucket, BucketId, ChangeCursor};
-use crate::queries::housekeeping;
 use crate::sql::{Tx, values};
 
 /// The name prefix of the feeds' consumers.
@@ -90,7 +90,7 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
         return Ok(false);
     };
     let horizon_ms = tx.trusted_ms().saturating_sub(seconds * 1000);
-    let changes = housekeeping::changes(tx, start.position, ROWS_AT_ONCE).await?;
+    let changes = cleanup::queries::changes(tx, start.position, ROWS_AT_ONCE).await?;
     let expired = changes
         .iter()
         .take_while(|it| it.at_ms < horizon_ms)
@@ -138,7 +138,7 @@ pub(crate) async fn page(
         has_more: true,
     };
     for _ in 0..STATEMENTS_AT_ONCE {
-        let rows = housekeeping::changes(tx, page.next.position, ROWS_AT_ONCE).await?;
+        let rows = cleanup::queries::changes(tx, page.next.position, ROWS_AT_ONCE).await?;
         let is_last = rows.len() < ROWS_AT_ONCE;
         for change in rows {
             if page.changes.len() == limit {

@@ -11,23 +11,23 @@ use super::base_denies::{self, BaseDenies, Stored};
 use super::histories::{self, HistoryRow, request_review};
 use super::view::{MAX_LAYERS, PRESENT, View};
 use super::{Fork, ForkState, Point, cuts, listing, take};
-use crate::bucket_mode::BaseMode;
+use crate::buckets;
+use crate::buckets::commands::delete_bucket;
+use crate::buckets::mode::BaseMode;
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
-use crate::commands::buckets::{self, delete_bucket};
-use crate::commands::{Apply, locks};
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::identity::NewBucketAccess;
-use crate::identity::backup_objects::has_backups;
+use crate::identity::access::backup_objects::has_backups;
 use crate::model::{Bucket, BucketId, Bypass, OpId, Origin, Version, VersionSelector};
-use crate::protection;
+use crate::objects::versions::drop_bytes::Disposal;
+use crate::objects::versions::write::{self, NewVersion, Writing};
+use crate::objects::versions::{KeyChange, Kind, slices};
+use crate::objects::{locks, protection};
+use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
-use crate::regions::tables::copies::Policies;
 use crate::regions::{StoredBytes, Turn};
 use crate::sql::{Row, Tx, Writes, values};
-use crate::versions::drop_bytes::Disposal;
-use crate::versions::slices;
-use crate::versions::write::{self, NewVersion, Writing};
-use crate::versions::{KeyChange, Kind};
 
 /// Number of objects that one transaction copies or deletes.
 pub(crate) const OBJECTS_AT_ONCE: usize = 50;
@@ -49,7 +49,7 @@ impl Apply for CreateFork {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let base = buckets::lock_for_publish(tx, &self.base).await?;
+        let base = buckets::commands::lock_for_publish(tx, &self.base).await?;
         let create = CreateBucket {
             name: self.name.clone(),
             policy: base.policy.clone(),
@@ -172,7 +172,7 @@ impl Apply for Inherit {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         // While the fork is attached, its base's cut is kept, and so are the slices of these
         // objects.
-        let fork = buckets::lock_by_id(tx, self.fork).await?;
+        let fork = buckets::commands::lock_by_id(tx, self.fork).await?;
         let Some(fork) = fork.filter(|it| it.mode.is_fork() && !self.objects.is_empty()) else {
             return Ok(());
         };
@@ -235,7 +235,7 @@ async fn copy_in(
 
 /// Starts to detach or to delete a fork.
 pub(crate) async fn end_fork(tx: &mut Tx<'_>, name: String, state: ForkState) -> Result<()> {
-    let fork = buckets::lock_alone(tx, &name).await?;
+    let fork = buckets::commands::lock_alone(tx, &name).await?;
     if fork.mode.is_deleting() && state == ForkState::Deleting {
         return Ok(());
     }
@@ -279,7 +279,7 @@ async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, after: BaseMode) -> Result
 /// Fails if a fork still inherits an object, and otherwise releases its base. The caller holds the
 /// bucket's lock exclusively, has found no versions in it, and is deleting it.
 pub(crate) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
-    let fork = crate::queries::buckets::of_id(tx, bucket).await?;
+    let fork = crate::buckets::queries::of_id(tx, bucket).await?;
     let Some(fork) = fork.filter(|it| it.mode.is_fork()) else {
         return Ok(());
     };
@@ -356,7 +356,7 @@ impl Apply for ForkStep {
                     .await
                     .map(drop)
             }
-            Self::Release(fork) => match buckets::lock_alone_by_id(tx, *fork).await? {
+            Self::Release(fork) => match buckets::commands::lock_alone_by_id(tx, *fork).await? {
                 Some(fork) if fork.mode.is_fork() => release_base(tx, &fork, BaseMode::None).await,
                 _ => Ok(()),
             },
@@ -366,7 +366,7 @@ impl Apply for ForkStep {
 }
 
 async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
-    let fork = crate::queries::buckets::of_id(tx, id)
+    let fork = crate::buckets::queries::of_id(tx, id)
         .await?
         .filter(|_| state == ForkState::Deleting);
     if let Some(fork) = &fork
@@ -380,7 +380,7 @@ async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
         return Ok(());
     }
     if let Some(fork) = fork
-        && buckets::lock_alone_by_id(tx, id).await?.is_some()
+        && buckets::commands::lock_alone_by_id(tx, id).await?.is_some()
     {
         delete_bucket(tx, fork.name).await?;
     }
@@ -394,7 +394,7 @@ async fn delete_objects(tx: &mut Tx<'_>, fork: &Bucket) -> Result<usize> {
     let sql = "SELECT key FROM versions WHERE bucket_id = $1 ORDER BY key LIMIT $2";
     let rows = tx.fetch(sql, values![fork.id.0, OBJECTS_AT_ONCE]).await?;
     // The commands below refer to the bucket by name, and another bucket may have that name by now.
-    if rows.is_empty() || buckets::lock_by_id(tx, fork.id).await?.is_none() {
+    if rows.is_empty() || buckets::commands::lock_by_id(tx, fork.id).await?.is_none() {
         return Ok(0);
     }
     for row in &rows {

@@ -5,11 +5,12 @@
 
 use async_trait::async_trait;
 
-use holdfast_model::history_settings::check_lock_end;
+use holdfast_model::history::settings::check_lock_end;
 
 use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named, safe_points};
-use crate::bucket_mode::{BucketMode, Capability, HistoryMode};
-use crate::commands::{Apply, buckets, json};
+use crate::buckets;
+use crate::buckets::mode::{BucketMode, Capability, HistoryMode};
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Row, Tx, values};
@@ -162,7 +163,7 @@ pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
 
 /// Switches history on, and returns the bucket with its locked row.
 pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
-    let mut bucket = buckets::lock_alone(tx, name).await?;
+    let mut bucket = buckets::commands::lock_alone(tx, name).await?;
     bucket.check_allows(Capability::History)?;
     let history = bucket.mode.history.max(HistoryMode::On);
     bucket.mode = bucket.set_mode(tx, |it| it.history = history).await?;

@@ -13,12 +13,12 @@ use super::histories::HistoryRow;
 use super::last_state;
 use super::prune::is_needed;
 use super::safe_points::recover::is_loss_point;
-use crate::commands::Apply;
-use crate::commands::release::{self, Place};
+use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
+use crate::objects::versions::drop_bytes::ROWS_AT_ONCE;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
-use crate::versions::drop_bytes::ROWS_AT_ONCE;
+use crate::uploads::release::{self, Place};
 
 pub(super) const UID: &[Column] = &[Column::Bytes("uid")];
 

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::kept::UID;
-use crate::commands::json;
+use crate::engine::apply::json;
 use crate::error::Result;
 use crate::model::{Attributes, BucketId};
 use crate::sql::{ListSql, Row, Tx, list, values};

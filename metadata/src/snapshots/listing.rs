@@ -7,19 +7,21 @@
 //!
 //! In a listing of folders, `folders.rs` finds most entries without reading ranges.
 
+mod folders;
+
 use std::collections::VecDeque;
 
 use async_trait::async_trait;
 
-use super::folders::{self, Candidate};
 use super::view::{Objects, PRESENT, View};
-use crate::commands::{Apply, json};
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, ListEntry, ListQuery};
-use crate::queries::reencode::end_of;
-use crate::queries::scan::{Position, Scan, successor};
+use crate::objects::listing::scan::{Position, Scan, successor};
+use crate::placement::reencode::queries::end_of;
 use crate::snapshots::Point;
 use crate::sql::{Tx, values};
+use folders::Candidate;
 
 /// Maximum number of rows per table that one statement reads.
 const MAX_ROWS: usize = 8192;

@@ -13,12 +13,12 @@ pub(crate) mod copies;
 pub(crate) mod cuts;
 pub(crate) mod diff;
 pub(crate) mod feed;
-mod folders;
 pub(crate) mod forks;
 pub(crate) mod histories;
 pub(crate) mod kept;
 mod last_state;
 pub(crate) mod listing;
+mod methods;
 mod model;
 pub(crate) mod named;
 pub(crate) mod prune;
@@ -30,11 +30,11 @@ pub(crate) mod undo_log;
 pub(crate) mod view;
 
 pub use base_denies::BaseDenies;
-pub use holdfast_model::feed::{FeedCursor, FeedPage};
-pub use holdfast_model::history_error::HistoryError;
-pub use holdfast_model::history_settings::{HistorySettings, Schedule};
-pub use holdfast_model::point::{Point, SnapshotName};
-pub use holdfast_model::snapshot::{Snapshot, SnapshotCopy};
+pub use holdfast_model::history::error::HistoryError;
+pub use holdfast_model::history::feed::{FeedCursor, FeedPage};
+pub use holdfast_model::history::point::{Point, SnapshotName};
+pub use holdfast_model::history::settings::{HistorySettings, Schedule};
+pub use holdfast_model::history::snapshot::{Snapshot, SnapshotCopy};
 pub use model::{
     DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, Kept, NewSnapshot, Restore,
     RestoreRequest, RestoreState, SkippedKey,

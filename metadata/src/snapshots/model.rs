@@ -4,8 +4,8 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use holdfast_model::history_settings::HistorySettings;
-pub use holdfast_model::snapshot::{ForkState, RestoreState};
+use holdfast_model::history::settings::HistorySettings;
+pub use holdfast_model::history::snapshot::{ForkState, RestoreState};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 

@@ -1,19 +1,19 @@
 //! The table `snapshots`: cuts with names and locks.
 
 use async_trait::async_trait;
-use holdfast_model::history_settings::check_lock_end;
+use holdfast_model::history::settings::check_lock_end;
 use holdfast_types::Region;
 
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
 use super::view::View;
 use super::{HistoryError, Point, Snapshot, SnapshotCopy, SnapshotName, copies, safe_points};
-use crate::commands::Apply;
+use crate::buckets;
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
-use crate::queries::buckets;
-use crate::regions::queries::lag::damaged::Damage;
-use crate::regions::queries::regions::region;
+use crate::regions::lag::damaged::Damage;
+use crate::regions::queries::region;
 use crate::sql::{Tx, values};
 
 /// Maximum number of snapshots per bucket. Schedules and restores may exceed it.
@@ -107,7 +107,7 @@ pub(super) async fn lock_bucket(
     tx: &mut Tx<'_>,
     name: &str,
 ) -> Result<(Bucket, Option<HistoryRow>)> {
-    let bucket = buckets::bucket(tx, name).await?;
+    let bucket = buckets::queries::bucket(tx, name).await?;
     tx.pin.check_bucket(bucket.id)?;
     let history = HistoryRow::lock(tx, bucket.id).await?;
     Ok((bucket, history))

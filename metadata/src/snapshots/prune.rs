@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use super::cuts::{is_point, is_used_by_job, is_users_cut, next_cut};
 use super::histories::HistoryRow;
 use super::{DiffCursor, Kept, SnapshotName, kept, named};
-use crate::commands::Apply;
+use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Column, ListSql, Tx, list, values};

@@ -20,21 +20,22 @@ use super::{
     DiffCursor, DiffEntry, Restore, RestoreRequest, RestoreState, SkippedKey, SnapshotName, diff,
     last_state,
 };
+use crate::buckets;
 use crate::command::{CopyObject, DeleteObject, WriteCondition};
-use crate::commands::publish::HistoryLimit;
-use crate::commands::{Apply, buckets, json};
+use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
-use crate::identity::bucket_access::check_object_acl;
-use crate::identity::object_acl::common_access;
-use crate::identity::object_tags::TagTests;
+use crate::identity::access::bucket::check_object_acl;
+use crate::identity::access::object_acl::common_access;
+use crate::identity::access::object_tags::TagTests;
 use crate::model::{
     Attributes, Bucket, BucketId, Bypass, ChangeCause, Encryption, LockState, OpId, Origin,
     Version, VersionSelector,
 };
-use crate::protection;
-use crate::queries::versions;
+use crate::objects::lookup::versions;
+use crate::objects::protection;
+use crate::objects::publish::HistoryLimit;
+use crate::objects::versions::write;
 use crate::sql::{Statement, Tx, values};
-use crate::versions::write;
 
 /// Numbers of undo log rows that one step examines, and that one counting step reads.
 const ROWS_AT_ONCE: usize = 50;
@@ -291,7 +292,7 @@ impl Apply for RestoreStep {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let Some(bucket) = buckets::lock_by_id(tx, self.bucket).await? else {
+        let Some(bucket) = buckets::commands::lock_by_id(tx, self.bucket).await? else {
             return Ok(());
         };
         if !self.after.is_running() {

@@ -6,11 +6,12 @@ use async_trait::async_trait;
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
 use super::{HistorySettings, Schedule, feed, named};
-use crate::bucket_mode::HistoryMode;
-use crate::commands::{Apply, buckets};
+use crate::buckets;
+use crate::buckets::mode::HistoryMode;
+use crate::buckets::queries::of_id;
+use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
-use crate::queries::buckets::of_id;
 use crate::sql::{Tx, values};
 
 /// Maximum number of snapshots or cuts that one review removes per kind.
@@ -150,7 +151,7 @@ async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
 
 /// Updates the bucket's flags from the state of its history, and ends an unused history.
 pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
-    let bucket = buckets::lock_alone_by_id(tx, id).await?;
+    let bucket = buckets::commands::lock_alone_by_id(tx, id).await?;
     let Some(history) = HistoryRow::lock(tx, id).await? else {
         return Ok(());
     };

@@ -15,6 +15,7 @@
 pub(crate) mod advance;
 pub(crate) mod align;
 pub(crate) mod awaited;
+mod methods;
 pub(crate) mod recover;
 pub(crate) mod survivors;
 
@@ -29,10 +30,10 @@ use super::cuts::{Cut, is_point};
 use super::histories::{self, HistoryRow, request_review};
 use super::named::{self, Named};
 use super::{HistoryError, Kept, SnapshotName};
-use crate::commands::Apply;
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
-use crate::regions::queries::regions::region;
+use crate::regions::queries::region;
 use crate::sql::{Row, Tx, values};
 
 /// The regions that have drives, as the worker sees them.

@@ -2,16 +2,16 @@
 
 use async_trait::async_trait;
 
-use holdfast_model::history_settings::check_lock_end;
+use holdfast_model::history::settings::check_lock_end;
 
 use super::cuts::{self, Cut};
 use super::histories::{HistoryRow, has_uncut_changes};
 use super::named::{self, Named};
 use super::{HistoryError, NewSnapshot, Schedule};
-use crate::commands::Apply;
+use crate::buckets;
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
-use crate::queries::buckets;
 use crate::sql::{Tx, values};
 
 /// Minimum time between two cuts of a window.
@@ -34,7 +34,7 @@ impl Apply for NewSnapshot {
         }
         let mut all = Vec::new();
         for name in &self.buckets {
-            all.push(buckets::bucket(tx, name).await?);
+            all.push(buckets::queries::bucket(tx, name).await?);
         }
         all.sort_by_key(|it| it.id);
         all.dedup_by_key(|it| it.id);
@@ -76,7 +76,7 @@ impl Apply for NewSnapshot {
 
 /// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while that is held.
 pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
-    let found = buckets::of_id(tx, bucket)
+    let found = buckets::queries::of_id(tx, bucket)
         .await?
         .filter(|it| !it.mode.is_deleting());
     found.ok_or(MetadataError::NoSuchBucket)

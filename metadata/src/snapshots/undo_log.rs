@@ -6,8 +6,8 @@ use uuid::Uuid;
 use super::HistoryError;
 use crate::error::{MetadataError, Result};
 use crate::model::Bucket;
+use crate::objects::versions::write::{NewVersion, Writing};
 use crate::sql::{Row, Statement, Tx, values};
-use crate::versions::write::{NewVersion, Writing};
 
 /// The cut that a write is ordered after.
 #[derive(Debug, Clone, Copy)]

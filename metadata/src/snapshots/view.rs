@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use super::undo_log::history_columns;
 use super::{Point, cuts};
+use crate::buckets;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId, Version, VersionId, VersionLock};
-use crate::queries::buckets;
-use crate::queries::listing::visible_from;
-use crate::queries::versions::{self, is_visible, version_columns};
+use crate::objects::listing::visible_from;
+use crate::objects::lookup::versions::{self, is_visible, version_columns};
 use crate::sql::{Column, Dialect, ListSql, Reads, Row, RowsHandle, Statement, Tx, list, values};
 
 /// Maximum number of layers: a bucket and four forks.
@@ -69,7 +69,9 @@ impl View {
         };
         match cut {
             // Another bucket may have this name by now.
-            Err(MetadataError::History(_)) if buckets::of_id(tx, bucket.id).await?.is_none() => {
+            Err(MetadataError::History(_))
+                if buckets::queries::of_id(tx, bucket.id).await?.is_none() =>
+            {
                 Err(MetadataError::NoSuchBucket)
             }
             cut if bucket.mode.is_fork() => Self::of_cut(tx, bucket.id, cut?).await,

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::set::shared::SharedRead;
 use super::{Connection, Row, Statement, Tx, Value, postgres_arguments};
-use crate::context_cache::Assumption;
 use crate::error::{MetadataError, Result};
+use crate::identity::context::cache::Assumption;
 use crate::identity::{GENERATION_SQL, Generation};
 
 /// What a [`Tx`] is used for.

@@ -12,7 +12,7 @@ mod begin;
 pub(crate) mod buffer;
 mod checked;
 pub(crate) mod embedded;
-mod list;
+pub(crate) mod list;
 pub(crate) mod prepared;
 mod row;
 pub(crate) mod set;
@@ -40,16 +40,16 @@ use self::begin::Begin;
 use self::buffer::WriteBuffer;
 use self::embedded::Embedded;
 use self::set::shared::{ReadSharing, SharedRead};
-use crate::clock_guard::Moment;
-use crate::commands::quota::Reservations;
-use crate::context_cache::Assumption;
-use crate::drive_numbers::DriveNumbers;
+use crate::buckets::lifecycle::rule_cache::RuleCache;
+use crate::buckets::quota::Reservations;
+use crate::cluster::clock_guard::Moment;
 use crate::engine::database_clock;
+use crate::engine::hook::StatementHook;
 use crate::error::{MetadataError, Result};
-use crate::hook::StatementHook;
-use crate::pin::Pin;
-use crate::rule_cache::RuleCache;
-use crate::samples::SampleRule;
+use crate::identity::context::cache::Assumption;
+use crate::objects::authorized_target::Pin;
+use crate::placement::drive_numbers::DriveNumbers;
+use crate::repair::samples::SampleRule;
 
 /// The SQL dialect of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,11 +11,11 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 use super::checked::Check;
 use super::{Statement, Value, set};
-use crate::commands::open;
+use crate::objects::lock_key;
 
 /// The prepared statements. Only the types of their values matter.
 static STATEMENTS: LazyLock<Vec<Statement<'static>>> = LazyLock::new(|| {
-    let frequent = open::frequent_statements();
+    let frequent = lock_key::frequent_statements();
     let mut merged = Vec::from_iter(frequent.iter().filter_map(|it| {
         let arrays = it.values.clone().leak().chunks(1).map(Value::Array);
         Some(it.with(set::of_read(it)?, arrays.collect()))

@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_frequent_statement_is_run_by_name_beside_the_text_of_another() {
-        let bucket = crate::commands::buckets::by_name("b");
+        let bucket = crate::buckets::commands::by_name("b");
         let other = Statement::new("SELECT 1", &[]);
         assert_eq!(
             in_turn(None, &[bucket, other], Form::Prepared),

@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::audit::NamedDrive;
 use holdfast_metadata::command::{DeleteObject, PutLegalHold, PutRetention};
+use holdfast_metadata::events::LogBounds;
 use holdfast_metadata::model::{
     BucketId, Bypass, Origin, Retention, RetentionMode, VersionSelector,
 };
-use holdfast_metadata::notification::LogBounds;
+use holdfast_metadata::repair::audit::NamedDrive;
 use holdfast_types::{Clock as _, FragmentId, FragmentIndex, Generation};
 use sqlx::{AssertSqlSafe, Connection as _};
 

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::backup::{
+use holdfast_metadata::cluster::lease::{LeaseAnswer, TakeLease};
+use holdfast_metadata::command::SweepOutcome;
+use holdfast_metadata::recovery::backup::{
     Restore, RestoreError, RestoreInto, Restored, Revocations, restore,
 };
-use holdfast_metadata::command::SweepOutcome;
-use holdfast_metadata::journal::{Permission, RecoverError};
-use holdfast_metadata::lease::{LeaseAnswer, TakeLease};
+use holdfast_metadata::recovery::journal::{Permission, RecoverError};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_types::{ClusterId, ManualClock, SystemClock};
 use sqlx::Connection as _;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
+use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::CopyPart;
-use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Bucket, OpId, Part, Quota, Upload, UploadState, Version};
 use holdfast_metadata::{MetadataError, StatementHook};
 use holdfast_types::{DriveId, FragmentIndex};

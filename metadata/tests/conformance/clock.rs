@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::clock_guard::ClockDoubt;
+use holdfast_metadata::buckets::lifecycle::LifecycleOutcome;
+use holdfast_metadata::cluster::clock_guard::ClockDoubt;
 use holdfast_metadata::command::SweepOutcome;
-use holdfast_metadata::inventory::{FoundFragment, NoteFound};
-use holdfast_metadata::lifecycle::LifecycleOutcome;
+use holdfast_metadata::events::{LogBounds, Webhook, WebhookDetail};
 use holdfast_metadata::model::{
     Bypass, ChangeCursor, LockState, Retention, RetentionMode, VersionId,
 };
-use holdfast_metadata::notification::{LogBounds, Webhook, WebhookDetail};
+use holdfast_metadata::repair::inventory::{FoundFragment, NoteFound};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, JumpingClock};
 

@@ -1,6 +1,6 @@
 //! The records of the web console.
 
-use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_metadata::identity::console::{ConsoleRecord, RecordKind};
 
 use crate::world::{HOUR_MS, START_MS, World};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::drives::DriveDuty;
+use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::model::{Detail, PolicyRegion, StoredChecksum, VersionSelector};
-use holdfast_metadata::reencode::{Begun, SwitchOutcome};
+use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
 use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_types::{DriveId, FragmentIndex, Generation, Placement, Region};

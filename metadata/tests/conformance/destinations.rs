@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_metadata::command::PutTags;
 use holdfast_metadata::model::{Origin, Policy, PolicyRegion, VersionSelector};
-use holdfast_metadata::reencode::{Begun, SwitchOutcome};
+use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
 use holdfast_metadata::regions::destinations::{ObjectFilter, ReplicationRule};
 use holdfast_metadata::regions::{Backfill, BeginCopy, Outage, Replication, SettleCopy};
 use holdfast_metadata::snapshots::LaterProtection;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_metadata::drill::{
+use holdfast_metadata::recovery::drill::{
     Drill, DrillError, DrillJournal, DrillPass, DrillRecord, DrillSpace, DrillStep,
 };
 use holdfast_types::{DriveId, JournalStore};

@@ -4,9 +4,9 @@
 use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::cluster::drives::{DriveDuty, OrdersChange, PlacedOn, WorkerOrders};
+use holdfast_metadata::cluster::membership::Membership;
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
-use holdfast_metadata::drives::{DriveDuty, OrdersChange, PlacedOn, WorkerOrders};
-use holdfast_metadata::membership::Membership;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
     Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayVerdict,

@@ -11,10 +11,10 @@
 use std::sync::{Arc, Mutex};
 
 use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::{CompleteUpload, PutObject, PutPart, ReportDebts};
-use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Debt, DebtKind, Upload};
-use holdfast_metadata::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
+use holdfast_metadata::placement::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, Placement};
 use rand::rngs::StdRng;

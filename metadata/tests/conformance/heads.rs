@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::groups::CommitGroup;
+use holdfast_metadata::events::LogBounds;
 use holdfast_metadata::model::{OpId, Origin};
-use holdfast_metadata::notification::LogBounds;
+use holdfast_metadata::objects::groups::CommitGroup;
 use sqlx::Connection as _;
 
 use super::hooks::Gate;

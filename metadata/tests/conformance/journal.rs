@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_metadata::image::{ImageInfo, ImageReader};
-use holdfast_metadata::journal::{
+use holdfast_metadata::recovery::image::{ImageInfo, ImageReader};
+use holdfast_metadata::recovery::journal::{
     FileReader, FileStore, FileWriter, JournalConfig, JournalSize, JournalState, Permission,
     RecoverError, Recovered, Recovery, recover,
 };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::Resolved;
-use holdfast_metadata::journal::{JournalState, Recovered};
+use holdfast_metadata::recovery::journal::{JournalState, Recovered};
 
 use super::hooks::{Loss, LostCommit};
 use super::journal::{Journaled, config, runtime};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::journal::{JournalSize, JournalState, Permission, RecoverError};
+use holdfast_metadata::recovery::journal::{JournalSize, JournalState, Permission, RecoverError};
 use holdfast_types::DriveId;
 
 use super::journal::{FolderShelf, Journaled, runtime};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_metadata::journal::{JournalState, Permission, RecoverError, Recovered};
+use holdfast_metadata::recovery::journal::{JournalState, Permission, RecoverError, Recovered};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 

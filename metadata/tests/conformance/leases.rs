@@ -4,8 +4,8 @@
 use std::assert_matches;
 use std::sync::Arc;
 
-use holdfast_metadata::drives::{OrdersChange, WorkerOrders};
-use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease};
+use holdfast_metadata::cluster::drives::{OrdersChange, WorkerOrders};
+use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Clock, SystemClock};
 use tokio::time::Instant;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::command::{PutLegalHold, PutTags};
-use holdfast_metadata::lifecycle::{
+use holdfast_metadata::buckets::lifecycle::{
     Expiration, LifecycleChange, LifecycleFilter, LifecycleOutcome, LifecycleRule, LifecycleRules,
     NoncurrentExpiration,
 };
+use holdfast_metadata::command::{PutLegalHold, PutTags};
 use holdfast_metadata::model::{
     Bucket, ChangeEvent, Origin, Upload, UploadState, VersionSelector, Versioning,
 };

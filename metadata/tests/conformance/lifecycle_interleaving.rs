@@ -12,8 +12,8 @@
 use std::sync::Arc;
 
 use holdfast_metadata::Metadata;
+use holdfast_metadata::buckets::lifecycle::{DueLifecycle, LifecycleRule};
 use holdfast_metadata::command::PutTags;
-use holdfast_metadata::lifecycle::{DueLifecycle, LifecycleRule};
 use holdfast_metadata::model::{
     Bucket, Change, ChangeEvent, ListEntry, Origin, Version, VersionId, VersionSelector,
 };

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_metadata::command::PutTags;
-use holdfast_metadata::lifecycle::{
+use holdfast_metadata::buckets::lifecycle::{
     Expiration, LifecycleFilter, LifecycleRule, NoncurrentExpiration,
 };
+use holdfast_metadata::command::PutTags;
 use holdfast_metadata::model::{
     Bucket, ListEntry, Origin, UploadState, VersionId, VersionSelector, Versioning,
 };

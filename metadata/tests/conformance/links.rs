@@ -4,15 +4,15 @@ use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
+use holdfast_metadata::buckets::lifecycle::LifecycleOutcome;
+use holdfast_metadata::events::LogBounds;
 use holdfast_metadata::imports::{ImportJob, ImportPhase, Pass};
-use holdfast_metadata::lifecycle::LifecycleOutcome;
 use holdfast_metadata::links::{
     Choice, Comparison, Destination, Difference, DifferenceKind, LinkRule, LinkSettings, Pair,
     QueuedKey, Receipt, Route, RoutePlan, Subject,
 };
 use holdfast_metadata::model::{Bucket, ListEntry, VersionId};
-use holdfast_metadata::notification::LogBounds;
+use holdfast_metadata::objects::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
 use holdfast_sealing::Keyring;
 use sqlx::Connection as _;
 

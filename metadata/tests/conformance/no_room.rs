@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_metadata::command::Resolved;
-use holdfast_metadata::journal::{FileStore as _, JournalState, Permission};
+use holdfast_metadata::recovery::journal::{FileStore as _, JournalState, Permission};
 use holdfast_metadata::{Metadata, MetadataError, OpenError};
 use holdfast_types::ManualClock;
 

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CompleteUpload;
-use holdfast_metadata::model::{BucketId, Change, ChangeCursor, Versioning};
-use holdfast_metadata::notification::{
+use holdfast_metadata::events::{
     ChangeConsumer, DeadLetter, DeadLetterRetry, Letters, LogBounds, NotificationRule,
     RetryOutcome, Webhook, WebhookDetail, webhook_consumer,
 };
+use holdfast_metadata::model::{BucketId, Change, ChangeCursor, Versioning};
 
 use super::hooks::Stop;
 use super::shared_locks;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::notification::LogBounds;
-use holdfast_metadata::queues::Queue;
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::events::LogBounds;
 use sqlx::{Connection as _, PgConnection};
 
 use super::copying::{open_west, owed};

@@ -10,7 +10,7 @@ mod reports;
 use std::time::Duration;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::lifecycle::LifecycleRule;
+use holdfast_metadata::buckets::lifecycle::LifecycleRule;
 use holdfast_types::Region;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::placement_index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
+use holdfast_metadata::placement::index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::repair::{OwedBlob, OwedFragment, ReserveTargets, SettleDebts, Settled};
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentIndex};
 use rand::rngs::StdRng;

@@ -6,12 +6,12 @@ use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
-use holdfast_metadata::inventory::{FoundFragment, FoundVerdict, NoteFound};
 use holdfast_metadata::model::{Bucket, Debt, DebtKind};
-use holdfast_metadata::reencode::{
+use holdfast_metadata::placement::reencode::{
     BeginMove, Begun, Cursor, JobKind, JobProgress, JobState, SaveJob, SwitchOutcome,
     SwitchPlacement, VisitedBlob,
 };
+use holdfast_metadata::repair::inventory::{FoundFragment, FoundVerdict, NoteFound};
 use holdfast_metadata::repair::{
     ReserveTargets, SettleDebts, Settled, Settlement, Stray, StrayVerdict,
 };

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use holdfast_metadata::command::{ReportDebts, SweepOutcome};
 use holdfast_metadata::model::{Bucket, Debt, DebtKind, Version};
-use holdfast_metadata::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
+use holdfast_metadata::placement::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, StrayVerdict};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::image::{ImageInfo, ImageReader};
-use holdfast_metadata::row_journal::{
+use holdfast_metadata::recovery::image::{ImageInfo, ImageReader};
+use holdfast_metadata::recovery::row_journal::{
     Confirmation, FileName, FileSink, JournalError, SegmentWriter, Survey, rebuild,
 };
 use holdfast_types::{DriveId, JournalStore, Region};

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::backup::{Restore, RestoreInto, Revocations, restore};
-use holdfast_metadata::row_journal::{RebuildProgress, Run, Survey, rebuild};
+use holdfast_metadata::recovery::backup::{Restore, RestoreInto, Revocations, restore};
+use holdfast_metadata::recovery::row_journal::{RebuildProgress, Run, Survey, rebuild};
 use holdfast_types::DriveId;
 use sqlx::{Connection as _, PgConnection};
 

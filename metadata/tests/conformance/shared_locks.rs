@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::command::{CreateUpload, ReportDebts, SweepOutcome};
-use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease};
 use holdfast_metadata::model::{
     Attributes, Bucket, Debt, DebtKind, DefaultRetention, PolicyUse, Quota, RetentionMode,
     RetentionPeriod, Versioning,

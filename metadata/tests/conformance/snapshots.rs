@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_metadata::lifecycle::{LifecycleChange, LifecycleRules};
+use holdfast_metadata::buckets::lifecycle::{LifecycleChange, LifecycleRules};
 use holdfast_metadata::model::{Bucket, Detail, ListEntry, ListQuery, Origin, Quota, Versioning};
 use holdfast_metadata::snapshots::{
     HistoryError, HistorySettings, Kept, NewSnapshot, Point, Restore, RestoreRequest, RestoreState,

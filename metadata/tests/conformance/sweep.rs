@@ -8,7 +8,7 @@ use holdfast_metadata::command::{
     CondemnOutcome, GARBAGE_GRACE, OUTCOME_KEPT, ReportDebts, Resolved, SweepOutcome,
 };
 use holdfast_metadata::model::{Debt, DebtKind, Garbage, OpId, Usage};
-use holdfast_metadata::walk::PlacementWalk;
+use holdfast_metadata::placement::walk::PlacementWalk;
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, Region};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _};

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_metadata::lease::{LeaseAnswer, TakeLease};
+use holdfast_metadata::cluster::lease::{LeaseAnswer, TakeLease};
+use holdfast_metadata::events::{Webhook, WebhookDetail, webhook_consumer};
 use holdfast_metadata::model::ChangeCursor;
-use holdfast_metadata::notification::{Webhook, WebhookDetail, webhook_consumer};
-use holdfast_metadata::transfer::{
+use holdfast_metadata::recovery::transfer::{
     Left, Rows, Transfer, TransferError, into_postgres, into_sqlite, set_aside,
 };
 use holdfast_metadata::{Metadata, MetadataConfig};

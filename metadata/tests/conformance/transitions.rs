@@ -1,13 +1,13 @@
 //! Lifecycle transitions: which version gets which storage class when, and which blobs are queued for it.
 
-use holdfast_metadata::command::{CopyPart, PutLegalHold};
-use holdfast_metadata::lifecycle::{
+use holdfast_metadata::buckets::lifecycle::{
     Expiration, LifecycleOutcome, LifecycleRule, Transition, TransitionTime,
 };
+use holdfast_metadata::command::{CopyPart, PutLegalHold};
 use holdfast_metadata::model::{
     Bucket, ChangeEvent, OpId, Origin, Version, VersionId, VersionSelector,
 };
-use holdfast_metadata::reencode::{BlobOwners, SettleLayoutChecks};
+use holdfast_metadata::placement::reencode::{BlobOwners, SettleLayoutChecks};
 
 use super::invariants;
 use super::lifecycle::{DAY_MS, FIRST_MIDNIGHT, done, drops, rule, set_rules};

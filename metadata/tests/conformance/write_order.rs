@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_metadata::command::PutTags;
-use holdfast_metadata::groups::CommitGroup;
 use holdfast_metadata::model::{OpId, Origin, VersionId, VersionSelector};
-use holdfast_metadata::write_order::RequestTimer;
+use holdfast_metadata::objects::groups::CommitGroup;
+use holdfast_metadata::objects::write_order::RequestTimer;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::caller::Caller;
 use tokio::time::Instant;

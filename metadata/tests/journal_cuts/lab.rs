@@ -8,13 +8,13 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use holdfast_metadata::command::{DeleteObject, NewBlob, PutObject, WriteCondition};
-use holdfast_metadata::image::ImageReader;
-use holdfast_metadata::journal::{
-    FileReader, FileStore, FileWriter, JournalConfig, JournalSize, JournalState, Permission,
-    Position, RecoverError, Recovered, Recovery, recover,
-};
 use holdfast_metadata::model::{
     Attributes, Bypass, LockState, OpId, Origin, Policy, VersionSelector,
+};
+use holdfast_metadata::recovery::image::ImageReader;
+use holdfast_metadata::recovery::journal::{
+    FileReader, FileStore, FileWriter, JournalConfig, JournalSize, JournalState, Permission,
+    Position, RecoverError, Recovered, Recovery, recover,
 };
 use holdfast_metadata::{Metadata, MetadataConfig, MetadataError};
 use holdfast_storage_node::disk::{Disk, Fault, SimDisk, SimOp, Survival};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use holdfast_metadata::journal::{
+use holdfast_metadata::recovery::journal::{
     FileStore, JournalConfig, JournalSize, Permission, Recovery, recover,
 };
 use holdfast_storage_node::{

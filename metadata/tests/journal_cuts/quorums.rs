@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::{StreamExt as _, stream};
-use holdfast_metadata::journal::{JournalSize, JournalState};
+use holdfast_metadata::recovery::journal::{JournalSize, JournalState};
 use holdfast_storage_node::disk::Survival;
 
 use super::lab::{Lab, Ledger, Process, Told, id, runtime};

@@ -18,11 +18,11 @@ use tracing::{info, warn};
 
 use super::activity::Activity;
 use super::connection::{self, Shared};
-use super::crowd::{Connections, Requests};
 use super::dates::Dates;
 use super::freezes;
+use super::limits::counts::{Connections, Requests};
+use super::limits::reserve::Reserve;
 use super::limits::{ACCEPT_QUEUE, ACCEPT_RETRY, Limits, MAX_UNPLACED, OPEN_AND_CLOSING};
-use super::reserve::Reserve;
 use super::service::HttpService;
 use super::transport::Transport;
 

@@ -14,10 +14,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::abort::AbortReason;
-use super::backlog::Backlog;
+use super::body::backlog::Backlog;
+use super::body::splice::Pipes;
+use super::limits::transfer_rate::{Judgement, Pace};
 use super::limits::{Limits, MAX_UNPARSED_HEAD_BYTES};
-use super::pace::{Judgement, Pace};
-use super::splice::Pipes;
 
 /// The result of a connection's timeout check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) enum Verdict {
 
 /// The activity of a connection. Times are milliseconds since it began, plus one. 0 means unset.
 #[derive(Debug)]
-pub(super) struct Activity {
+pub(crate) struct Activity {
     pub(super) began: Instant,
     requests_in_flight: AtomicUsize,
     /// The latest of: the end of the last request, the last progress of a blocked response, and the

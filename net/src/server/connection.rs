@@ -26,23 +26,23 @@ use tracing::{Instrument, Level, debug, error, info};
 
 use super::abort::AbortReason;
 use super::activity::{Activity, Verdict};
-use super::crowd::{ClientKey, ConnectionSlot, Connections, RequestSlot, Requests};
+use super::body::request::{BodyState, RequestBody};
+use super::body::response::ResponseBody;
+use super::body::splice::Splicer;
 use super::dates::Dates;
 use super::exchange::{Exchange, Place};
 use super::freezes::ArrivedAt;
 use super::head;
+use super::limits::counts::{ClientKey, ConnectionSlot, Connections, RequestSlot, Requests};
+use super::limits::reserve::{Admission, Reserve};
 use super::limits::{
     DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BUFFERS, H2_MAX_LOCAL_RESETS,
     H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BUFFERS, Limits,
     MAX_HEAD_BYTES, MAX_PARSED_HEADERS, SHORT_BODY_BYTES, STOP_GRACE, UNPLACED_TIMEOUT,
 };
-use super::request_body::{BodyState, RequestBody};
-use super::reserve::{Admission, Reserve};
-use super::response_body::ResponseBody;
 use super::service::{AcceptedAt, HttpService, Refusal, RequestId};
 use super::socket::Socket;
 use super::spelling::spell_as_aws;
-use super::splice::Splicer;
 use super::streams::Streams;
 use super::transport::{Peer, Transport, TransportError};
 use super::wire::Wire;

@@ -12,10 +12,10 @@ use tracing::{Level, Span, debug, field, info, span};
 
 use super::abort::AbortReason;
 use super::activity::Activity;
-use super::backlog::Backlog;
-use super::crowd::RequestSlot;
-use super::request_body::BodyState;
-use super::reserve::Admission;
+use super::body::backlog::Backlog;
+use super::body::request::BodyState;
+use super::limits::counts::RequestSlot;
+use super::limits::reserve::Admission;
 use super::service::{Outcome, RequestId, Routine};
 
 /// A callback that gets the outcome, if there was a response, and the reason, if the request was

@@ -1,11 +1,16 @@
 //! All limits on the resources that a client may use, each with its reason.
 
+pub(crate) mod counts;
+pub(crate) mod pressure;
+pub(crate) mod reserve;
+pub(crate) mod transfer_rate;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::pace::MinimumRate;
-use super::pressure::Pressure;
+use pressure::Pressure;
+use transfer_rate::MinimumRate;
 
 /// Limits of one listener.
 #[derive(Debug, Clone)]

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::Level;
 
 use super::abort::AbortReason;
-use super::request_body::RequestBody;
+use super::body::request::RequestBody;
 
 /// Identifies a request in responses and logs, as 16 upper-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

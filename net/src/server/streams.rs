@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
+use super::limits::transfer_rate::{Judgement, Pace};
 use super::limits::{H2_OWN_STREAMS, JUDGED_EVERY, Limits};
-use super::pace::{Judgement, Pace};
 
 tokio::task_local! {
     /// The read rate of the stream that this task serves.

@@ -10,8 +10,8 @@ use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 
 use super::activity::Activity;
-use super::crowd::ClientKey;
 use super::limits::Limits;
+use super::limits::counts::ClientKey;
 use super::proxies::{HeaderError, MAX_HEADER_LEN, Parsed, Proxies, parse_header};
 use super::socket::Socket;
 use super::tls::Tls;

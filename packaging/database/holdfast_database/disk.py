@@ -1,7 +1,7 @@
 """Reports low space on this server's disk, and gives up the lead when the disk is full.
 
 PostgreSQL on a full disk fails most writes but may keep running, so Patroni sees no reason to replace it. Nothing here writes
-a file. The report goes to every server, because this one may stop. admin/src/findings/database_disks.rs reads it.
+a file. The report goes to every server, because this one may stop. admin/src/findings/database/disks.rs reads it.
 """
 
 import logging

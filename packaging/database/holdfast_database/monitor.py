@@ -1,7 +1,7 @@
 """Reports the state of Patroni, its etcd or Kubernetes API, and the disk to Holdfast. Rebuilds a standby that fell too far behind.
 
 The report is the `application_name` of a connection to the local PostgreSQL server. So Holdfast needs no access to etcd, a
-standby can report too, and no report outlives its monitor. admin/src/findings/failover.rs reads it. It has at most 63 bytes.
+standby can report too, and no report outlives its monitor. admin/src/findings/database/failover.rs reads it. It has at most 63 bytes.
 """
 
 import logging

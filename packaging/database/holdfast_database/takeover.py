@@ -28,7 +28,7 @@ from .machine import (
 from .server import SINGLE_SITE, TAKEOVERS, exchange, remove, single_site
 
 SPARE = STATE / "etcd.takeover"
-# TERM in metadata/src/engine/postgres/read_lease.rs.
+# TERM in metadata/src/engine/postgres/leader/read_lease.rs.
 READ_LEASE_SECONDS = 12
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--pdeathsig=KILL")
 UNDO = "If you changed the servers of two sites during this outage, undo that with `holdfast cluster init` and install.sh first"

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail};
-use holdfast_admin_cli::progress::Progress;
+use holdfast_admin_cli::text::progress::Progress;
 use holdfast_metadata::PostgresUrl;
-use holdfast_metadata::backup::{NewerState, Revocations, plan_access};
+use holdfast_metadata::recovery::backup::{NewerState, Revocations, plan_access};
 
 use super::RestoreArgs;
 use crate::start::DataFolder;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::{ArgAction, Args};
-use holdfast_admin::https::Expiry;
+use holdfast_admin::settings::https::Expiry;
 use holdfast_admin_cli::https::warn_of_missing_chain;
 use holdfast_net::server::{TlsFiles, TlsPair};
 use holdfast_runtime::durable;
@@ -109,7 +109,7 @@ impl Edge {
         let chooses_own = args.own_https || (saved.is_none() && !has_pair && !args.plain_http);
         if chooses_own || has_pair || args.plain_http {
             (edge.https, edge.own_https) = (!args.plain_http, chooses_own);
-            edge.own_https_ms = args.own_https.then(holdfast_admin_cli::dates::now_ms);
+            edge.own_https_ms = args.own_https.then(holdfast_admin_cli::text::dates::now_ms);
         }
         if edge.own_https {
             let creation = match chooses_own {
@@ -181,7 +181,7 @@ impl Edge {
         if let Some(expiry) = Expiry::of(
             pair.begins_ms,
             pair.ends_ms,
-            holdfast_admin_cli::dates::now_ms(),
+            holdfast_admin_cli::text::dates::now_ms(),
         ) {
             ensure!(
                 !expiry.is_invalid,

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_admin_api::DEFAULT_REGION;
-use holdfast_erasure::room::{NodeRoom, room};
-use holdfast_erasure::what_if::{Unit, WhatIf, Writes};
+use holdfast_erasure::forecast::room::{NodeRoom, room};
+use holdfast_erasure::forecast::what_if::{Unit, WhatIf, Writes};
 use holdfast_types::{
     Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Pool, Region, SizeRule,
 };

@@ -6,7 +6,7 @@
 //! can always be rebuilt from them.
 
 mod files;
-mod load;
+pub(crate) mod load;
 mod merged;
 mod run;
 mod writer;

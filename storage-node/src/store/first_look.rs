@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::LocalStore;
-use crate::patience;
+use crate::timeouts;
 
 /// How long the store waits for the scans before it opens without the unfinished drives.
 const SCAN_PATIENCE: Duration = Duration::from_secs(300);
@@ -50,7 +50,7 @@ impl LocalStore {
             }
             let late = drives.iter().filter(|drive| !is_open.contains(&drive.id()));
             let (silent, busy): (Vec<_>, Vec<_>) =
-                late.partition(|drive| drive.is_silent() || patience::is_silent(&drive.place()));
+                late.partition(|drive| drive.is_silent() || timeouts::is_silent(&drive.place()));
             // Keep waiting if most drives are unresponsive: the machine is probably busy, and the
             // store can't work without them.
             if busy.is_empty() && silent.len() * 2 <= drives.len() {

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_erasure::Blobs;
-use holdfast_metadata::reencode::{Begun, SwitchOutcome};
+use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
 use holdfast_types::BlobLocation;

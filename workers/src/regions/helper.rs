@@ -13,19 +13,19 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_erasure::Blobs;
-use holdfast_metadata::move_tasks::{COPY_WORKER, ClaimedTask};
-use holdfast_metadata::queues::Queue;
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::repair::move_tasks::{COPY_WORKER, ClaimedTask};
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::copy_blob::{Copied, Copying, Shared};
 use super::lane::{Lane, LaneId};
 use super::offers::{Jobs, POLL};
-use super::one::{Copied, Copying, Shared};
 use super::{Done, PAUSE};
-use crate::crew::keep_claim;
-use crate::moves::Role;
+use crate::placement::moves::Role;
+use crate::placement::task_queue::keep_claim;
 use crate::runner::{WorkerTable, Workers};
 use crate::worker::{Progress, WorkError, Worker};
 

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::cluster::ProcessRole;
-use holdfast_metadata::move_tasks::{COPY_WORKER, CollectedTasks};
 use holdfast_metadata::regions::Turn;
 use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::repair::move_tasks::{COPY_WORKER, CollectedTasks};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::copy_blob::Copied;
 use super::lane::{Lane, Sharing};
-use super::one::Copied;
 
 /// How long a task may stay unclaimed. An idle helper finds a task within two seconds.
 const MAX_WAIT: Duration = Duration::from_secs(5);

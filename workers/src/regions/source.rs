@@ -20,10 +20,10 @@ use holdfast_types::{BlobLocation, Region};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep};
 
+use super::copy_blob::Copying;
 use super::lane::{SMALL_BYTES, SampleStarts};
-use super::one::Copying;
-use crate::moves::Role;
-use crate::verify::content::base64;
+use crate::healing::verify::content::base64;
+use crate::placement::moves::Role;
 
 /// How long a partly finished copy waits for a source. Storage nodes keep its fragments open for an
 /// hour.

@@ -10,7 +10,7 @@ use futures::TryStreamExt as _;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CopyObject, ReportDebts};
 use holdfast_metadata::model::{Attributes, BucketId, Debt, DebtKind, OpId, Policy, PolicyRegion};
-use holdfast_metadata::reencode::Begun;
+use holdfast_metadata::placement::reencode::Begun;
 use holdfast_metadata::regions::{BeginCopy, Turn};
 use holdfast_metadata::snapshots::LaterProtection;
 use holdfast_storage_node::memory::MemoryFault;
@@ -19,9 +19,9 @@ use holdfast_types::{
 };
 
 use super::*;
-use crate::chore::MetadataMaintenance;
-use crate::repair::Repairer;
-use crate::sweep::Sweeper;
+use crate::cleanup::maintenance::MetadataMaintenance;
+use crate::cleanup::sweep::Sweeper;
+use crate::healing::repair::Repairer;
 use crate::testing::{HOUR_MS, WEST, World, rounds};
 
 fn west() -> Region {

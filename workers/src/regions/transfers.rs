@@ -15,8 +15,8 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::Done;
+use super::copy_blob::{Copied, Copying, Shared};
 use super::offers::{Offer, Offers, POLL};
-use super::one::{Copied, Copying, Shared};
 use super::pause::Pause;
 use super::points::PointQueries;
 use super::queue::{Backlog, Queue};

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::queues::Queue;
+use holdfast_metadata::cluster::queues::Queue;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 

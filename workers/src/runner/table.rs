@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::drives::WorkerOrders;
+use holdfast_metadata::cluster::drives::WorkerOrders;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use holdfast_metadata::drives::DriveDuty;
+use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_types::{DriveId, DriveState, FragmentStore as _};
 use holdfast_workers::{
     Census, Drainer, Inventory, InventoryReport, LostDrives, Patience, Progress, Rebalancer,

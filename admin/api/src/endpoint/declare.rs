@@ -92,8 +92,8 @@ macro_rules! endpoints {
             }
         })+
 
-        pub(crate) const ROUTES: &[$crate::route::Route] =
-            &[$($crate::route::Route::of::<self::endpoints::$name>(),)+];
+        pub(crate) const ROUTES: &[$crate::endpoint::route::Route] =
+            &[$($crate::endpoint::route::Route::of::<self::endpoints::$name>(),)+];
     };
 }
 pub(crate) use endpoints;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
-use crate::route::DoneView;
+use crate::endpoint::route::DoneView;
 
 /// The default for a link's `region`.
 pub const DEFAULT_REGION: &str = "us-east-1";

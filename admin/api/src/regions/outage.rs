@@ -6,7 +6,7 @@ use holdfast_model::regions::Outage;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
-use crate::route::DoneView;
+use crate::endpoint::route::DoneView;
 
 endpoints! {
     /// Shows the buckets whose writes may wait for a region, and whether they stop or continue while it is down.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
-use crate::route::DoneView;
+use crate::endpoint::route::DoneView;
 use crate::snapshots::named::SnapshotView;
 use crate::snapshots::restores::SkippedKeyView;
 use crate::status::CountView;

@@ -1,10 +1,10 @@
 //! The API for forks.
 
-use holdfast_model::snapshot::ForkState;
+use holdfast_model::history::snapshot::ForkState;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
-use crate::route::DoneView;
+use crate::endpoint::route::DoneView;
 
 endpoints! {
     /// Creates a private bucket from a past point of another bucket.

@@ -1,7 +1,7 @@
 //! The API for a bucket's history.
 
-use holdfast_model::history_error::HistoryError;
-use holdfast_model::history_settings::{HistorySettings, Schedule};
+use holdfast_model::history::error::HistoryError;
+use holdfast_model::history::settings::{HistorySettings, Schedule};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 

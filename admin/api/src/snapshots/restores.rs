@@ -1,6 +1,6 @@
 //! The API for restores of past states.
 
-use holdfast_model::snapshot::RestoreState;
+use holdfast_model::history::snapshot::RestoreState;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;

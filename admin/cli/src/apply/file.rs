@@ -12,13 +12,15 @@ mod values;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use holdfast_admin_api::gateway_settings::GatewaySettingsView;
-use holdfast_admin_api::policies::{DemandRuleView, PolicyChange, PolicyRegionView, RuleView};
+use holdfast_admin_api::buckets::quotas::QuotaView;
+use holdfast_admin_api::buckets::rate_limits::RateLimitView;
+use holdfast_admin_api::buckets::retention::{LifecycleRuleView, ObjectLockView};
 use holdfast_admin_api::prefix_warning;
-use holdfast_admin_api::quotas::QuotaView;
-use holdfast_admin_api::rate_limits::RateLimitView;
-use holdfast_admin_api::retention::{LifecycleRuleView, ObjectLockView};
+use holdfast_admin_api::settings::gateways::GatewaySettingsView;
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
+use holdfast_admin_api::storage::policies::{
+    DemandRuleView, PolicyChange, PolicyRegionView, RuleView,
+};
 use holdfast_model::bucket_name::is_bucket_name;
 use holdfast_model::policy::CommitMode;
 use holdfast_model::read_mode::ReadMode;
@@ -36,8 +38,8 @@ pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
 pub(super) use self::roles::{ProviderEntry, RoleEntry};
 use crate::iam::document::decode;
-use crate::invalid::{Invalid, position};
 use crate::snapshots::OrOff;
+use crate::text::invalid::{Invalid, position};
 
 /// A parsed cluster file. Settings that the file omits are left unchanged.
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -25,20 +25,20 @@ mod workers;
 
 use std::collections::BTreeMap;
 
-use holdfast_admin_api::account_limits::AccountLimitsView;
-use holdfast_admin_api::bandwidth::BandwidthLimitView;
 use holdfast_admin_api::buckets::BucketView;
-use holdfast_admin_api::drives::DriveView;
+use holdfast_admin_api::buckets::retention::RetentionView;
 use holdfast_admin_api::endpoint::ApiRequest;
-use holdfast_admin_api::gateway_settings::GatewaySettingsView;
+use holdfast_admin_api::iam::account_limits::AccountLimitsView;
 use holdfast_admin_api::iam::bucket_access::BucketAccessView;
 use holdfast_admin_api::iam::entities::EntityView;
 use holdfast_admin_api::links::registry::LinkView;
-use holdfast_admin_api::nodes::NodeView;
-use holdfast_admin_api::policies::PolicyView;
+use holdfast_admin_api::maintenance::workers::WorkersView;
+use holdfast_admin_api::regions::bandwidth::BandwidthLimitView;
 use holdfast_admin_api::regions::{RegionView, RegionsView};
-use holdfast_admin_api::retention::RetentionView;
-use holdfast_admin_api::workers::WorkersView;
+use holdfast_admin_api::settings::gateways::GatewaySettingsView;
+use holdfast_admin_api::storage::drives::DriveView;
+use holdfast_admin_api::storage::nodes::NodeView;
+use holdfast_admin_api::storage::policies::PolicyView;
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};

@@ -1,10 +1,10 @@
 //! Tests `apply` against a fake cluster that executes the requests on in-memory lists.
 
 use holdfast_admin_api::buckets::{BucketChange, BucketView};
-use holdfast_admin_api::drives::{AddDrive, DriveView, SetDriveClass};
-use holdfast_admin_api::nodes::{AddNode, NodeView};
-use holdfast_admin_api::policies::{PolicyChange, PolicyView};
 use holdfast_admin_api::regions::BucketRegions;
+use holdfast_admin_api::storage::drives::{AddDrive, DriveView, SetDriveClass};
+use holdfast_admin_api::storage::nodes::{AddNode, NodeView};
+use holdfast_admin_api::storage::policies::{PolicyChange, PolicyView};
 use holdfast_types::{DriveState, FailureDomain};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -13,7 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use super::document::read_policy;
 use super::show;
 use crate::Admin;
-use crate::key_pair::KeyPairArgs;
+use crate::iam::key_pair::KeyPairArgs;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum IamKeyCommand {
@@ -105,7 +105,7 @@ impl Admin {
 
 /// Parses a duration from now or a date into milliseconds since 1970.
 pub(crate) fn expiry(text: &str) -> Result<u64, String> {
-    let now = crate::dates::now_ms() / 1000;
+    let now = crate::text::dates::now_ms() / 1000;
     let seconds = expiry_seconds(text, now);
     seconds.and_then(|it| it.checked_mul(1000)).ok_or_else(|| {
         "give a time such as 30m, 12h or 90d, or a date such as 2030-01-31 or 2030-01-31T12:00:00Z".to_owned()
@@ -115,7 +115,7 @@ pub(crate) fn expiry(text: &str) -> Result<u64, String> {
 fn expiry_seconds(text: &str, now_seconds: u64) -> Option<u64> {
     // A bare number is refused, because it could mean days or seconds.
     if text.parse::<u64>().is_err()
-        && let Ok(seconds) = crate::units::seconds(text)
+        && let Ok(seconds) = crate::text::units::seconds(text)
     {
         return seconds.checked_add(now_seconds);
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod document;
 mod explain;
+pub(crate) mod key_pair;
 pub(super) mod keys;
 pub(super) mod publish;
 mod roles;
@@ -11,9 +12,9 @@ mod show;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use holdfast_admin_api::account_limits::AccountLimitsView;
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin_api::iam::account_limits::AccountLimitsView;
 use holdfast_admin_api::iam::changes::{HolderName, IamRequest};
 use holdfast_admin_api::iam::entities::{EntitiesView, EntityKind};
 
@@ -23,8 +24,8 @@ use self::keys::IamKeyCommand;
 use self::roles::{ProviderCommand, RoleCommand};
 use self::sessions::SessionCommand;
 use super::Admin;
-use super::quota::QuotaArgs;
-use super::rate_limit::RateArgs;
+use crate::buckets::quota::QuotaArgs;
+use crate::buckets::rate_limit::RateArgs;
 
 #[derive(Debug, Args)]
 pub struct IamArgs {

@@ -16,7 +16,8 @@ use holdfast_model::oidc::OidcSettings;
 
 use super::document::{read_document, read_text};
 use super::{PoliciesCommand, Task};
-use crate::{Admin, units};
+use crate::Admin;
+use crate::text::units;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RoleCommand {

@@ -6,9 +6,9 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::sessions::{RevokeRequest, SessionsView};
 
 use crate::Admin;
-use crate::dates::minute;
-use crate::show::headed;
 use crate::snapshots::text::printable;
+use crate::text::dates::minute;
+use crate::text::show::headed;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SessionCommand {

@@ -2,16 +2,16 @@
 
 use std::fmt::Write as _;
 
-use holdfast_admin_api::account_limits::AccountLimitsView;
+use holdfast_admin_api::iam::account_limits::AccountLimitsView;
 use holdfast_admin_api::iam::changes::IamChangedView;
 use holdfast_admin_api::iam::entities::{EntitiesView, EntityKind, EntityView, IamKeysView};
 use holdfast_admin_api::units::duration;
 use holdfast_identity::builtin;
 
-use crate::dates::{day, minute};
-use crate::show::headed;
+use crate::buckets::{quota, rate_limit};
 use crate::snapshots::text::printable;
-use crate::{quota, rate_limit};
+use crate::text::dates::{day, minute};
+use crate::text::show::headed;
 
 pub(super) fn changed(view: &IamChangedView) -> String {
     let mut text = format!("{}: done\n", view.done);

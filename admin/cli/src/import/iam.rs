@@ -30,7 +30,7 @@ use super::ImportIamArgs;
 use super::minio_export::{Export, Group, Key, User};
 use super::report::{Remark, Report};
 use crate::Admin;
-use crate::progress::{Position, Progress};
+use crate::text::progress::{Position, Progress};
 
 /// An allow-all policy for keys that have no policy. A user can have only two keys without a
 /// policy, and MinIO's users often have more service accounts.

@@ -16,7 +16,7 @@ use holdfast_admin_api::links::imports::ImportOrder;
 use holdfast_model::links::ImportPhase;
 
 use super::Admin;
-use crate::link_conflicts::{ResolveArgs, Scope};
+use crate::link::conflicts::{ResolveArgs, Scope};
 
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {

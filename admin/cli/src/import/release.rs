@@ -13,8 +13,8 @@ use holdfast_model::links::ImportPhase;
 
 use super::Buckets;
 use crate::Admin;
-use crate::progress::Progress;
 use crate::snapshots::text::printable;
+use crate::text::progress::Progress;
 
 impl Admin {
     pub(super) async fn release_volumes(

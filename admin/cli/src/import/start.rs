@@ -13,8 +13,8 @@ use super::Buckets;
 use super::minio_export::KMS_VARIABLE;
 use crate::Admin;
 use crate::link::{RemoteArgs, problem_lines};
-use crate::progress::{Position, Progress};
 use crate::snapshots::text::printable;
+use crate::text::progress::{Position, Progress};
 
 const ENDED: &str = "its import was started earlier and has ended, so nothing more is copied";
 

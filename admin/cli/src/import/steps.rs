@@ -8,17 +8,17 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::links::imports::{ImportOrder, ImportView, ImportsView, LateWritesRequest};
-use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::units::{bytes, count, duration};
 use holdfast_model::links::ImportPhase;
 
 use super::Buckets;
 use crate::iam::document::decode;
 use crate::link::problem_lines;
-use crate::progress::{Position, Progress};
-use crate::show::headed;
 use crate::snapshots::text::printable;
+use crate::text::progress::{Position, Progress};
+use crate::text::show::headed;
 use crate::{Admin, done};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);

@@ -12,7 +12,7 @@ use holdfast_admin_api::regions::outage::{OutageView, PromiseView, RegionDown};
 use holdfast_model::regions::Outage;
 
 use crate::Admin;
-use crate::show::headed;
+use crate::text::show::headed;
 
 #[derive(Debug, Args)]
 pub struct DownArgs {

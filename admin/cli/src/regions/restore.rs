@@ -14,11 +14,11 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::regions::safe_points::{
     LossPointView, RecoveryRequest, ReturnedObjectView,
 };
-use holdfast_model::point::time_text;
+use holdfast_model::history::point::time_text;
 use serde::Serialize;
 
 use crate::Admin;
-use crate::progress::{Position, Progress};
+use crate::text::progress::{Position, Progress};
 
 /// Maximum number of objects in the text output.
 const OBJECTS_SHOWN: usize = 100;

@@ -4,9 +4,9 @@ use comfy_table::Cell;
 use holdfast_admin_api::regions::ReplicationView;
 use holdfast_admin_api::regions::safe_points::{LossPointView, SafePointView};
 use holdfast_admin_api::units::{bytes, duration};
-use holdfast_model::point::time_text;
+use holdfast_model::history::point::time_text;
 
-use crate::show::{headed, number};
+use crate::text::show::{headed, number};
 
 /// Maximum number of rows in a table. `--json` has all rows.
 const SHOWN: usize = 20;

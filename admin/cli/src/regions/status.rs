@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use comfy_table::Cell;
-use holdfast_admin_api::policies::DemandUsageView;
 use holdfast_admin_api::regions::{LagView, ReplicationView};
 use holdfast_admin_api::status::UnreadableView;
+use holdfast_admin_api::storage::policies::DemandUsageView;
 use holdfast_admin_api::units::{bytes, duration};
 use holdfast_model::regions::MOST_LOST_COUNTED;
 
 use super::safe_points;
-use crate::pin;
-use crate::show::{headed, number};
+use crate::regions::pin;
+use crate::text::show::{headed, number};
 
 pub(super) fn describe(view: &ReplicationView) -> String {
     let mut lines = Vec::new();

@@ -10,7 +10,7 @@ use holdfast_admin_api::units::bytes;
 use serde_json::json;
 
 use super::text::{JsonPages, printable, time};
-use crate::progress::{Position, Progress};
+use crate::text::progress::{Position, Progress};
 use crate::{Admin, out, out_while_read};
 
 #[derive(Debug, Args)]

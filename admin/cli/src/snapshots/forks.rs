@@ -3,16 +3,16 @@
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
-use holdfast_admin_api::route::DoneView;
 use holdfast_admin_api::snapshots::forks::{ForkDenies, ForkView, ForksView, NewFork};
 use holdfast_admin_api::units::count;
-use holdfast_model::snapshot::ForkState;
+use holdfast_model::history::snapshot::ForkState;
 
 use super::POLL_EVERY;
 use super::text::{fields, versions};
-use crate::progress::{Position, Progress};
-use crate::show::headed;
+use crate::text::progress::{Position, Progress};
+use crate::text::show::headed;
 use crate::{Admin, done};
 
 #[derive(Debug, Subcommand)]

@@ -13,8 +13,8 @@ use super::settings::{self, exact};
 use super::text::{fields, time, versions};
 use super::{OrOff, seconds};
 use crate::Admin;
-use crate::dates::now_ms;
-use crate::show::{headed, number};
+use crate::text::dates::now_ms;
+use crate::text::show::{headed, number};
 
 #[derive(Debug, Subcommand)]
 pub enum HistoryCommand {

@@ -24,8 +24,8 @@ use self::restore::RestoreArgs;
 use self::schedule::ScheduleArgs;
 use super::Admin;
 use super::client::Answer;
-use crate::progress::REDRAW_EVERY;
-use crate::units;
+use crate::text::progress::REDRAW_EVERY;
+use crate::text::units;
 
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {

@@ -14,9 +14,9 @@ use serde_json::json;
 use super::text::{exact, fields, time, versions};
 use super::{SigningRegion, seconds};
 use crate::iam::keys::expiry;
-use crate::progress::Progress;
 use crate::regions::safe_points;
-use crate::show::headed;
+use crate::text::progress::Progress;
+use crate::text::show::headed;
 use crate::{Admin, out};
 
 #[derive(Debug, Args)]

@@ -7,14 +7,14 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::snapshots::changes::{DiffEntryView, Difference};
 use holdfast_admin_api::snapshots::restores::{NewRestore, RestoreView};
 use holdfast_admin_api::units::{count, duration};
-use holdfast_model::snapshot::RestoreState;
+use holdfast_model::history::snapshot::RestoreState;
 use holdfast_runtime::time_left;
 
 use super::POLL_EVERY;
 use super::changes::{Listing, Totals, key_line};
 use super::text::{printable, shell_quoted, time};
-use crate::dates::now_ms;
-use crate::progress::{Position, Progress};
+use crate::text::dates::now_ms;
+use crate::text::progress::{Position, Progress};
 use crate::{Admin, out};
 
 #[derive(Debug, Args)]

@@ -57,7 +57,7 @@ pub(super) fn time(ms: u64) -> String {
         at.format(&time::format_description::well_known::Rfc3339)
             .ok()
     });
-    text.unwrap_or_else(|| crate::dates::minute(ms))
+    text.unwrap_or_else(|| crate::text::dates::minute(ms))
 }
 
 /// Formats a count of versions, such as `1.50 GiB in 3 versions`.
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn durations_and_times_can_be_given_back() {
         for text in ["7d", "36h", "90m", "61s"] {
-            assert_eq!(exact(crate::units::seconds(text).unwrap()), text);
+            assert_eq!(exact(crate::text::units::seconds(text).unwrap()), text);
         }
         assert_eq!(time(1_709_208_059_999), "2024-02-29T12:00:59Z");
     }

@@ -1,18 +1,18 @@
 //! The status as text: the verdict, the findings, a summary, and tables of the cluster's parts.
 
 use comfy_table::{Cell, Table, presets};
-use holdfast_admin_api::drives::DriveView;
 use holdfast_admin_api::findings::{Code, Finding, Severity, Verdict};
 use holdfast_admin_api::status::cluster::{
     DatabaseRole, DatabaseStatus, NodeStatus, ProcessStatus, RegionStatus,
 };
 use holdfast_admin_api::status::{CountView, Inexact, JournalView, RiskView, RoomView, StatusView};
+use holdfast_admin_api::storage::drives::DriveView;
 use holdfast_admin_api::units::{bytes, count, duration};
 use holdfast_types::DriveState;
 
-use crate::backups::kept_until;
-use crate::dates::minute;
-use crate::show::{drive_table, headed, number, on_class};
+use crate::maintenance::backups::kept_until;
+use crate::text::dates::minute;
+use crate::text::show::{drive_table, headed, number, on_class};
 
 pub(super) fn status(view: &StatusView) -> String {
     let mut parts = vec![findings(view.verdict, &view.findings), summary(view)];

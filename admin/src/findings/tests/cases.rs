@@ -1,17 +1,17 @@
 //! The tables of cases. rustfmt skips them, to keep each case on a few lines.
 
-use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
+use holdfast_metadata::cluster::clock_guard::ClockDoubt;
+use holdfast_metadata::cluster::queues::OldestTransaction;
 use holdfast_metadata::cluster::{AuditFailure, ServiceReport, SlowDatabase};
-use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
-use holdfast_metadata::queues::OldestTransaction;
+use holdfast_metadata::recovery::journal::{JournalState, JournalStatus, Position};
 use holdfast_metadata::repair::OldCopies;
 use holdfast_metadata::snapshots::History;
 use holdfast_types::{Drive, DriveState};
 
 use super::{NOW_MS, check, cluster, leader, refused, region, serve, standby};
 use crate::findings::history::PendingCopy;
-use crate::findings::peers::Validity;
+use crate::findings::processes::peers::Validity;
 
 #[test]
 #[rustfmt::skip]
@@ -227,7 +227,7 @@ fn processes_and_database_servers() {
 #[test]
 #[rustfmt::skip]
 fn one_machine() {
-    fn crashed(unclean_restarts: u64) -> crate::outcomes::Reports {
+    fn crashed(unclean_restarts: u64) -> crate::status::outcomes::Reports {
         [("process 1 on m1".to_owned(), (region("east"), ServiceReport { unclean_restarts, ..Default::default() }))].into()
     }
     check(serve, &[

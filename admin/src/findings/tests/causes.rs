@@ -2,15 +2,15 @@
 //! steady state.
 
 use holdfast_admin_api::findings::{Code, Finding, Severity};
-use holdfast_admin_api::probes::Readiness;
+use holdfast_admin_api::status::probes::Readiness;
+use holdfast_metadata::cluster::queues::OldestTransaction;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, RequestFailure, SlowDatabase};
-use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
-use holdfast_metadata::queues::OldestTransaction;
+use holdfast_metadata::recovery::journal::{JournalState, JournalStatus, Position};
 use holdfast_types::{Drive, DriveState};
 
 use super::{Facts, NOW_MS, cluster, evaluate, leader, machines, refused, region, serve};
 use crate::findings::causes::grouped;
-use crate::findings::requests::observed;
+use crate::findings::processes::requests::observed;
 
 /// A name, a change of the facts, the codes of each group, and a part of the first finding's cause and next step.
 type Case = (&'static str, fn(&mut Facts), &'static str, &'static str);

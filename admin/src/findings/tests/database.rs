@@ -2,7 +2,9 @@
 //! `tests/operations/test_database_diseases.py` uses real servers.
 
 use holdfast_metadata::ConnectFailure;
-use holdfast_metadata::vitals::{BlockingLock, Holder, ReplicationSlot, VacuumBlocker, Vitals};
+use holdfast_metadata::cluster::vitals::{
+    BlockingLock, Holder, ReplicationSlot, VacuumBlocker, Vitals,
+};
 
 use super::{Facts, check, cluster, refused};
 

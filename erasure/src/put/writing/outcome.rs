@@ -5,8 +5,8 @@ use holdfast_types::{DriveId, FragmentId, Placement};
 use super::{Fragment, Writing};
 use crate::failure::FragmentFailure;
 use crate::location::fragment_index;
+use crate::put::quorum::FragmentSet;
 use crate::put::{Debt, QuorumLost, Receipt};
-use crate::quorum::FragmentSet;
 
 impl Writing<'_> {
     pub(super) fn quorum_lost(&self, durable: FragmentSet) -> QuorumLost {

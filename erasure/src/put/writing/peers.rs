@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use holdfast_types::{DriveId, FragmentStore};
 
 use super::{SLOW_FACTOR, STALL, Writing};
-use crate::route::is_far;
-use crate::slow_drives::CommitTime;
+use crate::get::congestion::is_far;
+use crate::put::slow_drives::CommitTime;
 
 impl Writing<'_> {
     /// Records commit times, comparing near drives with each other and the drives of each far zone

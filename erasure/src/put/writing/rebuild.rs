@@ -16,13 +16,13 @@ use holdfast_types::{BlobLocation, Drive, DriveId, Placement};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Fragment, Writing};
+use crate::get::reading::{Reading, Unavailable, Wanted};
+use crate::get::run::{Begun, Run};
 use crate::health::Use;
 use crate::placement::{Order, pick, room_for, weighted};
+use crate::put::quorum::FragmentSet;
+use crate::put::writer::Message;
 use crate::put::{STALL, SpareDrives};
-use crate::quorum::FragmentSet;
-use crate::reading::{Reading, Unavailable, Wanted};
-use crate::run::{Begun, Run};
-use crate::writer::Message;
 
 impl Writing<'_> {
     /// Returns whether the `kept` fragments suffice, given that the missing ones can be rebuilt on

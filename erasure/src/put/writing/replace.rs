@@ -6,7 +6,7 @@ use holdfast_types::Drive;
 
 use super::{Fragment, Stray, Writing};
 use crate::location::fragment_index;
-use crate::writer::Attempt;
+use crate::put::writer::Attempt;
 
 impl Writing<'_> {
     /// Restarts lost fragments on spare drives. If there are no spares and the put would fail,

@@ -1,5 +1,12 @@
 //! Inputs and outputs of the operations on buckets.
 
+pub mod configuration;
+pub mod cors;
+pub mod lifecycle;
+pub mod notification;
+pub mod replication;
+pub mod website;
+
 use holdfast_identity::ObjectOwnership;
 use holdfast_model::timestamp::Timestamp;
 

@@ -1,8 +1,8 @@
 //! Parses requests for snapshots and the change feed. A name or cursor is the value of the query
 //! parameter that selects the operation.
 
-use holdfast_model::feed::FeedCursor;
-use holdfast_model::point::SnapshotName;
+use holdfast_model::history::feed::FeedCursor;
+use holdfast_model::history::point::SnapshotName;
 
 use super::{FromRequest, Request, list};
 use crate::error::S3Error;

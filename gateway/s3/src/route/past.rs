@@ -4,7 +4,7 @@
 //! name of the real bucket and would act on its current state, so every operation that is not
 //! listed here is refused.
 
-use holdfast_model::point::Point;
+use holdfast_model::history::point::Point;
 use http::HeaderMap;
 
 use super::Route;

@@ -1,8 +1,8 @@
 //! The documents of snapshots and of the change feed.
 
 use holdfast_model::change::{Change, ChangeEvent, ChangeKind};
-use holdfast_model::point::Point;
-use holdfast_model::snapshot::Snapshot;
+use holdfast_model::history::point::Point;
+use holdfast_model::history::snapshot::Snapshot;
 use holdfast_model::timestamp::Timestamp;
 
 use super::listing::Names;

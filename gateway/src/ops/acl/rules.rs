@@ -11,7 +11,7 @@ use holdfast_s3::op::{
 };
 
 use crate::ops::Compatibility;
-use crate::ops::public_access::refusal;
+use crate::ops::bucket::public_access::refusal;
 
 /// Returns the owner of a new object, or `None` if the bucket has ACLs disabled. `writer` is `None`
 /// for an anonymous upload.

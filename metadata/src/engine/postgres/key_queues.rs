@@ -18,7 +18,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use crate::error::{MetadataError, Result};
-use crate::write_order::MAX_WAIT;
+use crate::objects::write_order::MAX_WAIT;
 
 #[derive(Default)]
 pub(super) struct KeyQueues {

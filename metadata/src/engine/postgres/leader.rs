@@ -1,5 +1,15 @@
 //! The leader's state as requests see it, and how they get a connection to it.
 
+pub(crate) mod acknowledged;
+pub(crate) mod asynchronous;
+mod barrier;
+pub(crate) mod hosts;
+pub(crate) mod isolation;
+pub(crate) mod no_leader;
+pub(crate) mod progress;
+mod read_lease;
+pub(crate) mod watch;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,25 +19,26 @@ use holdfast_types::mutant::{self, Mutant};
 use parking_lot::{Mutex, MutexGuard};
 use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::watch::Sender;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::commit_times::{CommitTimes, SLOW_COMMIT, SLOW_COMMIT_IN_REGIONS};
-use super::hosts::PATIENCE;
-use super::isolation::CUT_OFF;
-use super::loans::Silence;
+use super::checks::commit_times::{CommitTimes, SLOW_COMMIT, SLOW_COMMIT_IN_REGIONS};
+use super::checks::standby_rule::StandbyRule;
+use super::checks::warnings::Checked;
+use super::late;
+use super::pool::loans::Silence;
 use super::pool::{Pool, Pooled};
 use super::queues::ClientQueue;
-use super::standby_rule::StandbyRule;
-use super::warnings::Checked;
-use super::{late, read_lease};
 use crate::cluster::SlowDatabase;
 use crate::config::Failover;
 use crate::engine::requester::Requester;
+use crate::engine::servers::address_of;
 use crate::error::{MetadataError, Result};
-use crate::servers::address_of;
 use crate::sql::{Tx, prepared};
+use hosts::PATIENCE;
+use isolation::CUT_OFF;
 
 /// Connections that were idle for longer are pinged before use.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
@@ -155,7 +166,7 @@ enum Absence {
 
 /// The leader's state, which the watch writes and requests read.
 pub(super) struct Seen {
-    view: watch::Sender<View>,
+    view: Sender<View>,
     wake: Notify,
     suspicion: AtomicBool,
     /// See [`super::PostgresEngine::found_promoted`].
@@ -247,7 +258,7 @@ impl Seen {
             looks: 0,
         };
         Self {
-            view: watch::Sender::new(view),
+            view: Sender::new(view),
             wake: Notify::new(),
             suspicion: AtomicBool::new(false),
             found_promoted: AtomicBool::new(false),

@@ -21,11 +21,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Shared;
-use super::hosts::PATIENCE;
-use super::progress::Progress;
+use super::leader::hosts::PATIENCE;
+use super::leader::progress::Progress;
 use super::replica::{Replica, ReplicaState};
+use crate::config::postgres_url;
 use crate::engine::requester::Requester;
-use crate::postgres_url;
 use crate::schema;
 
 /// Tracks how far the region's own server has replayed the leader's log.

@@ -8,6 +8,8 @@
 //! If the server has too few connections for all pools, each shrinks to its
 //! [share](Pool::set_share).
 
+pub(crate) mod loans;
+
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +26,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::BEGIN_SNAPSHOT;
-use super::hosts::PATIENCE;
-use super::loans::{self, Backend, Loans, Orphan, Silence};
+use super::leader::hosts::PATIENCE;
 use super::queues::QueuePlace;
+use crate::config::postgres_url;
 use crate::engine::DEADLINE;
-use crate::postgres_url;
 use crate::sql::buffer::PreparedWrites;
+use loans::{Backend, Loans, Orphan, Silence};
 
 /// Checks and prepares a new connection. After an error another one is opened.
 type Setup =

@@ -15,14 +15,14 @@ use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::hosts::PATIENCE;
 use super::leader::SHARE;
+use super::leader::hosts::PATIENCE;
+use super::leader::progress::Progress;
+use super::leader::watch::new_marker;
 use super::pool::{Pool, Pooled};
-use super::progress::Progress;
-use super::watch::new_marker;
-use crate::drive_numbers::DriveNumbers;
 use crate::engine::{QueryLimits, Reader, Surroundings};
 use crate::error::{MetadataError, Result};
+use crate::placement::drive_numbers::DriveNumbers;
 
 /// The region's own server, between two of its restarts.
 pub(crate) struct Replica {

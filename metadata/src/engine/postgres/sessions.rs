@@ -7,8 +7,8 @@ use holdfast_runtime::Backoff;
 use sqlx::PgConnection;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::hosts::PATIENCE;
-use super::progress::{Progress, committing};
+use super::leader::hosts::PATIENCE;
+use super::leader::progress::{Progress, committing};
 use super::{PostgresEngine, Shared, late};
 use crate::engine::DEADLINE;
 use crate::engine::requester::Requester;

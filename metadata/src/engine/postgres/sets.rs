@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::transaction::{Work, after_rollback};
 use super::{Attempt, Shared};
-use crate::commands::{SetKey, SetKind};
 use crate::engine::DEADLINE;
+use crate::engine::apply::{SetKey, SetKind};
 use crate::engine::job::Job;
 use crate::engine::requester::Requester;
 use crate::error::{MetadataError, Result};

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::leader::Lapse;
 use super::notices::hearing;
 use super::{Attempt, Leader, Need, Pooled, Shared, Silence, late, sets, sql_state};
-use crate::commands::quota::Reservations;
+use crate::buckets::quota::Reservations;
 use crate::engine::job::Job;
 use crate::engine::requester::Requester;
 use crate::error::MetadataError;

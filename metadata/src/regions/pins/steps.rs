@@ -14,19 +14,19 @@ use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
 use super::{PINNED_MS, PinState, Progress, RELEASED_MS, is_pinned, is_settled};
-use crate::commands::{Apply, json};
+use crate::buckets;
+use crate::engine::apply::{Apply, json};
 use crate::error::Result;
 use crate::model::{Bucket, BucketId};
-use crate::queries::buckets;
-use crate::regions::tables::classes;
-use crate::regions::tables::copies::Policies;
-use crate::regions::tables::demand::has_full_copy;
-use crate::regions::tables::fallbacks::is_in_use;
-use crate::regions::tables::intact::{is_held, is_readable};
+use crate::placement::{BLOB, blob_list};
+use crate::regions::classes;
+use crate::regions::copying::table::Policies;
+use crate::regions::demand::table::has_full_copy;
+use crate::regions::fallbacks::is_in_use;
+use crate::regions::intact::{is_held, is_readable};
 use crate::snapshots::listing;
 use crate::snapshots::view::View;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
-use crate::tables::{BLOB, blob_list};
 
 /// Number of objects that one step lists. The step ends earlier once they have `PARTS_AT_ONCE`
 /// parts in total.
@@ -98,7 +98,7 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<PinJob>
     for row in tx.fetch(sql, values![region.as_str(), now_ms]).await? {
         let id = row.optional_signed(3)?.map(BucketId);
         if let Some(bucket) = id.filter(|_| !known.contains_key(&id)) {
-            known.insert(id, buckets::of_id(tx, bucket).await?);
+            known.insert(id, buckets::queries::of_id(tx, bucket).await?);
         }
         jobs.push(PinJob {
             id: row.uuid(0)?,
@@ -139,7 +139,7 @@ pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<Pi
         return Ok(None);
     };
     // The bucket may have been confined and then written to since the job was read.
-    let bucket = buckets::of_id(tx, bucket.id).await?;
+    let bucket = buckets::queries::of_id(tx, bucket.id).await?;
     let Some(bucket) = bucket.as_ref().filter(|it| it.admits(&job.region)) else {
         return Ok(None);
     };
@@ -425,9 +425,9 @@ impl Apply for EndPin {
             .iter()
             .map(|row| row.blob(0))
             .collect::<Result<Vec<_>, _>>()?;
-        let mut writes = Vec::from_iter(unwanted.iter().map(crate::tables::blobs::locked_state));
+        let mut writes = Vec::from_iter(unwanted.iter().map(crate::placement::blobs::locked_state));
         for blob in &unwanted {
-            writes.extend(crate::regions::tables::demand::cancel(blob, &job.region));
+            writes.extend(crate::regions::demand::table::cancel(blob, &job.region));
         }
         writes.push(MARK_RELEASED.with(tx, values![&listed, region, RELEASED_MS]));
         if !has_more {

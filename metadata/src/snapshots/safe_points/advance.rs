@@ -11,15 +11,16 @@ use holdfast_types::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 use super::as_of_ms;
-use crate::commands::{Apply, buckets, json};
+use crate::buckets;
+use crate::buckets::queries::of_id;
+use crate::engine::apply::{Apply, json};
 use crate::error::Result;
 use crate::model::{BucketId, Version};
-use crate::queries::buckets::of_id;
-use crate::regions::queries::regions::region;
-use crate::regions::tables::classes;
-use crate::regions::tables::copies::Policies;
-use crate::regions::tables::demand::has_full_copy;
-use crate::regions::tables::intact::{has_source, is_complete};
+use crate::regions::classes;
+use crate::regions::copying::table::Policies;
+use crate::regions::demand::table::has_full_copy;
+use crate::regions::intact::{has_source, is_complete};
+use crate::regions::queries::region;
 use crate::snapshots::cuts::Cut;
 use crate::snapshots::histories::{HistoryRow, request_review};
 use crate::snapshots::{DiffCursor, copies};
@@ -338,7 +339,7 @@ impl Apply for CheckStep {
                 .await
                 .map(drop);
         };
-        let Some(bucket) = buckets::lock_by_id(tx, id).await? else {
+        let Some(bucket) = buckets::commands::lock_by_id(tx, id).await? else {
             return Ok(());
         };
         HistoryRow::lock(tx, id).await?;

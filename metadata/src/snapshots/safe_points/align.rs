@@ -10,13 +10,14 @@ use async_trait::async_trait;
 use holdfast_types::Region;
 
 use super::Reach;
-use crate::commands::buckets::{self, bucket_columns};
-use crate::commands::{Apply, json};
+use crate::buckets;
+use crate::buckets::commands::bucket_columns;
+use crate::engine::apply::{Apply, json};
 use crate::error::Result;
 use crate::model::{Bucket, BucketId};
-use crate::regions::queries::regions::region;
-use crate::regions::tables::classes;
-use crate::regions::tables::copies::Policies;
+use crate::regions::classes;
+use crate::regions::copying::table::Policies;
+use crate::regions::queries::region;
 use crate::snapshots::histories::{self, HistoryRow, request_review};
 use crate::sql::{Tx, values};
 
@@ -87,7 +88,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<Align>> {
         .fetch(sql, values![])
         .await?
         .iter()
-        .flat_map(buckets::read)
+        .flat_map(buckets::commands::read)
     {
         let found = stored.remove(&bucket.id).unwrap_or_default();
         let classes = classes.remove(&bucket.id).unwrap_or_default();
@@ -117,8 +118,8 @@ impl Apply for Align {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let id = self.bucket;
         let bucket = match self.starts_history {
-            true => buckets::lock_alone_by_id(tx, id).await?,
-            false => buckets::lock_by_id(tx, id).await?,
+            true => buckets::commands::lock_alone_by_id(tx, id).await?,
+            false => buckets::commands::lock_by_id(tx, id).await?,
         };
         let Some(bucket) = bucket.filter(|it| self.starts_history || it.mode.has_history()) else {
             return Ok(());

@@ -16,15 +16,17 @@ use uuid::Uuid;
 
 use super::give_name;
 use super::survivors::{self, Lookup, Survivor};
-use crate::commands::{Apply, buckets};
+use crate::buckets;
+use crate::cluster::settings;
+use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::links::mirror;
 use crate::model::{Attributes, Bucket, BucketId, ChangeCause, Origin, Version};
-use crate::queries::{access, versions};
-use crate::regions::MOST_LOST_COUNTED;
-use crate::regions::queries::regions::region as read_region;
-use crate::regions::tables::fallbacks;
-use crate::regions::tables::intact::is_held;
+use crate::objects::lookup::versions;
+use crate::objects::versions::write;
+use crate::regions::intact::is_held;
+use crate::regions::queries::region as read_region;
+use crate::regions::{MOST_LOST_COUNTED, fallbacks};
 use crate::snapshots::cuts::{self, Cut};
 use crate::snapshots::histories::HistoryRow;
 use crate::snapshots::last_state;
@@ -32,7 +34,6 @@ use crate::snapshots::restore::{Restrictions, copy_back};
 use crate::snapshots::view::{PRESENT, View};
 use crate::snapshots::{DiffCursor, Point, SkippedKey, SnapshotName, diff};
 use crate::sql::{Column, ListSql, Tx, list, values};
-use crate::versions::write;
 
 /// Number of undo log rows that one step examines.
 const ROWS_AT_ONCE: usize = 100;
@@ -97,7 +98,7 @@ pub(crate) async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossPoint>> {
     let losses = Losses::read(tx, !rows.is_empty()).await?;
     let mut last_loss_ms = match rows.is_empty() {
         true => 0,
-        false => access::setting(tx, LAST_LOSS)
+        false => settings::queries::setting(tx, LAST_LOSS)
             .await?
             .and_then(|it| it.parse().ok())
             .unwrap_or(0),
@@ -590,7 +591,7 @@ impl Apply for RecoveryStep {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Recovered> {
-        let bucket = buckets::lock_by_id(tx, self.bucket).await?;
+        let bucket = buckets::commands::lock_by_id(tx, self.bucket).await?;
         let (bucket, mut done) = (
             bucket.ok_or(MetadataError::NoSuchBucket)?,
             self.found.clone(),

@@ -14,9 +14,9 @@
 
 use crate::error::Result;
 use crate::model::{BucketId, Version};
-use crate::queries::versions::{self, version_columns};
-use crate::regions::tables::fallbacks::fallback_columns;
-use crate::regions::tables::intact::has_source;
+use crate::objects::lookup::versions::{self, version_columns};
+use crate::regions::fallbacks::fallback_columns;
+use crate::regions::intact::has_source;
 use crate::snapshots::undo_log::history_columns;
 use crate::snapshots::view::PRESENT;
 use crate::sql::{Reads, Row, Statement, Tx, values};

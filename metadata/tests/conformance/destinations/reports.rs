@@ -3,9 +3,9 @@
 use std::assert_matches;
 
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::buckets::lifecycle::TransitionTime;
+use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::drives::DriveDuty;
-use holdfast_metadata::lifecycle::TransitionTime;
 use holdfast_metadata::model::{Debt, DebtKind, Detail, VersionSelector, Versioning};
 use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{CommitRequirement, Lag, Replication, StoredBytes};

@@ -1,20 +1,20 @@
 //! Every paged query, with its allowed rows per entry: one for each joined table, plus some slack.
 
 use holdfast_identity::AccountId;
-use holdfast_metadata::audit::{BlobAudit, UsageAudit, VersionAudit};
+use holdfast_metadata::buckets::lifecycle::DueLifecycle;
+use holdfast_metadata::events::{DeadLetter, LogBounds};
 use holdfast_metadata::identity::{AccountRecord, IamUser};
-use holdfast_metadata::lifecycle::DueLifecycle;
 use holdfast_metadata::model::{
     Bucket, Change, ChangeCursor, Debt, Garbage, ListEntry, NamedRateLimit, ObjectPart, Part,
     WrappedRow,
 };
-use holdfast_metadata::notification::{DeadLetter, LogBounds};
-use holdfast_metadata::placement_index::{MemberWalk, SetFilter, SetWalk};
-use holdfast_metadata::reencode::VisitedBlob;
+use holdfast_metadata::placement::index::{MemberWalk, SetFilter, SetWalk};
+use holdfast_metadata::placement::reencode::VisitedBlob;
+use holdfast_metadata::placement::walk::PlacementWalk;
 use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{PendingVersion, Turn};
 use holdfast_metadata::repair::Stray;
-use holdfast_metadata::walk::PlacementWalk;
+use holdfast_metadata::repair::audit::{BlobAudit, UsageAudit, VersionAudit};
 use holdfast_metadata::{Metadata, UploadEntry};
 use holdfast_types::{BlobLocation, Region};
 use uuid::Uuid;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
-use holdfast_metadata::lifecycle::TransitionTime;
+use holdfast_metadata::buckets::lifecycle::TransitionTime;
 use holdfast_metadata::model::{ListEntry, Versioning};
 use holdfast_types::{BlobId, FragmentIndex};
 use sqlx::AssertSqlSafe;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{ExpectedObject, PutTags, RenameObject};
-use holdfast_metadata::groups::CommitGroup;
 use holdfast_metadata::model::{
     Detail, ListEntry, ListQuery, OpId, Origin, Version, VersionSelector, Versioning,
 };
+use holdfast_metadata::objects::groups::CommitGroup;
 use holdfast_metadata::snapshots::{Point, RestoreRequest};
 use holdfast_types::BlobId;
 use rand::rngs::StdRng;

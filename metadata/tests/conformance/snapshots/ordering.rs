@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use async_trait::async_trait;
 use holdfast_metadata::command::{ExpectedObject, RenameObject};
-use holdfast_metadata::groups::CommitGroup;
 use holdfast_metadata::model::{OpId, Origin};
+use holdfast_metadata::objects::groups::CommitGroup;
 use holdfast_metadata::{Metadata, StatementHook};
 use tokio::sync::Semaphore;
 

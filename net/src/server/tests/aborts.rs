@@ -14,8 +14,8 @@ use tracing::Level;
 use super::super::Pressure;
 use super::super::activity::Activity;
 use super::super::exchange::Exchange;
-use super::super::response_body::ResponseBody;
 use super::{AbortReason, Client, Limits, Server};
+use crate::server::body::response::ResponseBody;
 
 const SHORT: Duration = Duration::from_millis(200);
 const BIG: &str = "GET /big HTTP/1.1\r\nHost: h\r\n\r\n";

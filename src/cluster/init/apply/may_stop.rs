@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use holdfast_admin_api::drives::{DriveView, DrivesView};
-use holdfast_admin_api::nodes::{NodeStopView, NodeView, NodesView};
 use holdfast_admin_api::status::StatusView;
+use holdfast_admin_api::storage::drives::{DriveView, DrivesView};
+use holdfast_admin_api::storage::nodes::{NodeStopView, NodeView, NodesView};
 use holdfast_admin_api::units::count;
 use serde::de::DeserializeOwned;
 

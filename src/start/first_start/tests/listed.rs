@@ -116,11 +116,11 @@ async fn a_drive_that_is_mounted_elsewhere_is_found_through_the_list() {
     fs::rename(&listed[1], &moved).unwrap();
     listed[1] = moved;
 
-    drive_links::add_listed(&store.data, &listed).unwrap();
+    links::add_listed(&store.data, &listed).unwrap();
     let (_, drives) = store.start(&listing(&listed)).await.unwrap();
-    drive_links::prune(&store.data, &drives);
+    links::prune(&store.data, &drives);
     assert_eq!(paths(drives), listed);
-    assert_eq!(drive_links::targets(&store.data), listed);
+    assert_eq!(links::targets(&store.data), listed);
     store.close().await;
 }
 
@@ -139,10 +139,10 @@ async fn a_list_does_not_change_a_store_that_began_without_one() {
 
     let store = Store::open(&folder).await;
     check_plan(store.data.root(), &asked).unwrap();
-    drive_links::add_listed(&store.data, &listed).unwrap();
+    links::add_listed(&store.data, &listed).unwrap();
     let (_, drives) = store.start(&asked).await.unwrap();
     assert_eq!(sorted(drives), sorted(first));
-    assert!(drive_links::targets(&store.data).is_empty());
+    assert!(links::targets(&store.data).is_empty());
     assert_eq!(fs::read_dir(&listed[0]).unwrap().count(), 0);
     store.close().await;
 }

@@ -1,7 +1,7 @@
 //! Rejects deletes that arrive too late.
 //!
 //! The workers that move fragments share one lease, whose generation rises each time it is acquired
-//! (`workers/src/moves.rs`). A frozen holder could wake up and delete a fragment that its
+//! (`workers/src/placement/moves.rs`). A frozen holder could wake up and delete a fragment that its
 //! successor has just written. Their writes and deletes therefore carry the generation. A drive
 //! records the highest generation under which anything was written, and rejects deletes with a
 //! lower one. Only one holder at a time moves fragments, so this costs one small file per drive and

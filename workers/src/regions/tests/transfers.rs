@@ -7,18 +7,18 @@ mod sharing;
 use bytes::Bytes;
 use holdfast_digest::Hasher;
 use holdfast_erasure::PutSpec;
+use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::{NewBlob, NewCopy, PutObject};
-use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Attributes, StoredChecksum};
-use holdfast_metadata::reencode::{JobKind, JobState};
+use holdfast_metadata::placement::reencode::{JobKind, JobState};
 use holdfast_metadata::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use holdfast_types::{DriveId, FailureDomain, Pool};
 use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
-use crate::reencode::Reencoder;
+use crate::healing::verify::content::base64;
+use crate::placement::reencode::Reencoder;
 use crate::testing::NORTH;
-use crate::verify::content::base64;
 
 const EAST: &str = "local";
 const BLOCK: u64 = 128 << 10;

@@ -47,7 +47,7 @@ pub(super) fn max_size<'de, D: Deserializer<'de>>(
     }
     let size = value.deserialize_any(Quantity {
         expected: "a size like \"500GiB\", or \"off\"",
-        parse: crate::units::size,
+        parse: crate::text::units::size,
     });
     let size = size.map_err(|error| D::Error::custom(error.message()))?;
     Ok(Some(OrOff(Some(size))))

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use holdfast_admin_api::quotas::QuotaView;
-use holdfast_admin_api::rate_limits::RateLimitView;
+use holdfast_admin_api::buckets::quotas::QuotaView;
+use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_identity::arn::provider_name;
 use holdfast_identity::{AccessPolicy, Impact, PolicyKind, StoreFacts, builtin};
 use serde::de::Error as _;
@@ -15,7 +15,7 @@ use toml::Spanned;
 
 use super::{ClusterFile, at};
 use crate::iam::document::read_text;
-use crate::invalid::Invalid;
+use crate::text::invalid::Invalid;
 
 /// The entity kind of an OpenID Connect provider. A provider's name is its issuer.
 const PROVIDER: &str = "oidc-provider";

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::{ClusterFile, at, once, values};
-use crate::invalid::Invalid;
+use crate::text::invalid::Invalid;
 
 /// `[[region]]`.
 #[derive(Debug, Clone, Deserialize)]

@@ -1,6 +1,6 @@
 //! Parses a bucket's versioning, object lock and lifecycle rules.
 
-use holdfast_admin_api::retention::{LifecycleRuleView, ObjectLockView, to_s3};
+use holdfast_admin_api::buckets::retention::{LifecycleRuleView, ObjectLockView, to_s3};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 

@@ -16,8 +16,8 @@ use super::iam::load;
 use super::values::Quantity;
 use super::{ClusterFile, HolderEntry, at};
 use crate::iam::document::read_text;
-use crate::invalid::Invalid;
-use crate::units;
+use crate::text::invalid::Invalid;
+use crate::text::units;
 
 /// `[[role]]`. An omitted setting is left unchanged.
 #[derive(Debug, Clone, Deserialize)]

@@ -8,16 +8,16 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use holdfast_admin_api::policies::{DemandRuleView, PolicyRegionView, RuleView};
-use holdfast_admin_api::quotas::QuotaView;
-use holdfast_admin_api::rate_limits::RateLimitView;
+use holdfast_admin_api::buckets::quotas::QuotaView;
+use holdfast_admin_api::buckets::rate_limits::RateLimitView;
+use holdfast_admin_api::storage::policies::{DemandRuleView, PolicyRegionView, RuleView};
 use holdfast_model::regions::ObjectFilter;
 use holdfast_types::{DriveClass, Layout};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use crate::policies::copies;
-use crate::units;
+use crate::storage::policies::copies;
+use crate::text::units;
 
 pub(super) fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(
     deserializer: D,
@@ -89,7 +89,7 @@ pub(super) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 pub(super) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     deserializer.deserialize_any(Quantity {
         expected: "a rate like \"100MiB\"",
-        parse: crate::bandwidth::rate,
+        parse: crate::regions::bandwidth::rate,
     })
 }
 
@@ -214,7 +214,7 @@ fn reads<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
         toml::Value::String(text) => text,
         other => other.to_string(),
     };
-    crate::policies::on_demand::reads(&text).map_err(serde::de::Error::custom)
+    crate::storage::policies::on_demand::reads(&text).map_err(serde::de::Error::custom)
 }
 
 pub(super) fn copy_filters<'de, D: Deserializer<'de>>(

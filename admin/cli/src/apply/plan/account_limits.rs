@@ -1,9 +1,9 @@
 //! Plans changes to the quotas and rate limits of accounts.
 
 use holdfast_admin_api::api;
+use holdfast_admin_api::buckets::quotas::QuotaView;
+use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::quotas::QuotaView;
-use holdfast_admin_api::rate_limits::RateLimitView;
 
 use super::buckets::limits;
 use super::iam::note_of;

@@ -1,8 +1,8 @@
 //! Plans changes to the bandwidth limits between regions.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::bandwidth::{BandwidthLimitView, SetBandwidthLimit};
 use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::regions::bandwidth::{BandwidthLimitView, SetBandwidthLimit};
 
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
 use crate::apply::file::{BandwidthEntry, ClusterFile};

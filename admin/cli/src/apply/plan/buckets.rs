@@ -1,11 +1,11 @@
 //! Plans changes to buckets and their regions and limits, and checks their owners. A bucket is
 //! never deleted.
 
+use holdfast_admin_api::buckets::quotas::QuotaView;
+use holdfast_admin_api::buckets::rate_limits::RateLimitView;
+use holdfast_admin_api::buckets::read_modes::ReadModeView;
 use holdfast_admin_api::buckets::{BucketChange, BucketView, StreamedUploadsChoice};
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::quotas::QuotaView;
-use holdfast_admin_api::rate_limits::RateLimitView;
-use holdfast_admin_api::read_modes::ReadModeView;
 use holdfast_admin_api::regions::BucketRegions;
 use holdfast_admin_api::regions::safe_points::SafePointsChoice;
 use holdfast_admin_api::{DEFAULT_POLICY, api};

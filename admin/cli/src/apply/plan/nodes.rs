@@ -1,9 +1,9 @@
 //! Plans changes to nodes and their drives.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::drives::{AddDrive, DriveView, SetDriveClass};
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::nodes::{AddNode, NodeView};
+use holdfast_admin_api::storage::drives::{AddDrive, DriveView, SetDriveClass};
+use holdfast_admin_api::storage::nodes::{AddNode, NodeView};
 use holdfast_types::{DriveClass, DriveState};
 
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};

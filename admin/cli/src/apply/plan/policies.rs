@@ -1,7 +1,7 @@
 //! Plans changes to storage policies.
 
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::policies::{PolicyChange, PolicyRegionView, PolicyView, RuleView};
+use holdfast_admin_api::storage::policies::{PolicyChange, PolicyRegionView, PolicyView, RuleView};
 use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_model::policy::CommitMode;
 use holdfast_model::regions::ObjectFilter;
@@ -9,8 +9,8 @@ use holdfast_types::{DriveClass, FailureDomain, Layout, SizeRule};
 
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};
 use crate::apply::file::{ClusterFile, PolicyEntry};
-use crate::policies::copies::region_copy_text;
-use crate::policies::on_demand::rules_text;
+use crate::storage::policies::copies::region_copy_text;
+use crate::storage::policies::on_demand::rules_text;
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
     for entry in &file.policy {

@@ -2,10 +2,10 @@
 //! three.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::retention::{
+use holdfast_admin_api::buckets::retention::{
     LifecycleRuleView, ObjectLockView, RetentionChange, RetentionView,
 };
+use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::units::count;
 
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
@@ -96,7 +96,7 @@ fn settings(entry: &BucketEntry, now: &RetentionView) -> Vec<Setting> {
 
 /// Formats the object lock setting in the file's syntax.
 fn lock(lock: Option<ObjectLockView>) -> String {
-    crate::export::object_lock(lock).map_or_else(|| false.to_string(), |it| it.to_string())
+    crate::apply::export::object_lock(lock).map_or_else(|| false.to_string(), |it| it.to_string())
 }
 
 fn rules(rules: &[LifecycleRuleView]) -> String {

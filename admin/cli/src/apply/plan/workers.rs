@@ -2,7 +2,7 @@
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
-use holdfast_admin_api::workers::{SetPace, WorkersView};
+use holdfast_admin_api::maintenance::workers::{SetPace, WorkersView};
 
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
 use crate::apply::file::{ClusterFile, WorkerEntry};

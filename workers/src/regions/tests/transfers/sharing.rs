@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use holdfast_metadata::move_tasks::CLAIM_MS;
+use holdfast_metadata::repair::move_tasks::CLAIM_MS;
 
 use super::*;
 use crate::runner::{Orders, Workers};

@@ -1,0 +1,6 @@
+//! The API for background workers, verification, backups and the clock.
+
+pub mod backups;
+pub mod clock;
+pub mod verification;
+pub mod workers;

@@ -1,0 +1,145 @@
+//! Parses human-readable sizes and durations in flags, variables, the configuration and the cluster
+//! file.
+
+use std::time::Duration;
+
+use crate::text::units;
+
+/// Parses `4096`, `4KiB`, `1.5 TiB` or `10MB` into bytes. `K`, `M`, `G`, `T` and `P` alone are binary. Case does not
+/// matter, except that `Mb` and the like are refused: they often mean bits. A fraction of a byte is dropped.
+pub fn size(text: &str) -> Result<u64, String> {
+    let invalid = || format!("not a size: `{text}`. Write it like 4096, 4KiB, 1.5GiB or 10MB");
+    let too_large = || format!("`{text}` is too large for a size");
+    let trimmed = text.trim();
+    let unit = trimmed.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let number = &trimmed[..trimmed.len() - unit.len()];
+    let factor = bytes_per_unit(unit.trim_start()).ok_or_else(invalid)?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let is_fraction_valid = fraction.len() <= MAX_DECIMALS && !fraction.contains('.');
+    if whole.is_empty() || !is_fraction_valid || (factor == 1 && number.contains('.')) {
+        return Err(invalid());
+    }
+    let digits: u128 = format!("{whole}{fraction}")
+        .parse()
+        .map_err(|_| too_large())?;
+    let scaled = digits.checked_mul(factor).ok_or_else(too_large)?;
+    u64::try_from(scaled / 10_u128.pow(fraction.len() as u32)).map_err(|_| too_large())
+}
+
+fn bytes_per_unit(unit: &str) -> Option<u128> {
+    let lower = unit.to_ascii_lowercase();
+    if matches!(lower.as_str(), "" | "b") {
+        return Some(1);
+    }
+    let (prefix, rest) = lower.split_at_checked(1)?;
+    let power = "kmgtp".find(prefix)? as u32 + 1;
+    let may_mean_bits = unit.ends_with('b') && unit != lower;
+    match rest {
+        "" | "i" | "ib" if !may_mean_bits => Some(1024_u128.pow(power)),
+        "b" if !may_mean_bits => Some(1000_u128.pow(power)),
+        _ => None,
+    }
+}
+
+/// Parses `500ms`, `10m`, `1.5h`, `1h 30m` or `14 days`. A number without a unit is seconds.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let trimmed = text.trim();
+    if let Ok(seconds) = trimmed.parse() {
+        return Ok(Duration::from_secs(seconds));
+    }
+    // humantime reads `M` as months, and many people mean minutes.
+    if trimmed
+        .split(|c: char| !c.is_alphabetic())
+        .any(|unit| unit == "M")
+    {
+        return Err(format!(
+            "`{text}` is ambiguous: write `m` for minutes, or give days such as 30d"
+        ));
+    }
+    humantime::parse_duration(&trimmed.to_lowercase())
+        .map_err(|_| format!("not a duration: `{text}`. Write it like 30s, 10m, 1.5h or 14d"))
+}
+
+/// Parses a duration that must be a whole number of seconds.
+pub fn seconds(text: &str) -> Result<u64, String> {
+    let duration = duration(text)?;
+    if duration.subsec_nanos() != 0 {
+        return Err(format!("`{text}` is not a whole number of seconds"));
+    }
+    Ok(duration.as_secs())
+}
+
+/// Maximum number of decimals in a size: enough to give a size in PiB to the byte.
+const MAX_DECIMALS: usize = 18;
+
+/// Parses a size such as `4096`, `4KiB` or `10MB`, up to the maximum size of an S3 object.
+pub fn object_size(text: &str) -> Result<u64, String> {
+    let size = units::size(text)?;
+    if size > MAX_OBJECT_LEN {
+        return Err("more than the 5 TiB that an S3 object may have".to_owned());
+    }
+    Ok(size)
+}
+
+/// S3's limit on the size of an object.
+const MAX_OBJECT_LEN: u64 = 5 << 40;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_read_as_people_write_them() {
+        for (text, bytes) in [
+            ("0", 0),
+            ("4096", 4096),
+            ("7B", 7),
+            ("4k", 4096),
+            ("4KiB", 4096),
+            ("4kB", 4000),
+            ("4KB", 4000),
+            ("64M", 64 << 20),
+            ("256Mi", 256 << 20),
+            (" 256 mib ", 256 << 20),
+            ("10gb", 10_000_000_000),
+            ("1.5TiB", 3 << 39),
+            ("0.1KiB", 102),
+            ("2PiB", 2 << 50),
+            ("18446744073709551615", u64::MAX),
+        ] {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+        for text in [
+            "", "MiB", "-1", "1.5", ".5G", "1.2.3G", "1,5GiB", "4KiBs", "10Mb", "1e3", "4µ",
+        ] {
+            let error = size(text).unwrap_err();
+            assert!(error.starts_with("not a size"), "{text}: {error}");
+        }
+        for text in ["18446744073709551616", "16384PiB", &"9".repeat(50)] {
+            assert!(size(text).unwrap_err().contains("too large"), "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_are_read_as_people_write_them() {
+        for (text, millis) in [
+            ("7", 7000),
+            ("0s", 0),
+            ("500ms", 500),
+            ("10m", 600_000),
+            (" 10 Min ", 600_000),
+            ("1.5h", 5_400_000),
+            ("1H 30m", 5_400_000),
+            ("14 days", 14 * 86_400_000),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for text in ["", "s", "-1", "1.5", "soon", "99999999999999999999d"] {
+            let error = duration(text).unwrap_err();
+            assert!(error.starts_with("not a duration"), "{text}: {error}");
+        }
+        assert!(duration("10M").unwrap_err().contains("ambiguous"));
+        assert_eq!(seconds("1.5m"), Ok(90));
+        assert!(seconds("1500ms").unwrap_err().contains("whole number"));
+    }
+}

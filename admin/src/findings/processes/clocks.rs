@@ -1,0 +1,62 @@
+//! Findings about machines whose clocks differ from the others.
+
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::duration;
+use holdfast_metadata::cluster::ProcessRole;
+
+use crate::findings::facts::Facts;
+use crate::status::outcomes::clocks::{REFUSING_MS, Skew, skews};
+
+pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
+    let all = facts
+        .records
+        .iter()
+        .flat_map(|it| skews(&it.processes, facts.now_ms));
+    all.map(|it| finding(facts, &it)).collect()
+}
+
+fn finding(facts: &Facts, skew: &Skew<'_>) -> Finding {
+    let process = skew.process;
+    let mut rows = facts.online_processes().into_iter();
+    let is_gateway = rows.any(|it| it.name == process.name && it.role == ProcessRole::Gateway);
+    let (severity, risk) = if process.service.has_left_balancer {
+        (
+            Warning,
+            "It has left its load balancer, so the other gateways take its requests.",
+        )
+    } else if is_gateway && skew.by_ms > REFUSING_MS {
+        (Critical, "S3 requests fail with 403 RequestTimeTooSkewed.")
+    } else {
+        (
+            Warning,
+            "A process refuses signed requests when its clock is over 15 minutes wrong.",
+        )
+    };
+    let direction = if skew.is_ahead { "ahead of" } else { "behind" };
+    let (reference, machines) = match skew.has_majority {
+        true => ("most others", "that machine"),
+        false => (
+            "the database's",
+            "all machines, because either clock may be wrong",
+        ),
+    };
+    let finding = Finding::new(
+        severity,
+        Code::ClockSkewed,
+        format!(
+            "the clock on {} ({}) is {} {direction} {reference}",
+            facts.machine_of(&process.name),
+            process.admin_address,
+            duration((skew.by_ms + 30_000) / 60_000 * 60)
+        ),
+        risk,
+        format!(
+            "Check the time service (systemd-timesyncd or chrony) on {machines}. Holdfast needs no restart."
+        ),
+    );
+    finding.about(Subject {
+        process: Some(process.name.clone()),
+        ..Subject::region(process.region.as_ref().unwrap_or(&facts.first_region))
+    })
+}

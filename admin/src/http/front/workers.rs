@@ -1,0 +1,81 @@
+//! Completes the list of background workers. Only the process that holds a worker's lease knows its
+//! state, so a gateway queries the lease holders too.
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_admin_api::maintenance::workers::{WorkerView, WorkersView};
+use holdfast_metadata::cluster::ProcessRole;
+use http::request::Parts;
+use http::{Response, StatusCode};
+
+use super::gather::{LIVE_TIMEOUT, view_of};
+use super::{GatewayFront, ask};
+use crate::http::error::AdminError;
+use crate::http::peer::LIVES_MS;
+use crate::http::response::json;
+use crate::http::route::Reply;
+
+impl GatewayFront {
+    /// Completes one process's `response` to the request `head`. A worker whose holder does not respond stays `standby`.
+    pub(super) async fn with_leased_workers(
+        &self,
+        head: &Parts,
+        response: Response<Body>,
+    ) -> Reply<Response<Body>> {
+        if !response.status().is_success() {
+            return Ok(response);
+        }
+        let mut headers = response.headers().clone();
+        headers.remove(http::header::CONTENT_LENGTH);
+        let list = view_of::<WorkersView>(response).await;
+        let mut list =
+            list.ok_or_else(|| AdminError::unavailable("the worker's response was interrupted"))?;
+        let mut holders = self.metadata.processes().await?;
+        holders.retain(|it| {
+            it.process.role == ProcessRole::Worker
+                && it.seen_ms_ago <= LIVES_MS
+                && list
+                    .workers
+                    .iter()
+                    .any(|own| runs_in(own, &it.process.name))
+        });
+        let lists = holders
+            .iter()
+            .map(|it| self.workers_at(it.process.peer_url(), head));
+        for (holder, theirs) in holders.iter().zip(join_all(lists).await) {
+            for worker in theirs.into_iter().flatten() {
+                let is_same = |it: &&mut WorkerView| {
+                    runs_in(it, &holder.process.name)
+                        && (&it.name, &it.subject) == (&worker.name, &worker.subject)
+                };
+                if let Some(own) = list.workers.iter_mut().find(is_same) {
+                    *own = WorkerView {
+                        lease: own.lease.take(),
+                        ..worker
+                    };
+                }
+            }
+        }
+        let mut response = json(StatusCode::OK, &list).map(Body::new);
+        response.headers_mut().extend(headers);
+        Ok(response)
+    }
+
+    async fn workers_at(&self, address: String, head: &Parts) -> Option<Vec<WorkerView>> {
+        let list = async {
+            let response = ask(&self.facts.https, &address, head, Bytes::new()).await;
+            view_of::<WorkersView>(response.ok()?).await
+        };
+        Some(
+            tokio::time::timeout(LIVE_TIMEOUT, list)
+                .await
+                .ok()??
+                .workers,
+        )
+    }
+}
+
+fn runs_in(worker: &WorkerView, process: &str) -> bool {
+    worker.state == "standby" && worker.lease.as_ref().is_some_and(|it| it.holder == process)
+}

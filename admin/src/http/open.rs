@@ -1,0 +1,141 @@
+//! Decides which requests need no signature, and how much of the response they get.
+//!
+//! Load balancers and orchestrators have no key and connect from other machines. They learn whether
+//! this process is healthy and ready, but not why.
+//!
+//! The reasons and the metrics name drives and folders, so they are limited to the same machine and
+//! to signed requests. The metrics are also open to clients that have the token or connect from a
+//! network that the operator named. Such a network also gets the findings, which the metrics
+//! include anyway.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use holdfast_admin_api::api::{GetHealth, GetMetrics, GetReadiness};
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_net::server::Networks;
+use http::Method;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use subtle::ConstantTimeEq;
+
+use crate::http::origin::Origin;
+
+/// The clients that may read `/metrics` besides the same machine and signed requests. By default
+/// there are none.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MetricsReaders {
+    /// A file with the token that clients send as `Authorization: Bearer TOKEN`. It is read at each
+    /// such request, so a new token takes effect immediately.
+    pub token_file: Option<PathBuf>,
+    /// The networks whose clients need no token.
+    pub networks: Networks,
+}
+
+/// How much of a response a request may get without a signature.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnsignedAccess {
+    /// The full response.
+    Whole,
+    /// Only the verdict, without the reasons.
+    Word,
+    /// Nothing: the signature must be checked first.
+    Signed,
+}
+
+impl MetricsReaders {
+    /// Returns how much of the response a request may get before its signature is checked.
+    pub(crate) async fn openness(&self, head: &Parts, origin: Option<Origin>) -> UnsignedAccess {
+        if ![Method::GET, Method::HEAD].contains(&head.method) {
+            return UnsignedAccess::Signed;
+        }
+        let peer = origin.and_then(Origin::client);
+        let is_here = peer.is_some_and(|peer| peer.is_loopback());
+        match head.uri.path() {
+            GetHealth::PATH => UnsignedAccess::Whole,
+            GetReadiness::PATH if is_here => UnsignedAccess::Whole,
+            GetReadiness::PATH if has_parameter(head, "findings") && self.lists(peer) => {
+                UnsignedAccess::Whole
+            }
+            GetReadiness::PATH if !head.headers.contains_key(AUTHORIZATION) => UnsignedAccess::Word,
+            GetMetrics::PATH if is_here || self.admit(peer, head).await => UnsignedAccess::Whole,
+            _ => UnsignedAccess::Signed,
+        }
+    }
+
+    fn lists(&self, peer: Option<IpAddr>) -> bool {
+        peer.is_some_and(|peer| self.networks.contains(peer))
+    }
+
+    async fn admit(&self, peer: Option<IpAddr>, head: &Parts) -> bool {
+        if self.lists(peer) {
+            return true;
+        }
+        let (Some(file), Some(sent)) = (&self.token_file, bearer_token(head)) else {
+            return false;
+        };
+        match tokio::fs::read(file).await {
+            Ok(content) => token(&content).is_some_and(|token| bool::from(token.ct_eq(sent))),
+            Err(error) => {
+                tracing::error!(
+                    "can't read the metrics token in {}: {error}",
+                    file.display()
+                );
+                false
+            }
+        }
+    }
+}
+
+pub(crate) fn is_probe(head: &Parts) -> bool {
+    [GetHealth::PATH, GetReadiness::PATH, GetMetrics::PATH].contains(&head.uri.path())
+}
+
+pub(crate) fn has_parameter(head: &Parts, name: &str) -> bool {
+    let mut parameters = head.uri.query().unwrap_or_default().split('&');
+    parameters.any(|it| it.split('=').next() == Some(name))
+}
+
+/// Checks that a file can be used as [`MetricsReaders::token_file`].
+///
+/// # Errors
+/// If the file can't be read, or its first line is empty.
+pub fn check_token_file(file: &Path) -> io::Result<()> {
+    match token(&std::fs::read(file)?) {
+        Some(_) => Ok(()),
+        None => Err(io::Error::other("its first line is empty")),
+    }
+}
+
+/// Returns the first line, without the white space that editors and `echo` add.
+fn token(content: &[u8]) -> Option<&[u8]> {
+    let content = content.strip_prefix(BYTE_ORDER_MARK).unwrap_or(content);
+    let line = content.split(|byte| *byte == b'\n').next()?.trim_ascii();
+    (!line.is_empty()).then_some(line)
+}
+
+fn bearer_token(head: &Parts) -> Option<&[u8]> {
+    let value = head.headers.get(AUTHORIZATION)?.as_bytes();
+    let (scheme, token) = value.split_at_checked(BEARER.len())?;
+    let token = token.trim_ascii();
+    (scheme.eq_ignore_ascii_case(BEARER) && !token.is_empty()).then_some(token)
+}
+
+const BEARER: &[u8] = b"Bearer ";
+const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_the_first_line_however_it_was_saved() {
+        for content in ["t0k", "t0k\n", " t0k \r\nnot this\n", "\u{FEFF}t0k\r\n"] {
+            assert_eq!(token(content.as_bytes()), Some(&b"t0k"[..]), "{content:?}");
+        }
+        for content in ["", "\n", "\u{FEFF}", " \r\nt0k"] {
+            assert_eq!(token(content.as_bytes()), None, "{content:?}");
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Writes a metadata backup to a bucket as an ordinary object. A manifest on every drive lists the
+//! object's blobs, so that the backup can be found without the metadata.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{Stream, stream};
+use holdfast_admin_api::ADMIN_SERVICE;
+use holdfast_gateway::ops::NewObject;
+use holdfast_gateway::request::Request;
+use holdfast_metadata::model::{LocatedSlice, Version};
+use holdfast_metadata::recovery::backup::{
+    Backup, Manifest, ManifestPiece, ManifestSeal, Manifests,
+};
+use holdfast_metadata::{ImageStream, MetadataError};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey};
+use http::StatusCode;
+
+use super::keeper::{self, Backups};
+use crate::maintenance::orders::CommandError;
+use crate::storage::journal_size;
+
+/// Returns the bucket and key of a backup. Without `key`, the name is derived from the time.
+pub(super) fn name(
+    bucket: BucketName,
+    key: Option<ObjectKey>,
+    now_ms: u64,
+) -> Result<NewObject, CommandError> {
+    let key = match key {
+        Some(key) => key,
+        None => ObjectKey::parse(&timed_name(now_ms)).map_err(not_done)?,
+    };
+    Ok(NewObject { bucket, key })
+}
+
+/// Returns a name such as `holdfast-metadata-20130524T000000Z-007.image`.
+fn timed_name(now_ms: u64) -> String {
+    let seconds = Timestamp::from_ms(now_ms).iso8601();
+    let seconds = seconds.split('.').next().unwrap_or_default();
+    let (seconds, ms) = (seconds.replace(['-', ':'], ""), now_ms % 1000);
+    format!("holdfast-metadata-{seconds}Z-{ms:03}.image")
+}
+
+/// Formats a backup's location as `s3://BUCKET/KEY`.
+pub(super) fn place(object: &NewObject) -> String {
+    format!("s3://{}/{}", object.bucket.as_str(), object.key.as_str())
+}
+
+impl Backups {
+    /// Writes an image of the metadata to a bucket, and its manifest to the drives. Returns the
+    /// image's size.
+    pub(super) async fn write_object(
+        &self,
+        object: &NewObject,
+        backup: &Backup,
+    ) -> Result<u64, CommandError> {
+        // The image is taken before the upload begins, so it does not contain the backup's own
+        // object.
+        let image = self.metadata.image(Some(self.cluster), Some(backup.id));
+        let image = image.await.map_err(keeper::not_done)?;
+        let request_id = backup.id.simple().to_string();
+        let received = Timestamp::from_ms(self.clock.now_ms());
+        let context = Arc::new(Request::internal(&request_id, ADMIN_SERVICE, received));
+        let put = self.gateway.put_stream(&context, object, chunks(image));
+        let version = put.await.map_err(not_done)?;
+        let slip = self.slip(object, backup, &version).await?;
+        self.post(slip).await.map_err(|why| {
+            CommandError::Failed(format!(
+                "{} was written, but could not be recovered if the metadata were lost: {why}",
+                place(object)
+            ))
+        })?;
+        self.tidy_slips().await;
+        Ok(version.size)
+    }
+
+    async fn slip(
+        &self,
+        object: &NewObject,
+        backup: &Backup,
+        version: &Version,
+    ) -> Result<Manifest, CommandError> {
+        let slices = self.metadata.slices(version.uid, 0..version.size).await;
+        let slices = slices.map_err(keeper::not_done)?;
+        let pieces: Vec<ManifestPiece> = slices.iter().map(piece).collect();
+        let len: u64 = pieces.iter().map(|piece| piece.len).sum();
+        if len != version.size {
+            return Err(CommandError::Failed(format!(
+                "{} was removed meanwhile",
+                place(object)
+            )));
+        }
+        Ok(Manifest {
+            cluster: self.cluster,
+            backup: backup.id,
+            taken_ms: backup.taken_ms,
+            expires_ms: backup.expires_ms,
+            bucket: object.bucket.as_str().to_owned(),
+            key: object.key.as_str().to_owned(),
+            bytes: version.size,
+            pieces,
+        })
+    }
+
+    async fn post(&self, slip: Manifest) -> Result<(), String> {
+        let shelves = self.shelves();
+        let size = journal_size::required(&self.metadata).await;
+        let may_lose = size.map_err(|error| error.to_string())?.layout.m();
+        let needed = shelves.len().min(usize::from(may_lose) + 1);
+        let posted = tokio::task::spawn_blocking(move || slip.post(&shelves));
+        let (have, failed) = posted.await.map_err(|error| error.to_string())?;
+        for why in &failed {
+            tracing::warn!("can't write a backup's manifest to a drive: {why}");
+        }
+        if have < needed {
+            return Err(format!(
+                "its manifest is on {have} drives, but {needed} are needed: {}",
+                failed.join("; ")
+            ));
+        }
+        Ok(())
+    }
+
+    /// Removes the manifests of expired or forgotten backups whose objects are deleted, and copies
+    /// the other manifests to drives that lack them.
+    ///
+    /// A manifest is kept if its state can't be determined. All manifests are kept while a restore
+    /// waits for its confirmation, because restored metadata does not know about later backups.
+    pub(super) async fn tidy_slips(&self) {
+        if let Err(error) = self.try_tidy().await {
+            tracing::debug!("can't remove old backup manifests: {error}");
+        }
+    }
+
+    async fn try_tidy(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        if self.metadata.reconcile_pending().await?.is_some() {
+            return Ok(());
+        }
+        let shelves = self.shelves();
+        let read = shelves.clone();
+        let slips = tokio::task::spawn_blocking(move || Manifests::read(&read)).await?;
+        let pinned = self.metadata.backups().await?;
+        let now_ms = self.metadata.trusted_ms();
+        for slip in slips.found {
+            let is_pinned = pinned
+                .iter()
+                .any(|backup| backup.id == slip.backup && backup.expires_ms > now_ms);
+            let is_needed = is_pinned || self.is_there(&slip).await?;
+            let shelves = shelves.clone();
+            tokio::task::spawn_blocking(move || {
+                if is_needed {
+                    // A drive that fails now is retried in the next pass.
+                    let _most_have_it = slip.post(&shelves);
+                } else {
+                    Manifests::remove(&shelves, slip.backup);
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the metadata still references the data of a manifest's object.
+    async fn is_there(&self, slip: &Manifest) -> Result<bool, MetadataError> {
+        let Some(first) = slip.pieces.first() else {
+            return Ok(false);
+        };
+        let blob = self.metadata.audit_blob(first.blob).await?;
+        Ok(blob.is_some_and(|blob| blob.is_referenced))
+    }
+}
+
+fn piece(slice: &LocatedSlice) -> ManifestPiece {
+    ManifestPiece {
+        blob: slice.blob.blob,
+        len: slice.len,
+        seal: slice.seal.as_ref().and_then(|seal| {
+            Some(ManifestSeal {
+                master_key: seal.master_key.clone()?,
+                wrapped_key: hex::encode(&seal.wrapped_key),
+            })
+        }),
+    }
+}
+
+/// Streams an image's bytes. The stream ends with an error if producing the image failed.
+fn chunks(image: ImageStream) -> impl Stream<Item = Result<Bytes, S3Error>> + Send {
+    stream::unfold(Some(image), |image| async move {
+        let mut image = image?;
+        if let Some(chunk) = image.chunks.recv().await {
+            return Some((Ok(chunk), Some(image)));
+        }
+        match image.done.await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => Some((Err(S3Error::internal(error)), None)),
+            Err(died) => Some((Err(S3Error::internal(died)), None)),
+        }
+    })
+}
+
+/// Converts an S3 error to the corresponding admin API error.
+fn not_done(error: S3Error) -> CommandError {
+    let text = match error.cause() {
+        Some(cause) => format!("{} ({cause})", error.text()),
+        None => error.text().to_owned(),
+    };
+    match error.status() {
+        StatusCode::NOT_FOUND => CommandError::NotFound(text),
+        StatusCode::PRECONDITION_FAILED | StatusCode::CONFLICT => CommandError::Conflict(
+            "the object already exists, and a backup never overwrites: choose another key"
+                .to_owned(),
+        ),
+        status if status.is_client_error() => CommandError::Invalid(text),
+        _ => CommandError::Failed(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_is_named_by_its_time() {
+        assert_eq!(
+            timed_name(1_369_353_600_007),
+            "holdfast-metadata-20130524T000000Z-007.image"
+        );
+    }
+}

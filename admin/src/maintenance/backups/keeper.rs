@@ -1,0 +1,226 @@
+//! Takes the metadata backups that an operator requests. A backup is an image of the metadata, in
+//! one of two places:
+//!
+//! - A file on this machine, which gets its name only when it is complete and durable.
+//! - A bucket of this store. A manifest on every drive then locates it if the metadata is lost.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_admin_api::maintenance::backups::{BackupView, BackupsView};
+use holdfast_admin_api::maintenance::verification::{VerifyState, VerifyView};
+use holdfast_gateway::ops::{Gateway, NewObject};
+use holdfast_identity::KeyPolicy;
+use holdfast_metadata::recovery::backup::Backup;
+use holdfast_metadata::recovery::restore_points::RestorePoint;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_s3::name::{BucketName, ObjectKey};
+use holdfast_storage_node::FileStoreFolder;
+use holdfast_types::{Clock, ClusterId, FileStore};
+use uuid::Uuid;
+
+use super::{bucket, file};
+use crate::maintenance::control::Maintenance;
+use crate::maintenance::orders::{CommandError, WorkerOrder};
+use crate::maintenance::verification::live::LiveVerification;
+
+/// Takes backups of the metadata, and confirms a restore.
+#[derive(Clone)]
+pub struct Backups {
+    /// The metadata to back up.
+    pub metadata: Metadata,
+    /// The id of the cluster that the metadata belongs to.
+    pub cluster: ClusterId,
+    /// The verification, which shows whether restored metadata was compared with the drives.
+    pub verification: Arc<LiveVerification>,
+    /// The gateway that writes backups to buckets.
+    pub gateway: Gateway,
+    /// The source of the current time.
+    pub clock: Arc<dyn Clock>,
+    /// Background maintenance, used to reach the drives and to start the inventory after a restore
+    /// is confirmed.
+    pub upkeep: Arc<Maintenance>,
+}
+
+impl Backups {
+    /// Returns each drive's file store for the manifests that locate backups in buckets.
+    pub(super) fn shelves(&self) -> Vec<Arc<dyn FileStore>> {
+        self.upkeep.drives.host.shelves(FileStoreFolder::Backups)
+    }
+
+    /// Takes a backup. It runs to completion even if the caller stops waiting.
+    pub(super) async fn take(
+        &self,
+        target: BackupTarget,
+        keep: Duration,
+    ) -> Result<BackupView, CommandError> {
+        let keeper = self.clone();
+        let taken = tokio::spawn(async move { keeper.take_now(target, keep).await });
+        taken
+            .await
+            .map_err(|died| CommandError::Failed(died.to_string()))?
+    }
+
+    /// Lists all recorded backups.
+    pub(super) async fn list(&self) -> Result<BackupsView, CommandError> {
+        let backups = self.metadata.backups().await.map_err(not_done)?;
+        let held = self.metadata.held_by(&backups).await.map_err(not_done)?;
+        let pending = self.metadata.reconcile_pending().await.map_err(not_done)?;
+        let all = backups.iter().zip(held);
+        Ok(BackupsView {
+            backups: all
+                .map(|(backup, held)| BackupView {
+                    holds_bytes: Some(held),
+                    ..shown(backup)
+                })
+                .collect(),
+            reconcile_pending_since_ms: pending,
+        })
+    }
+
+    /// Forgets a backup, so that the data it pinned can be deleted.
+    pub(super) async fn forget(&self, id: Uuid) -> Result<(), CommandError> {
+        self.metadata.forget_backup(id).await.map_err(not_done)?;
+        self.tidy_slips().await;
+        Ok(())
+    }
+
+    /// Like [`Metadata::confirm_discarding`], but requires a comparison with the drives.
+    pub(super) async fn confirm(
+        &self,
+        named: &[String],
+    ) -> Result<Option<Vec<RestorePoint>>, CommandError> {
+        let pending = self.metadata.reconcile_pending().await.map_err(not_done)?;
+        let Some(since_ms) = pending else {
+            return Ok(None);
+        };
+        let look = self.verification.look();
+        let is_compared =
+            look.state == VerifyState::Ended && began_ms(&look).is_some_and(|at| at >= since_ms);
+        if !is_compared {
+            return Err(CommandError::Conflict(
+                "the drives have not been compared with the restored metadata: run `holdfast \
+                 admin metadata reconcile` first, and review its report"
+                    .to_owned(),
+            ));
+        }
+        let confirmed = self
+            .metadata
+            .confirm_discarding(named)
+            .await
+            .map_err(not_done)?;
+        // Start the inventory now, so that orphans are found before its next scheduled run.
+        if let Err(error) = self.upkeep.order("inventory", WorkerOrder::Run).await {
+            tracing::debug!("can't start the inventory now, so it runs on its schedule: {error}");
+        }
+        Ok(confirmed)
+    }
+
+    async fn take_now(
+        &self,
+        target: BackupTarget,
+        keep: Duration,
+    ) -> Result<BackupView, CommandError> {
+        let (place, write) = match target {
+            BackupTarget::File(file) => {
+                file::check(&file)?;
+                (file.display().to_string(), ValidatedTarget::File(file))
+            }
+            BackupTarget::Bucket { bucket, key } => {
+                let object = bucket::name(bucket, key, self.clock.now_ms())?;
+                self.refuse_if_read(object.bucket.as_str()).await?;
+                (bucket::place(&object), ValidatedTarget::Bucket(object))
+            }
+        };
+        // Record the backup first, so that no data it may refer to is deleted from now on.
+        let begun = self.metadata.begin_backup(&place, keep).await;
+        let mut backup = begun.map_err(not_done)?;
+        let written = match &write {
+            ValidatedTarget::File(file) => self.write_file(file, &backup).await,
+            ValidatedTarget::Bucket(object) => self.write_object(object, &backup).await,
+        };
+        match written {
+            Ok(bytes) => {
+                let noted = self.metadata.finish_backup(backup.id, bytes).await;
+                noted.map_err(not_done)?;
+                backup.bytes = bytes;
+                Ok(shown(&backup))
+            }
+            Err(error) => {
+                // Ignore a failure: a leftover record only delays the deletion of garbage.
+                let _pinned = self.metadata.forget_backup(backup.id).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Refuses a bucket that a limited key can read, because a backup contains the secrets of all
+    /// keys.
+    async fn refuse_if_read(&self, bucket: &str) -> Result<(), CommandError> {
+        // Only root keys are checked. The gateway refuses backups to every other principal, and
+        // older gateways know only these keys.
+        let keys = self.metadata.keys().await.map_err(not_done)?;
+        for key in keys.iter().filter(|key| key.has_root_owner()) {
+            // A policy that can't be parsed allows nothing.
+            let policy = key.policy.as_deref().map(serde_json::from_str::<KeyPolicy>);
+            if matches!(policy, Some(Ok(policy)) if policy.reads(bucket)) {
+                return Err(CommandError::Conflict(format!(
+                    "a backup contains the secrets of all access keys, and the limited key {} \
+                     can read {bucket}: choose a bucket that no limited key can read, or a file \
+                     (--to)",
+                    key.access_key
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A validated backup target.
+enum ValidatedTarget {
+    File(PathBuf),
+    Bucket(NewObject),
+}
+
+fn began_ms(look: &VerifyView) -> Option<u64> {
+    look.report.as_ref()?.get("began_ms")?.as_u64()
+}
+
+fn shown(backup: &Backup) -> BackupView {
+    BackupView {
+        id: backup.id.simple().to_string(),
+        taken_ms: backup.taken_ms,
+        expires_ms: backup.expires_ms,
+        place: backup.place.clone(),
+        bytes: backup.bytes,
+        holds_bytes: None,
+    }
+}
+
+pub(super) fn not_done(error: MetadataError) -> CommandError {
+    match error {
+        MetadataError::NotFound(_) => CommandError::NotFound("there is no such backup".to_owned()),
+        MetadataError::Exists(_) => CommandError::Conflict(
+            "the limit of 1000 unexpired backups is reached: remove some with `holdfast \
+                 admin metadata backups forget`"
+                .to_owned(),
+        ),
+        MetadataError::Conflict(text) => CommandError::Conflict(text),
+        error => CommandError::Failed(error.to_string()),
+    }
+}
+
+/// The destination of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum BackupTarget {
+    /// A new file on the server's machine.
+    File(PathBuf),
+    /// A new object in a bucket of this store.
+    Bucket {
+        /// The bucket.
+        bucket: BucketName,
+        /// The object's key. `None` selects a name derived from the time.
+        key: Option<ObjectKey>,
+    },
+}

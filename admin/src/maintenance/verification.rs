@@ -1,0 +1,108 @@
+//! Handlers that start, query and stop a verification of the running store.
+//!
+//! A verification may take hours, so no request waits for it. One request starts it, and later
+//! requests poll its progress. Only one verification runs at a time ([`LiveVerification`]).
+
+pub(crate) mod live;
+
+use axum::body::Body;
+use holdfast_admin_api::api;
+use holdfast_admin_api::maintenance::verification::{BeginVerify, VerifyState, VerifyView};
+use http::Response;
+use http_body_util::BodyExt as _;
+use serde_json::Value;
+
+pub use self::live::LiveVerification;
+use crate::http::error::AdminError;
+use crate::http::listing::KeyFilter;
+use crate::http::route::{Call, Reply, handlers};
+use crate::state::Admin;
+
+handlers!(Admin: look, begin, stop);
+
+/// Buffers a worker's response, and returns it with whether that worker knows of a verification.
+pub(crate) async fn knows(answer: Response<Body>) -> Result<(Response<Body>, bool), AdminError> {
+    let (head, body) = answer.into_parts();
+    let body = body.collect().await.map_err(|error| {
+        let why = format!("the worker's response was interrupted: {error}");
+        AdminError::unavailable(why)
+    })?;
+    let body = body.to_bytes();
+    let view = serde_json::from_slice::<VerifyView>(&body);
+    let knows = !view.is_ok_and(|view| view.state == VerifyState::Never);
+    Ok((Response::from_parts(head, Body::from(body)), knows))
+}
+
+/// Hides the object keys that the caller may not list. A report names objects in several places,
+/// always by `bucket` and `key`.
+async fn filtered(mut view: VerifyView, mut filter: KeyFilter<'_>) -> Reply<VerifyView> {
+    let mut pending = Vec::from_iter(view.report.as_mut());
+    while let Some(value) = pending.pop() {
+        if let Some(bucket) = value
+            .get("bucket")
+            .and_then(Value::as_str)
+            .map(str::to_owned)
+            && let Some(Value::String(key)) = value.get_mut("key")
+        {
+            filter.hide(&bucket, [key]).await?;
+        }
+        match value {
+            Value::Array(items) => pending.extend(items),
+            Value::Object(members) => pending.extend(members.values_mut()),
+            _ => {}
+        }
+    }
+    Ok(view)
+}
+
+async fn look(admin: &Admin, call: &Call<api::GetVerification>) -> Reply<VerifyView> {
+    filtered(
+        admin.verification.look(),
+        call.caller()?.key_filter(&admin.metadata),
+    )
+    .await
+}
+
+async fn begin(admin: &Admin, call: &Call<api::StartVerification>) -> Reply<VerifyView> {
+    let BeginVerify { depth } = call.body_or_default()?;
+    let workers = admin.upkeep.workers.clone();
+    let begun = admin.verification.begin(depth, workers).ok_or_else(|| {
+        AdminError::exists(
+            "a verification is already running: follow it with `holdfast admin verify --last`, \
+             or stop it with --stop",
+        )
+    })?;
+    tracing::info!(?depth, "started a verification");
+    Ok(begun)
+}
+
+async fn stop(admin: &Admin, call: &Call<api::StopVerification>) -> Reply<VerifyView> {
+    filtered(
+        admin.verification.stop(),
+        call.caller()?.key_filter(&admin.metadata),
+    )
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_worker_that_has_begun_none_knows_of_none() {
+        let answer = |state: &str| {
+            let view = format!(
+                r#"{{"state": "{state}", "depth": "deep", "phase": "", "done": 0, "total": 0, "is_total_estimated": false,
+                "left_seconds": null, "broken": 0, "degraded": 0, "error": null, "report": null}}"#
+            );
+            Response::new(Body::from(view))
+        };
+        for (state, is_known) in [("never", false), ("running", true), ("ended", true)] {
+            let (answer, knows) = knows(answer(state)).await.unwrap();
+            assert_eq!(knows, is_known, "{state}");
+            let body = answer.into_body().collect().await.unwrap().to_bytes();
+            let view: VerifyView = serde_json::from_slice(&body).unwrap();
+            assert_eq!(view.state != VerifyState::Never, is_known);
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Handlers for the settings of the whole store, its certificate and its master keys.
+
+pub(crate) mod applied;
+pub mod gateways;
+pub mod https;
+pub mod master_keys;

@@ -1,0 +1,360 @@
+//! The master keys of a single server: loading them at startup, and running the passes of its
+//! [`KeyStorage`].
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_metadata::model::MasterKeyUse;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_sealing::{Keyring, MasterKey, MasterKeyId};
+use holdfast_storage_node::folders::FoundDrive;
+use holdfast_types::{Clock, ClusterId};
+use tokio::sync::Mutex;
+
+use super::{MasterKeys, environment_keys};
+use crate::settings::master_keys::custody::{Conditions, KeyStorage, Pass};
+use crate::settings::master_keys::error::{
+    KeyChangeError, MasterKeysError, VARIABLE, failed, whole,
+};
+use crate::settings::master_keys::holder::Holder;
+use crate::settings::master_keys::plan::{Shape, ShapeSource, promised_layouts};
+use crate::settings::master_keys::share::ids;
+
+/// The setting that lists the ids of the keys that encrypt only secrets and no objects, separated
+/// by spaces.
+const RESERVED: &str = "master_keys_for_secrets";
+
+/// The locations of a single server's master keys.
+pub struct KeyLocations {
+    /// The store's id.
+    pub cluster: ClusterId,
+    /// The key file.
+    pub file: PathBuf,
+    /// The store's drives, online or not.
+    pub drives: Vec<FoundDrive>,
+    /// Drives of this store that its metadata does not know.
+    pub strangers: Vec<FoundDrive>,
+    /// The real paths of the folders of `holdfast server`. Empty for `serve`.
+    pub server_folders: Vec<PathBuf>,
+}
+
+impl MasterKeys {
+    /// Loads the keys at startup: those of the environment, the key `derived` from MinIO's, then
+    /// those of the file and the drives. Creates a key if there is none, unless offline drives may
+    /// complete the shares of a key. No key can wrap before [`MasterKeys::admit`].
+    ///
+    /// # Errors
+    /// The reason why the keys can't be used, worded for the operator.
+    #[boxed]
+    pub async fn open(
+        places: KeyLocations,
+        derived: Option<MasterKey>,
+        metadata: &Metadata,
+        clock: &Arc<dyn Clock>,
+    ) -> Result<Self, MasterKeysError> {
+        let shape = Shape {
+            drives: places.drives.len(),
+            layouts: promised_layouts(metadata, None).await?,
+            ..Shape::default()
+        };
+        let mut conditions = conditions(metadata, clock, shape, places.drives).await?;
+        conditions.strangers = places.strangers.into_iter().map(Holder::from).collect();
+        let known = conditions.known.clone();
+        let is_retired = |key: &MasterKey| {
+            known
+                .iter()
+                .any(|it| it.retired && it.key == key.id().as_str())
+        };
+        let mut supplied = environment_keys()?;
+        supplied.extend(derived.filter(|it| !is_retired(it)));
+        let folders = places.server_folders;
+        let custody = KeyStorage {
+            cluster: places.cluster,
+            is_file_beside_drive: folders.len() > 1
+                && folders.iter().any(|it| places.file.starts_with(it)),
+            file: places.file.clone(),
+            supplied: ids(&supplied).into_iter().collect(),
+            keys: Vec::new(),
+        };
+        let this = Self {
+            keyring: Keyring::empty(),
+            file: places.file,
+            from_environment: supplied.iter().map(|it| it.id().clone()).collect(),
+            metadata: metadata.clone(),
+            clock: Arc::clone(clock),
+            custody: Some(Arc::new(Mutex::new(custody))),
+            coverage: Arc::default(),
+            lost_drives: parking_lot::Mutex::default(),
+            changing: Mutex::new(()),
+            missing: None,
+        };
+        let found = this.pass(conditions.clone(), |pass| {
+            if let Err(error) = settle(pass) {
+                // Only warn, because the server must start on a full disk.
+                tracing::warn!("{}", whole(&error));
+            }
+            Ok((pass.custody.keys.clone(), pass.awaits_drives(), pass.plan))
+        });
+        let (kept, awaits_drives, plan) = found.await?;
+        this.keyring.append(supplied.into_iter().chain(kept));
+        if this.keys().is_empty() && awaits_drives {
+            tracing::error!("{}", awaiting_drives(&this.file));
+        } else if this.keys().is_empty() {
+            refuse_lost_keys(&this.file, &known)?;
+            let is_new_server = known.is_empty() && !folders.is_empty();
+            let is_reserved = is_new_server && (folders.len() == 1 || plan.is_whole);
+            this.make_first_key(conditions, is_reserved).await?;
+        }
+        check_newest(&this.keyring, &known)?;
+        warn_of_missing(&this.keyring, &known);
+        this.keyring.reserve_for_secrets(this.reserved().await?);
+        metadata.use_keyring(this.keyring.clone());
+        Ok(this)
+    }
+
+    /// Records the keys that may wrap, if the metadata does not know them yet. Later passes record
+    /// the other stored keys.
+    ///
+    /// # Errors
+    /// The metadata could not be read or changed.
+    #[boxed]
+    pub async fn admit(&self) -> Result<(), MetadataError> {
+        let (mut unknown, known) = (self.names(), self.metadata.master_keys().await?);
+        unknown.truncate(self.from_environment.len().max(1));
+        unknown.retain(|key| known.iter().all(|it| it.key != *key));
+        if !unknown.is_empty() {
+            self.metadata.admit_master_keys(unknown).await?;
+        }
+        Ok(())
+    }
+
+    async fn make_first_key(
+        &self,
+        conditions: Conditions,
+        is_reserved: bool,
+    ) -> Result<(), MasterKeysError> {
+        let key = MasterKey::random(self.clock.now_ms());
+        if is_reserved {
+            self.reserve(key.id()).await?;
+        }
+        let new = key.clone();
+        let kept = self.pass(conditions, move |pass| {
+            pass.custody.keys.push(new);
+            match pass.share(true) {
+                Some(set) => pass.finish(Some(&set)),
+                // A later pass erases the file if it is on a drive.
+                None => pass.write_file(Vec::new()),
+            }
+        });
+        kept.await?;
+        tracing::info!(id = %key.id(), "created a master key");
+        self.keyring.add(key);
+        Ok(())
+    }
+
+    /// Creates a key that wraps all new data keys from now on.
+    pub(super) async fn add_key(
+        &self,
+        server: &dyn ShapeSource,
+    ) -> Result<MasterKeyId, KeyChangeError> {
+        let key = MasterKey::random(self.clock.now_ms());
+        let (id, new) = (key.id().clone(), key.clone());
+        let kept = async {
+            let is_revealed = self.coverage.lock().is_revealed;
+            if is_revealed && !self.keys().is_empty() && self.keyring.wrapping_objects().is_err() {
+                self.reserve(&id).await?;
+            }
+            let pass = self.pass(self.conditions_of(server).await?, move |pass| {
+                pass.custody.keys.insert(0, new);
+                let Some(set) = pass.share(false) else {
+                    pass.custody.keys.remove(0);
+                    return Ok(false);
+                };
+                pass.finish(Some(&set)).map(|()| true)
+            });
+            pass.await
+        };
+        if !kept
+            .await
+            .map_err(|error| KeyChangeError::Failed(whole(&error)))?
+        {
+            return Err(KeyChangeError::Refused(
+                "too few drives can take shares of a new master key, so it would survive less than the objects: \
+                 bring back or replace the drives that `holdfast admin status` names, and try again"
+                    .to_owned(),
+            ));
+        }
+        let admitted = self.metadata.admit_master_keys(vec![id.to_string()]).await;
+        admitted.map_err(|error| failed(&error))?;
+        self.keyring.add(key);
+        tracing::info!(%id, "created a new master key");
+        Ok(id)
+    }
+
+    /// Deletes a key that the metadata has retired.
+    pub(super) async fn remove_key(
+        &self,
+        server: &dyn ShapeSource,
+        id: MasterKeyId,
+    ) -> Result<(), MasterKeysError> {
+        let pass = self.pass(self.conditions_of(server).await?, move |pass| {
+            pass.custody.keys.retain(|it| *it.id() != id);
+            settle(pass).map(drop)
+        });
+        pass.await
+    }
+
+    /// Updates the shares, and adopts the keys that returning drives have completed. Returns
+    /// whether the shares survive the promised loss.
+    pub(crate) async fn reshare(&self, server: &dyn ShapeSource) -> Result<bool, MasterKeysError> {
+        if self.is_in_cluster() {
+            return Ok(true);
+        }
+        let _one_at_a_time = self.changing.lock().await;
+        let conditions = self.conditions_of(server).await?;
+        let known = Vec::from_iter(conditions.known.iter().map(|it| it.key.clone()));
+        let pass = self.pass(conditions, |pass| {
+            Ok((settle(pass), pass.custody.keys.clone()))
+        });
+        let (settled, keys) = pass.await?;
+        let mut unknown = ids(&keys);
+        unknown.retain(|it| !known.contains(it));
+        self.keyring.append(keys);
+        if !unknown.is_empty() {
+            self.metadata.admit_master_keys(unknown).await?;
+        }
+        settled
+    }
+
+    /// Gathers the keys and runs `steps`, in a thread that may block.
+    async fn pass<T: Send + 'static>(
+        &self,
+        conditions: Conditions,
+        steps: impl FnOnce(&mut Pass<'_>) -> Result<T, MasterKeysError> + Send + 'static,
+    ) -> Result<T, MasterKeysError> {
+        let custody = self.custody.clone().expect("a single server has one");
+        let (mut custody, coverage) = (custody.lock_owned().await, Arc::clone(&self.coverage));
+        let passed = tokio::task::spawn_blocking(move || {
+            let mut pass = custody.gather(&conditions)?;
+            let result = steps(&mut pass);
+            let after = pass.coverage();
+            *coverage.lock() = after;
+            result
+        });
+        passed.await?
+    }
+
+    async fn conditions_of(&self, server: &dyn ShapeSource) -> Result<Conditions, MetadataError> {
+        let (shape, drives) = server.shape_for_keys().await?;
+        conditions(&self.metadata, &self.clock, shape, drives).await
+    }
+
+    async fn reserved(&self) -> Result<Vec<String>, MetadataError> {
+        let ids = self.metadata.setting(RESERVED).await?.unwrap_or_default();
+        Ok(ids.split_whitespace().map(str::to_owned).collect())
+    }
+
+    /// Reserves a key that is about to be created for secrets, so that it encrypts no objects.
+    async fn reserve(&self, id: &MasterKeyId) -> Result<(), MetadataError> {
+        let mut ids = self.reserved().await?;
+        ids.push(id.to_string());
+        self.metadata.put_setting(RESERVED, &ids.join(" ")).await?;
+        self.keyring.reserve_for_secrets(ids);
+        Ok(())
+    }
+}
+
+async fn conditions(
+    metadata: &Metadata,
+    clock: &Arc<dyn Clock>,
+    shape: Shape,
+    drives: Vec<FoundDrive>,
+) -> Result<Conditions, MetadataError> {
+    Ok(Conditions {
+        shape,
+        holders: drives.into_iter().map(Holder::from).collect(),
+        strangers: Vec::new(),
+        known: metadata.master_keys().await?,
+        is_upgraded: metadata.is_upgraded().await?,
+        now_ms: clock.now_ms(),
+    })
+}
+
+/// Writes the shares of the current keys. Returns whether they survive the promised loss.
+fn settle(pass: &Pass<'_>) -> Result<bool, MasterKeysError> {
+    let has_keys = !pass.custody.keys.is_empty();
+    let set = has_keys.then(|| pass.share(true)).flatten();
+    pass.finish(set.as_ref())?;
+    Ok(set.is_some() || !has_keys)
+}
+
+pub(super) fn awaiting_drives(file: &Path) -> String {
+    format!(
+        "too few drives are online to rebuild the master keys: bring the others back, or restore an exported key file as {}. \
+         If both are lost, so are the encrypted objects; to continue without them, set a new key in {VARIABLE}",
+        file.display()
+    )
+}
+
+/// Fails if objects need keys that were not found, because a new key could not decrypt them.
+fn refuse_lost_keys(file: &Path, known: &[MasterKeyUse]) -> Result<(), MasterKeysError> {
+    let lost: Vec<&str> = known
+        .iter()
+        .filter(|known| known.blobs > 0)
+        .map(|known| known.key.as_str())
+        .collect();
+    if lost.is_empty() {
+        return Ok(());
+    }
+    Err(MasterKeysError::Lost(file.to_owned(), lost.join(", ")))
+}
+
+fn check_newest(keyring: &Keyring, known: &[MasterKeyUse]) -> Result<(), MasterKeysError> {
+    let Ok(newest) = keyring.wrapping() else {
+        return Ok(());
+    };
+    let is_newest = |known: &&MasterKeyUse| known.key == newest.id().as_str();
+    match known.iter().find(is_newest) {
+        Some(known) if known.retired => Err(MasterKeysError::Retired(newest.id().clone())),
+        _ => Ok(()),
+    }
+}
+
+fn warn_of_missing(keyring: &Keyring, known: &[MasterKeyUse]) {
+    let here = keyring.keys();
+    for known in known.iter().filter(|known| known.blobs + known.secrets > 0) {
+        if here.iter().all(|key| key.id().as_str() != known.key) {
+            tracing::error!(
+                id = known.key,
+                blobs = known.blobs,
+                secrets = known.secrets,
+                "a master key is missing: objects encrypted under it can't be read until it is \
+                 restored"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_keys_are_not_replaced_in_silence() {
+        let used = |key: &str, blobs, retired| MasterKeyUse {
+            key: key.to_owned(),
+            retired,
+            blobs,
+            secrets: 0,
+        };
+        let file = Path::new("master-keys");
+        assert!(refuse_lost_keys(file, &[used("a", 0, false), used("b", 0, true)]).is_ok());
+        let error = refuse_lost_keys(file, &[used("a", 3, false)]).unwrap_err();
+        assert!(error.to_string().contains("backup"), "{error}");
+        let ring = Keyring::new([MasterKey::random(0)]).unwrap();
+        let newest = ring.wrapping().unwrap().id().to_string();
+        assert!(check_newest(&ring, &[used(&newest, 0, false)]).is_ok());
+        assert!(check_newest(&ring, &[used(&newest, 0, true)]).is_err());
+    }
+}

@@ -1,0 +1,157 @@
+//! Keeps the shares of the master keys consistent with the drives of a running server and with the
+//! losses that it promises to survive.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use async_trait::async_trait;
+use holdfast_admin_api::status::promise::ProtectionView;
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::cluster::drives::DriveDuty;
+use holdfast_storage_node::folders::FoundDrive;
+use holdfast_types::{Drive, DriveId, Layout};
+use tokio::time::Instant;
+
+use super::error::{VARIABLE, whole};
+use super::plan::{Shape, ShapeSource, promised_layouts};
+use crate::state::Admin;
+
+/// Interval for checking the drives' states and the census, which are in memory.
+const POLL: Duration = Duration::from_secs(1);
+/// Delay before repeating a pass whose shares do not survive the promised loss.
+const RETRY: Duration = Duration::from_secs(30);
+/// Interval between passes while nothing changes. These passes replace damaged shares.
+const RECHECK: Duration = Duration::from_secs(600);
+
+/// The state whose change triggers a pass. Commands that change policies or duties run a pass
+/// themselves.
+#[derive(PartialEq, Eq)]
+struct Trigger {
+    /// Whether each drive can be read.
+    drives: BTreeMap<DriveId, bool>,
+    lost: BTreeSet<DriveId>,
+    census: Option<(Option<Layout>, u8)>,
+}
+
+impl Admin {
+    /// Keeps the shares up to date until the future is dropped. A drive that is offline for
+    /// `lost_after` is no longer expected to return.
+    #[boxed]
+    pub async fn keep_key_shares(self: Arc<Self>, lost_after: Duration) {
+        let (mut offline_since, mut last, mut due) = (BTreeMap::new(), None, Instant::now());
+        loop {
+            let drives = self.drives.drives().into_iter();
+            let drives = BTreeMap::from_iter(drives.map(|it| (it.id, it.state.readable())));
+            offline_since.retain(|id, _| drives.get(id) == Some(&false));
+            for (id, _) in drives.iter().filter(|it| !it.1) {
+                offline_since.entry(*id).or_insert_with(Instant::now);
+            }
+            let lost = (offline_since.iter()).filter(|it| it.1.elapsed() >= lost_after);
+            let lost = BTreeSet::from_iter(lost.map(|it| *it.0));
+            self.master_keys.lost_drives.lock().clone_from(&lost);
+            let trigger = Some(Trigger {
+                drives,
+                lost,
+                census: self.stored_layouts(),
+            });
+            if trigger != last || Instant::now() >= due {
+                // A start with missing drives or a full disk leaves the upgrade unfinished, and the
+                // old key files can't be erased until it is finished.
+                let is_upgraded = self.metadata.finish_upgrade().await.unwrap_or(false);
+                let is_done = self.reshare_keys().await && is_upgraded;
+                (last, due) = (
+                    trigger,
+                    Instant::now() + if is_done { RECHECK } else { RETRY },
+                );
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Generates new shares if the drives or the policies have changed. Returns whether the shares
+    /// survive the promised loss.
+    pub(crate) async fn reshare_keys(&self) -> bool {
+        let done = self.master_keys.reshare(self).await;
+        let warn = |error| {
+            tracing::warn!(
+                "can't update the shares of the master keys: {}",
+                whole(&error)
+            )
+        };
+        done.map_err(warn).unwrap_or(false)
+    }
+
+    /// Returns the layout of the weakest stored object, and the highest parity of any object.
+    fn stored_layouts(&self) -> Option<(Option<Layout>, u8)> {
+        let census = self.risk.borrow();
+        (census.as_ref()).map(|it| (it.weakest.map(|it| it.1), it.most_parity))
+    }
+
+    /// Amends the reported protection if the master keys survive fewer losses than the data.
+    pub(crate) fn with_key_promise(&self, mut promise: ProtectionView) -> ProtectionView {
+        let online = self.drives.drives().into_iter();
+        let online = BTreeSet::from_iter(online.filter(|it| it.state.readable()).map(|it| it.id));
+        let coverage = self.master_keys.coverage.lock();
+        let others = [
+            promise.new_objects,
+            promise.stored_objects,
+            promise.metadata,
+        ];
+        let others = others.into_iter().flatten().min().unwrap_or(0);
+        if let Some(spares) = coverage
+            .spares(&online)
+            .filter(|it| *it < others.cast_signed())
+        {
+            promise.survives = promise.survives.map(|_| spares.max(0).unsigned_abs());
+            promise.sentences.push(match spares {
+                ..0 => "The online drives can't rebuild the master keys.".to_owned(),
+                0 => "Without a key file, the master keys survive no loss of a drive.".to_owned(),
+                _ => format!("Without a key file, the master keys survive the loss of any {spares} of the drives."),
+            });
+        }
+        if coverage.is_revealed {
+            let sentence = format!(
+                "A single disk reveals the master keys. {VARIABLE} keeps them off the disks."
+            );
+            promise.sentences.push(sentence);
+        }
+        promise
+    }
+}
+
+#[async_trait]
+impl ShapeSource for Admin {
+    async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError> {
+        let (records, mut drives) = (self.metadata.drive_records().await?, self.drives.drives());
+        // A drive that was replaced or drained is not expected back.
+        drives.retain(|drive| {
+            match records
+                .iter()
+                .find(|it| it.id == drive.id)
+                .map(|it| it.duty)
+            {
+                Some(DriveDuty::Removed) => false,
+                Some(DriveDuty::Draining) => drive.state.readable(),
+                Some(DriveDuty::InUse) | None => true,
+            }
+        });
+        let stored = self.stored_layouts();
+        let layouts = promised_layouts(&self.metadata, stored.and_then(|it| it.0)).await?;
+        let lost = self.master_keys.lost_drives.lock().clone();
+        let is_lost = |it: &&Drive| !it.state.readable() && lost.contains(&it.id);
+        let shape = Shape {
+            drives: drives.len(),
+            lost: drives.iter().filter(is_lost).count(),
+            layouts,
+            stored_parity: stored.map(|it| it.1.into()),
+        };
+        let readable = drives.into_iter().filter(|it| it.state.readable());
+        let found = readable.map(|it| FoundDrive {
+            id: it.id,
+            path: it.path.into(),
+        });
+        Ok((shape, found.collect()))
+    }
+}

@@ -1,0 +1,89 @@
+//! Decides whether a dead gateway or worker has a successor. The dead process's row stays for a day
+//! in either case.
+//!
+//! A successor has the dead process's admin address or data folder, or is new to the cluster, like
+//! a pod with an empty volume. A new process replaces only one dead process. Another process that
+//! merely restarts replaces none.
+
+use std::cmp::Reverse;
+
+use holdfast_metadata::cluster::{FolderReport, SeenProcess};
+
+use super::HEARTBEAT_LIMIT_MS;
+
+/// Processes whose first starts are this close were deployed together. Neither replaces the other,
+/// even if one dies before its next heartbeat.
+const STARTED_TOGETHER_MS: u64 = 10_000;
+
+/// Returns the rows that have no successor.
+pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
+    let mut left = Vec::from_iter(rows);
+    left.retain(|old| {
+        !rows
+            .iter()
+            .any(|new| replaces(new, old) || is_restart(new, old))
+    });
+    let has_taken_an_address = |new: &SeenProcess| {
+        rows.iter()
+            .any(|old| replaces(new, old) && !have_one_folder(new, old))
+    };
+    let mut newcomers = left.clone();
+    newcomers.retain(|it| !has_taken_an_address(it));
+    newcomers.sort_by_key(|it| Reverse(first_start_ms_ago(it)));
+    // Each newcomer takes the place of the last process that died before it.
+    left.sort_by_key(|it| it.seen_ms_ago);
+    for new in newcomers {
+        if let Some(at) = left.iter().position(|old| stands_in_for(new, old)) {
+            left.remove(at);
+        }
+    }
+    left
+}
+
+/// Returns whether `new` is a later start of `old`, judging by the address: two processes can't
+/// have the same listener at the same time.
+pub(super) fn replaces(new: &SeenProcess, old: &SeenProcess) -> bool {
+    // The name is `process PID on HOST`.
+    let host = |it: &SeenProcess| it.process.name.rsplit(' ').next().map(str::to_owned);
+    let address = &old.process.admin_address;
+    let is_loopback = address.contains("//127.") || address.contains("//[::1]");
+    new.seen_ms_ago < old.seen_ms_ago
+        && new.process.role == old.process.role
+        && new.process.admin_address == *address
+        && (!is_loopback || host(new) == host(old))
+}
+
+/// Returns whether `new` is a restart of `old`, judging by the data folder. Cloned machines have
+/// the same folder id, so the start time is checked too.
+fn is_restart(new: &SeenProcess, old: &SeenProcess) -> bool {
+    let start_ms_ago = folder(new).map(|it| it.held_ms.saturating_add(new.seen_ms_ago));
+    have_one_folder(new, old) && follows(new, start_ms_ago, old)
+}
+
+fn stands_in_for(new: &SeenProcess, old: &SeenProcess) -> bool {
+    let began_ms_ago = first_start_ms_ago(new);
+    let starts = began_ms_ago.zip(first_start_ms_ago(old));
+    follows(new, began_ms_ago, old)
+        && starts.is_none_or(|(new, old)| new.abs_diff(old) > STARTED_TOGETHER_MS)
+}
+
+/// Returns whether `old` is dead, and `new` has the same role and region and began after the last
+/// heartbeat of `old`.
+fn follows(new: &SeenProcess, began_ms_ago: Option<u64>, old: &SeenProcess) -> bool {
+    old.seen_ms_ago > HEARTBEAT_LIMIT_MS
+        && began_ms_ago.is_some_and(|it| it < old.seen_ms_ago)
+        && new.process.role == old.process.role
+        && new.process.region == old.process.region
+}
+
+fn first_start_ms_ago(row: &SeenProcess) -> Option<u64> {
+    folder(row).map(|it| it.age_ms.saturating_add(row.seen_ms_ago))
+}
+
+fn have_one_folder(a: &SeenProcess, b: &SeenProcess) -> bool {
+    folder(a).zip(folder(b)).is_some_and(|(a, b)| a.id == b.id)
+}
+
+const fn folder(row: &SeenProcess) -> Option<&FolderReport> {
+    row.process.storage.data_folder.as_ref()
+}

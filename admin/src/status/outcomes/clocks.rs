@@ -1,0 +1,62 @@
+//! Compares the clocks in the heartbeats. The majority is the reference, because the clock of the
+//! database's own machine may be wrong.
+
+use std::collections::BTreeMap;
+
+use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
+use holdfast_s3::sigv4::MAX_CLOCK_SKEW_SECS;
+
+use crate::http::peer::LIVES_MS;
+
+/// Tolerated clock difference. It is longer than a failover can delay a heartbeat.
+const TOLERATED_MS: u64 = 60_000;
+/// Signatures are refused beyond this difference.
+pub(crate) const REFUSING_MS: u64 = MAX_CLOCK_SKEW_SECS * 1000;
+/// The difference at which a gateway leaves its load balancer, before it would refuse signatures.
+const LEAVING_MS: u64 = REFUSING_MS * 2 / 3;
+
+/// A process whose clock differs from the reference.
+pub(crate) struct Skew<'a> {
+    pub(crate) process: &'a ClusterProcess,
+    pub(crate) by_ms: u64,
+    pub(crate) is_ahead: bool,
+    /// Whether a majority of the clocks agree. If not, the reference is the database's clock, and
+    /// either side may be wrong.
+    pub(crate) has_majority: bool,
+}
+
+impl Skew<'_> {
+    pub(crate) const fn should_leave(&self) -> bool {
+        self.has_majority && self.by_ms >= LEAVING_MS
+    }
+}
+
+/// Returns the time on a running process's machine at the moment its row was read.
+pub(crate) fn clock_ms(row: &SeenProcess) -> Option<u64> {
+    let reported_ms = row.process.service.clock_ms?;
+    (row.seen_ms_ago <= LIVES_MS).then_some(reported_ms + row.seen_ms_ago)
+}
+
+pub(crate) fn skews(rows: &[SeenProcess], database_ms: u64) -> Vec<Skew<'_>> {
+    // A process with two roles has two rows and one vote.
+    let clocks: BTreeMap<_, _> = rows
+        .iter()
+        .filter_map(|it| Some((&it.process.name, (&it.process, clock_ms(it)?))))
+        .collect();
+    let mut times: Vec<u64> = clocks.values().map(|it| it.1).collect();
+    times.sort_unstable();
+    let majority_ms = times.get(times.len() / 2).copied().filter(|median| {
+        let near = times
+            .iter()
+            .filter(|it| it.abs_diff(*median) <= TOLERATED_MS);
+        near.count() * 2 > times.len()
+    });
+    let reference_ms = majority_ms.unwrap_or(database_ms);
+    let all = clocks.into_values().map(|(process, time_ms)| Skew {
+        process,
+        by_ms: time_ms.abs_diff(reference_ms),
+        is_ahead: time_ms > reference_ms,
+        has_majority: majority_ms.is_some(),
+    });
+    all.filter(|it| it.by_ms > TOLERATED_MS).collect()
+}

@@ -1,0 +1,162 @@
+//! The probes for load balancers, orchestrators and Prometheus. `open` decides who may use them.
+
+use bytes::Bytes;
+use holdfast_admin_api::api;
+use holdfast_admin_api::status::probes::{HealthView, Readiness, ReadyView};
+use holdfast_metadata::Metadata;
+use holdfast_net::server::Routine;
+use holdfast_types::FragmentStore as _;
+use http::header::{CONTENT_TYPE, HeaderValue};
+use http::{Response, StatusCode};
+use http_body_util::Full;
+
+use crate::findings::causes::grouped;
+use crate::findings::database::write_stop::{sampled_write_stop, with_write_stop};
+use crate::findings::evaluate;
+use crate::findings::facts::Observer;
+use crate::http::open::UnsignedAccess;
+use crate::http::response::{FullResponse, json};
+use crate::http::route::{Call, IntoResponseOf, Reply, handlers};
+use crate::state::Admin;
+use crate::status::outcomes::RequestHealth;
+use crate::status::readiness::{readiness, with_audit, with_hold};
+
+handlers!(Admin: health, ready, metrics);
+
+/// Builds the response to `GET /healthz`.
+pub(crate) fn health_answer(view: &HealthView) -> FullResponse {
+    let status = match view.healthy {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    routine(json(status, view))
+}
+
+/// Adds the observations that make the status critical. The database is probed only if the request
+/// asks about writes.
+pub(crate) async fn observed(
+    readiness: Readiness,
+    (health, metadata): (&RequestHealth, &Metadata),
+    asked_for_writes: bool,
+) -> Readiness {
+    let stop = match asked_for_writes && readiness.writes {
+        true => sampled_write_stop(&health.write_stop, metadata).await,
+        false => None,
+    };
+    health.observed(with_write_stop(readiness, stop))
+}
+
+/// Builds the response to `GET /readyz`. With `asked_for_writes`, the process must also be ready
+/// for writes. `observer` is given if findings were requested.
+pub(crate) async fn ready_answer(
+    mut readiness: Readiness,
+    openness: UnsignedAccess,
+    asked_for_writes: bool,
+    observer: Option<Observer<'_>>,
+) -> FullResponse {
+    let mut findings = None;
+    if openness == UnsignedAccess::Word {
+        readiness.reasons.clear();
+    } else if let Some(observer) = observer {
+        let facts = observer.gather().await;
+        findings = Some(grouped(&facts, evaluate(&facts)));
+    }
+    let ready = readiness.reads && (readiness.writes || !asked_for_writes);
+    let status = if ready {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    routine(json(
+        status,
+        &ReadyView {
+            ready,
+            readiness,
+            findings,
+        },
+    ))
+}
+
+/// Builds the response to `GET /metrics`.
+pub(crate) fn metrics_answer(page: String) -> FullResponse {
+    let mut response = Response::new(Full::new(Bytes::from(page)));
+    let text = HeaderValue::from_static(PROMETHEUS_TEXT);
+    response.headers_mut().insert(CONTENT_TYPE, text);
+    routine(response)
+}
+
+/// Keeps an answered probe out of the log. Refused probes are still logged.
+pub(crate) fn routine(mut response: FullResponse) -> FullResponse {
+    response.extensions_mut().insert(Routine);
+    response
+}
+
+async fn health(_: &Admin, _: &Call<api::GetHealth>) -> Reply<FullResponse> {
+    Ok(health_answer(&HealthView::RUNNING))
+}
+
+/// Reports readiness for reads, and with `?writes` also for writes.
+async fn ready(admin: &Admin, call: &Call<api::GetReadiness>) -> Reply<FullResponse> {
+    let for_writes = call.params.writes.is_some();
+    let sources = (&admin.facts.requests, &admin.metadata);
+    Ok(ready_answer(
+        observed(admin.readiness().await, sources, for_writes).await,
+        call.openness(),
+        for_writes,
+        call.params.findings.is_some().then(|| admin.observer()),
+    )
+    .await)
+}
+
+async fn metrics(admin: &Admin, _: &Call<api::GetMetrics>) -> Reply<FullResponse> {
+    Ok(metrics_answer(admin.metrics_page().await?))
+}
+
+impl IntoResponseOf<HealthView> for FullResponse {
+    fn into_response_of(self, _: StatusCode) -> FullResponse {
+        self
+    }
+}
+
+impl IntoResponseOf<ReadyView> for FullResponse {
+    fn into_response_of(self, _: StatusCode) -> FullResponse {
+        self
+    }
+}
+
+impl IntoResponseOf<String> for FullResponse {
+    fn into_response_of(self, _: StatusCode) -> FullResponse {
+        self
+    }
+}
+
+/// The content type of Prometheus' text format.
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4";
+
+impl Admin {
+    /// Returns whether this process can serve reads and writes now.
+    pub(crate) async fn readiness(&self) -> Readiness {
+        let nodes = self.nodes.as_ref();
+        let mut elsewhere = nodes.map_or_else(Vec::new, |nodes| nodes.store.drives());
+        elsewhere.retain(|drive| drive.region != self.facts.region);
+        let (drives, layout) = (self.drives.drives(), self.facts.layout);
+        let writability = self
+            .policies
+            .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
+            .await;
+        let readiness = readiness(
+            self.metadata.healthy(),
+            self.metadata.can_commit(),
+            self.master_keys.missing(),
+            self.metadata.journal_status().as_ref(),
+            writability,
+            &drives,
+            &elsewhere,
+        );
+        let readiness = with_hold(readiness, self.metadata.hold());
+        let mut readiness = with_audit(readiness, self.audit.failure());
+        let conflicts = nodes.into_iter().flat_map(|nodes| nodes.store.conflicts());
+        readiness.reasons.extend(conflicts.map(|it| it.to_string()));
+        readiness
+    }
+}

@@ -1,0 +1,97 @@
+//! Changes the set of drives while SQLite's journal is below its quorum of drives, so that nothing
+//! can be committed.
+//!
+//! The offline drives may be running as a separate store. Only the operator can therefore end this
+//! state, by declaring a drive dead with `drive replace` or `drive remove --lost`.
+
+use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
+use holdfast_types::{Drive, DriveId};
+
+use super::set::{DriveSet, not_recorded};
+use crate::maintenance::orders::CommandError;
+
+impl DriveSet {
+    pub(super) fn stopped_journal(&self) -> Option<JournalStatus> {
+        let journal = self.metadata.journal_status();
+        journal.filter(|it| it.state == JournalState::Stopped)
+    }
+
+    /// Refuses a removal that would leave the journal with too few drives to restart.
+    pub(super) fn check_journal_can_spare(&self, drive: DriveId) -> Result<(), CommandError> {
+        let journal = self.metadata.journal_status();
+        if journal.is_none_or(|it| !it.indispensable.contains(&drive)) {
+            return Ok(());
+        }
+        let mut offline = self.host.drives();
+        offline.retain(|it| !it.state.readable());
+        let offline: Vec<String> = offline.into_iter().map(|it| it.path).collect();
+        Err(CommandError::Conflict(format!(
+            "without drive {drive}, at most half of the drives would be online, and the store would be read-only after a \
+             restart. First bring back or replace one of these drives: {}",
+            offline.join(", ")
+        )))
+    }
+
+    /// Opens the replacement of `old` and moves the journal to it before recording it, because
+    /// nothing can be committed until then. After a crash in between, the new folder has no
+    /// fragments and can be used again.
+    pub(super) async fn open_then_record(
+        &self,
+        new: &Drive,
+        old: DriveId,
+    ) -> Result<(), CommandError> {
+        self.host.open(new).await?;
+        self.host.set_draining(new.id, true);
+        let recorded = async {
+            self.continue_without(old).await?;
+            let recorded = self.metadata.upsert_drives(vec![new.clone()]).await;
+            recorded.map_err(not_recorded)
+        };
+        let recorded = recorded.await;
+        match recorded {
+            Ok(()) => self.host.set_draining(new.id, false),
+            Err(_) => self.host.close(new.id).await,
+        }
+        recorded
+    }
+
+    /// Lets the journal commit again without the dead drive.
+    pub(super) async fn continue_without(&self, dead: DriveId) -> Result<(), CommandError> {
+        let Err(reason) = self.metadata.continue_journal_without(dead).await else {
+            tracing::warn!(drive = %dead, "the metadata journal continues without a drive that was declared dead");
+            return Ok(());
+        };
+        let mut others = self.host.drives();
+        let missing = self.stopped_journal().map(|it| it.missing);
+        others.retain(|drive| missing.iter().flatten().any(|it| *it == drive.id));
+        let others: Vec<String> = others
+            .iter()
+            .map(|it| format!("{} ({})", it.id, it.path))
+            .collect();
+        let next_step = match others.is_empty() {
+            true => String::new(),
+            false => format!(
+                ". Bring back one of the drives {}. If they are dead too, run this command for one of them, and then again \
+                 for drive {dead}",
+                others.join(", ")
+            ),
+        };
+        Err(CommandError::Conflict(format!(
+            "the store stays read-only: {reason}{next_step}"
+        )))
+    }
+}
+
+/// Returns the operator's next steps for a stopped journal. `path` stands for the folder of a new
+/// disk.
+pub(crate) fn ways_out(journal: &JournalStatus, drives: &[Drive], path: &str) -> String {
+    let Some(dead) = drives.iter().find(|it| journal.missing.contains(&it.id)) else {
+        return "Check the drives and the log of Holdfast.".to_owned();
+    };
+    format!(
+        "Bring the failed drives back. If {folder} is dead, mount an empty disk and run `holdfast admin drive replace {id} \
+         {path}`. Without a spare disk, follow \"If the store is read-only\" in the runbook for a dead drive.",
+        folder = dead.path,
+        id = dead.id,
+    )
+}

@@ -1,0 +1,103 @@
+//! Removes replaced drives that stay offline, once no fragment is placed on them.
+//!
+//! `drive replace` of an unreadable drive only marks it as draining. Its fragments are rebuilt on
+//! other drives, and if it returns before that is done, its fragments are used. An empty drive is
+//! kept for as long as any drive may be offline before it counts as lost, because a drained drive
+//! may just be moving to another slot.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use holdfast_metadata::Metadata;
+use holdfast_types::DriveId;
+use holdfast_workers::DrainHandle;
+use holdfast_workers::worker::{Progress, WorkError, Worker};
+
+use super::set::DriveSet;
+use crate::maintenance::orders::{CommandError, RemovalMode};
+
+/// The worker that removes empty drives that stay offline.
+pub struct RetireDrives {
+    drives: Arc<DriveSet>,
+    drain: DrainHandle,
+    gone_after: Duration,
+    /// The time at which each drive was first seen unreadable.
+    since: HashMap<DriveId, Instant>,
+    retired: u64,
+}
+
+impl RetireDrives {
+    /// Creates the worker. A drive counts as lost once it has been unreadable for `gone_after`.
+    #[must_use]
+    pub fn new(drives: Arc<DriveSet>, drain: DrainHandle, gone_after: Duration) -> Self {
+        Self {
+            drives,
+            drain,
+            gone_after,
+            since: HashMap::new(),
+            retired: 0,
+        }
+    }
+
+    /// Returns the drives that are empty according to the metadata and have been offline long
+    /// enough.
+    fn due(&mut self) -> Vec<DriveId> {
+        let now = Instant::now();
+        let before = std::mem::take(&mut self.since);
+        let drives = self.drives.host.drives().into_iter();
+        self.since = drives
+            .filter(|drive| !drive.state.readable())
+            .map(|drive| (drive.id, before.get(&drive.id).copied().unwrap_or(now)))
+            .collect();
+        let draining = self.drain.status();
+        let lost = self.since.iter();
+        lost.filter(|(_, since)| now.duration_since(**since) >= self.gone_after)
+            .map(|(drive, _)| *drive)
+            .filter(|drive| draining.get(drive).is_some_and(|one| one.is_drained()))
+            .collect()
+    }
+}
+
+#[async_trait]
+impl Worker for RetireDrives {
+    fn name(&self) -> &'static str {
+        "retire-drives"
+    }
+
+    /// Returns true, because one process manages each drive.
+    fn is_regional(&self) -> bool {
+        true
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        None
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        for drive in self.due() {
+            match self.drives.remove(drive, RemovalMode::Drained).await {
+                Ok(_) => self.retired += 1,
+                // A fragment was placed on the drive since it was counted. The drain moves it
+                // first.
+                Err(CommandError::Conflict(_) | CommandError::NotFound(_)) => {}
+                Err(error) => return Err(WorkError::Waiting(error.to_string())),
+            }
+        }
+        Ok(Progress::Idle)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+
+    fn doing(&self) -> String {
+        format!(
+            "{} replaced drives removed after their data was rebuilt",
+            self.retired
+        )
+    }
+}
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);

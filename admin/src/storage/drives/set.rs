@@ -1,0 +1,513 @@
+//! Adds, removes and replaces drives while the store runs.
+//!
+//! Changes run one at a time, and their steps are ordered so that a crash at any point is safe. A
+//! new drive is formatted, then recorded with its folder, then used. A departing drive is recorded
+//! as removed, then closed. A folder that was formatted but never recorded is reused by the next
+//! attempt. Files on a drive that this store did not write are never touched.
+
+mod adoption;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_admin_api::storage::drives::{AddDrive, AddedView, RemovedView, SetDriveClass};
+use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::{Drive, DriveId, DriveState};
+use holdfast_workers::Workers;
+use holdfast_workers::healing::loss_impact::{DriveDependents, stake};
+use tokio::sync::{Mutex, MutexGuard};
+
+use super::below_quorum::ways_out;
+use super::departure::Departure;
+use super::host::{DriveHost, Taken};
+use crate::maintenance::orders::{CommandError, RemovalMode};
+use crate::storage::journal_size;
+
+/// How long a removal waits for the journal to move off the drive. It is less than the clients'
+/// timeout.
+const JOURNAL_MOVE: Duration = Duration::from_secs(20);
+
+/// Changes the set of drives.
+pub struct DriveSet {
+    /// The metadata, which records the drives.
+    pub metadata: Metadata,
+    /// The host of the drives.
+    pub host: Arc<dyn DriveHost>,
+    /// The background workers, some of which a change wakes.
+    pub workers: Workers,
+    /// The drives of the metadata journal. `None` with SQLite.
+    pub journal: Option<holdfast_workers::recovery::journal::JournalDrives>,
+    /// The lock that serializes changes.
+    pub changing: Mutex<()>,
+}
+
+impl DriveSet {
+    /// Takes the lock for a change and reloads the set of drives. The change ends when the guard is
+    /// dropped.
+    async fn begin(&self) -> MutexGuard<'_, ()> {
+        let one = self.changing.lock().await;
+        self.host.see_changes().await;
+        one
+    }
+
+    /// Formats an empty folder as a drive and starts to use it.
+    pub(crate) async fn add(&self, new: &AddDrive) -> Result<AddedView, CommandError> {
+        let _one = self.begin().await;
+        if let Some(journal) = self.stopped_journal() {
+            return Err(CommandError::Conflict(format!(
+                "the store is read-only: {}. {}",
+                journal.reason,
+                ways_out(&journal, &self.host.drives(), &new.path)
+            )));
+        }
+        let added = self.take_in(new, None).await?;
+        journal_size::fit(&self.metadata).await;
+        Ok(AddedView {
+            drive: added.id.to_string(),
+            path: added.path,
+            note: "new objects use it from now on; the worker `rebalance` moves existing data to \
+                 it until it has its share"
+                .to_owned(),
+            stake: None,
+        })
+    }
+
+    /// Moves a drive to another pool. The drive must be empty, because its fragments would put
+    /// their blobs into the new pool. A write that has already chosen the drive may still leave a
+    /// fragment there, which the worker `spread` moves.
+    pub(crate) async fn set_class(
+        &self,
+        id: DriveId,
+        change: SetDriveClass,
+    ) -> Result<(), CommandError> {
+        let _one = self.begin().await;
+        let SetDriveClass { class, force } = change;
+        let record = self.record(id).await?;
+        let Some(drive) = record.drive.filter(|_| record.duty != DriveDuty::Removed) else {
+            return Err(CommandError::Conflict(format!("drive {id} was removed")));
+        };
+        if drive.class != class {
+            let held = self.metadata.placed_on(id).await.map_err(failed)?.fragments;
+            if held > 0 {
+                return Err(CommandError::Conflict(format!(
+                    "drive {id} holds {held} fragments of objects in class {}: empty it with \
+                     `holdfast admin drive drain {id}`, change its class, then cancel the drain",
+                    drive.class
+                )));
+            }
+            if record.duty == DriveDuty::InUse && !force {
+                let moved = Drive {
+                    class: class.clone(),
+                    ..drive
+                };
+                self.departure(&[id]).await?.with(moved).check_removal()?;
+            }
+            let recorded = self.metadata.set_drive_class(id, class.clone()).await;
+            recorded.map_err(not_recorded)?;
+            tracing::info!(drive = %id, %class, "changed the class of a drive");
+        }
+        self.host.set_class(id, class).await;
+        Ok(())
+    }
+
+    /// Starts to drain all of `drives` or none of them. If `is_wanted` is false, returns them to
+    /// use instead.
+    pub(crate) async fn drain(
+        &self,
+        drives: &[DriveId],
+        is_wanted: bool,
+    ) -> Result<(), CommandError> {
+        let _one = self.begin().await;
+        let mut in_use = Vec::new();
+        for &drive in drives {
+            if self.record(drive).await?.duty == DriveDuty::InUse {
+                in_use.push(drive);
+            }
+        }
+        if !is_wanted {
+            return self.set_duties(drives, DriveDuty::InUse).await;
+        }
+        if in_use.is_empty() {
+            return self.set_duties(drives, DriveDuty::Draining).await;
+        }
+        let check = async || {
+            let departure = self.departure(drives).await?;
+            departure.check_drain()?;
+            departure.check_stored(&self.metadata, drives).await
+        };
+        check().await?;
+        self.set_duties(drives, DriveDuty::Draining).await?;
+        // Check again, because another worker may have accepted a drain meanwhile. The later check
+        // sees both drains.
+        let checked = check().await;
+        if checked.is_err() {
+            self.set_duties(&in_use, DriveDuty::InUse).await?;
+        }
+        checked
+    }
+
+    /// Formats an empty folder as a drive, and drains `old`. An unreadable drive is not removed at
+    /// once: its fragments are rebuilt, and then `retire.rs` removes it.
+    pub(crate) async fn replace(
+        &self,
+        old: DriveId,
+        new: &AddDrive,
+    ) -> Result<AddedView, CommandError> {
+        let _one = self.begin().await;
+        let record = self.record(old).await?;
+        if record.duty == DriveDuty::Removed {
+            return Err(CommandError::Conflict(format!(
+                "drive {old} was already removed"
+            )));
+        }
+        if let Some(drive) = &record.drive {
+            self.check_replacement(drive, new).await?;
+        }
+        // The disk may have been swapped a moment ago.
+        self.host.check_drives().await;
+        journal_size::check_drives(&self.metadata).await;
+        let is_away = !self.state(old).readable();
+        let at_stake = match is_away {
+            true => Some(self.look_at_stake(old).await?),
+            false => None,
+        };
+        let added = match self.interrupted_replacement(&record, new).await? {
+            Some(added) if self.stopped_journal().is_some() => {
+                self.continue_without(old).await?;
+                added
+            }
+            Some(added) => added,
+            None => self.take_in(new, Some(old)).await?,
+        };
+        let from = [DriveDuty::InUse, DriveDuty::Draining];
+        self.set_duty(old, &from, DriveDuty::Draining).await?;
+        let note = if is_away {
+            let _is_there = self.workers.table().wake("lost-drives");
+            format!(
+                "drive {old} can't be read: its fragments are rebuilt on other drives, and then \
+                 it is removed automatically. If it comes back first, its fragments are used and \
+                 it is drained: then remove it, or keep it with `holdfast admin drive drain \
+                 {old} --cancel`"
+            )
+        } else {
+            format!(
+                "drive {old} is draining (worker `drain`); when it is empty, remove it with \
+                 `holdfast admin drive remove {old}`"
+            )
+        };
+        Ok(AddedView {
+            drive: added.id.to_string(),
+            path: added.path,
+            note,
+            stake: at_stake,
+        })
+    }
+
+    /// Returns the drive that the same command recorded before a crash, if any. That drive is in
+    /// the dead drive's folder, or empty.
+    async fn interrupted_replacement(
+        &self,
+        old: &DriveRecord,
+        new: &AddDrive,
+    ) -> Result<Option<Drive>, CommandError> {
+        let is_dead = old.duty == DriveDuty::InUse && !self.state(old.id).readable();
+        let Some(old) = old.drive.as_ref().filter(|_| is_dead) else {
+            return Ok(None);
+        };
+        let node = new.node.as_ref().unwrap_or(&old.node);
+        let is_meant = |it: &Drive| {
+            (&it.path, &it.node, &it.class) == (&new.path, node, &old.class)
+                && it.state == DriveState::Online
+        };
+        let Some(found) = self.host.drives().into_iter().find(is_meant) else {
+            return Ok(None);
+        };
+        let placed = self.metadata.placed_on(found.id).await.map_err(failed)?;
+        let is_in_its_place = (&found.path, &found.node) == (&old.path, &old.node);
+        Ok((is_in_its_place || placed.fragments == 0).then_some(found))
+    }
+
+    /// Removes a drive permanently, unless an object would be lost with it.
+    pub(crate) async fn remove(
+        &self,
+        drive: DriveId,
+        how: RemovalMode,
+    ) -> Result<RemovedView, CommandError> {
+        let _one = self.begin().await;
+        let record = self.record(drive).await?;
+        let view = |removed, stake: Option<DriveDependents>| RemovedView {
+            drive: drive.to_string(),
+            removed,
+            stake,
+            promise: None,
+        };
+        if record.duty == DriveDuty::Removed {
+            return Ok(view(true, None));
+        }
+        if how == RemovalMode::Drained {
+            if record.duty != DriveDuty::Draining {
+                return Err(CommandError::Conflict(format!(
+                    "drive {drive} is in use: drain it first with `holdfast admin drive drain \
+                     {drive}`, or pass --lost if it has failed permanently"
+                )));
+            }
+            let left = self.metadata.placed_on(drive).await.map_err(failed)?;
+            if left.fragments > 0 {
+                return Err(CommandError::Conflict(format!(
+                    "{} fragments ({} bytes) are still on drive {drive}: `holdfast admin drive \
+                     list` shows the progress",
+                    left.fragments, left.bytes
+                )));
+            }
+            self.departure(&[drive]).await?.check_removal()?;
+            self.check_journal_can_spare(drive)?;
+            if self.stopped_journal().is_some() && !self.state(drive).readable() {
+                self.continue_without(drive).await?;
+            }
+            // A drain moves only the fragments that the database knows, and a restore point may
+            // need others. A dead drive is of no use to a restore point.
+            if self.state(drive).readable() {
+                let resource = format!("drive {drive}");
+                self.metadata
+                    .check_no_restore_point_needs(&resource)
+                    .await
+                    .map_err(not_recorded)?;
+            }
+            if let Some(journal) = &self.journal
+                && let files @ 1.. = journal.files_left_on(drive).await
+            {
+                return Err(CommandError::Conflict(format!(
+                    "{files} files of the metadata journal still need drive {drive}: `holdfast admin worker list` shows \
+                     the progress of journal-upkeep"
+                )));
+            }
+            if !self.metadata.move_journal_off(drive, JOURNAL_MOVE).await {
+                return Err(CommandError::Conflict(format!(
+                    "the metadata journal is still moving off drive {drive}: repeat the command in a minute"
+                )));
+            }
+            self.let_go(drive, &[DriveDuty::Draining]).await?;
+            return Ok(view(true, None));
+        }
+        if self.state(drive).readable() {
+            return Err(CommandError::Conflict(match self.stopped_journal() {
+                None => format!(
+                    "drive {drive} is readable: drain it with `holdfast admin drive drain {drive}` \
+                     instead of declaring it lost"
+                ),
+                Some(_) => format!(
+                    "drive {drive} is readable, and can't be drained while the store is read-only: \
+                     replace it, or unmount it before you declare it lost"
+                ),
+            }));
+        }
+        let at_stake = match self.stopped_journal() {
+            Some(_) => self.look_at_stake(drive).await?,
+            None => self.stake_of(drive).await?,
+        };
+        if how == RemovalMode::Lost {
+            // While the store is read-only, skip the policy check: the operator can't change a
+            // policy or delete an object first.
+            match self.stopped_journal() {
+                Some(_) => self.continue_without(drive).await?,
+                None => self.departure(&[drive]).await?.check_removal()?,
+            }
+            if at_stake.lost() > 0 {
+                return Err(CommandError::Conflict(format!(
+                    "the store accepts changes again, but drive {drive} stays, because {} blobs can't be read without it. \
+                     `holdfast admin verify` names their objects: if you give them up, delete them, choose a layout for \
+                     the other drives, and repeat this command",
+                    at_stake.lost()
+                )));
+            }
+            self.let_go(drive, &[DriveDuty::InUse, DriveDuty::Draining])
+                .await?;
+        }
+        Ok(view(how == RemovalMode::Lost, Some(at_stake)))
+    }
+
+    /// Computes the effect of losing a drive.
+    async fn look_at_stake(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
+        let drives = self.host.drives();
+        let at_stake = stake(&self.metadata, &drives, drive).await;
+        at_stake.map_err(|error| CommandError::Failed(error.to_string()))
+    }
+
+    /// Computes the effect of losing a drive, and fails if data would be lost.
+    pub(crate) async fn stake_of(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
+        let at_stake = self.look_at_stake(drive).await?;
+        if at_stake.lost() > 0 {
+            return Err(CommandError::Conflict(format!(
+                "{} blobs can't be read without drive {drive}: bring it or other missing drives \
+                 back first. Nothing was changed",
+                at_stake.lost()
+            )));
+        }
+        Ok(at_stake)
+    }
+
+    /// Formats, records and opens a drive. Its folder may be that of the replaced drive
+    /// `instead_of`.
+    async fn take_in(
+        &self,
+        new: &AddDrive,
+        instead_of: Option<DriveId>,
+    ) -> Result<Drive, CommandError> {
+        let records = self.metadata.drive_records().await.map_err(failed)?;
+        // A replaced drive that is offline no longer claims its folder, whatever is mounted there.
+        let is_leaving = |drive: &Drive| {
+            let mut records = records.iter();
+            let record = records.find(|record| record.id == drive.id);
+            !drive.state.readable() && record.is_some_and(|it| it.duty == DriveDuty::Draining)
+        };
+        let others = self.host.drives().into_iter();
+        let others = others.filter(|drive| Some(drive.id) != instead_of && !is_leaving(drive));
+        let removed = records.iter().filter(|it| it.duty == DriveDuty::Removed);
+        let is_incomplete = self.has_gone_back().await?;
+        let taken = Taken {
+            is_incomplete,
+            known: records.iter().map(|record| record.id).collect(),
+            removed: removed.map(|record| record.id).collect(),
+            others: others.collect(),
+            replaced: instead_of,
+        };
+        let class_of = |id: DriveId| {
+            let record = records.iter().find(|record| record.id == id)?;
+            record.drive.as_ref().map(|drive| drive.class.clone())
+        };
+        let mut made = self.host.make(new, taken).await?;
+        // A disk that was moved from another node keeps its class, along with its fragments.
+        let inherited = class_of(made.id).or_else(|| instead_of.and_then(class_of));
+        made.class = inherited.or_else(|| new.class.clone()).unwrap_or_default();
+        if new.class.as_ref().is_some_and(|class| *class != made.class) {
+            return Err(CommandError::Conflict(format!(
+                "{} is drive {}, which has class {}: add it without a class",
+                made.path, made.id, made.class
+            )));
+        }
+        match instead_of.filter(|_| self.stopped_journal().is_some()) {
+            Some(old) => self.open_then_record(&made, old).await?,
+            None => self.record_then_open(&made).await?,
+        }
+        tracing::info!(drive = %made.id, node = made.node, path = made.path, "a drive was added");
+        if is_incomplete {
+            // The drive may hold fragments that the placements lack.
+            let _is_there = self.workers.table().wake("inventory");
+        }
+        Ok(made)
+    }
+
+    async fn record_then_open(&self, made: &Drive) -> Result<(), CommandError> {
+        let recorded = self.metadata.upsert_drives(vec![made.clone()]);
+        recorded.await.map_err(not_recorded)?;
+        if let Err(error) = self.host.open(made).await {
+            // Nothing was placed on the drive, so mark it removed. The next attempt formats the
+            // folder as a new drive.
+            let all = [DriveDuty::InUse];
+            let undone = self
+                .metadata
+                .set_drive_duty(made.id, &all, DriveDuty::Removed);
+            undone.await.map_err(failed)?;
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    async fn let_go(&self, drive: DriveId, from: &[DriveDuty]) -> Result<(), CommandError> {
+        self.set_duty(drive, from, DriveDuty::Removed).await?;
+        self.host.close(drive).await;
+        let _is_there = self.workers.table().wake("lost-drives");
+        tracing::warn!(%drive, "a drive was removed");
+        Ok(())
+    }
+
+    async fn set_duty(
+        &self,
+        drive: DriveId,
+        from: &[DriveDuty],
+        to: DriveDuty,
+    ) -> Result<(), CommandError> {
+        let changed = self.metadata.set_drive_duty(drive, from, to).await;
+        if !changed.map_err(failed)? {
+            return Err(CommandError::Conflict(format!(
+                "drive {drive} was already removed"
+            )));
+        }
+        self.host.set_draining(drive, to == DriveDuty::Draining);
+        let _is_there = self.workers.table().wake("drain");
+        journal_size::fit(&self.metadata).await;
+        Ok(())
+    }
+
+    async fn set_duties(&self, drives: &[DriveId], to: DriveDuty) -> Result<(), CommandError> {
+        for &drive in drives {
+            self.set_duty(drive, &[DriveDuty::InUse, DriveDuty::Draining], to)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn departure(&self, leaving: &[DriveId]) -> Result<Departure, CommandError> {
+        Departure::of(&self.metadata, self.host.drives(), leaving).await
+    }
+
+    /// Checks that `new` can replace `old`. It must have the same class, and on another node it
+    /// must still satisfy the policies.
+    async fn check_replacement(&self, old: &Drive, new: &AddDrive) -> Result<(), CommandError> {
+        if let Some(class) = new.class.as_ref().filter(|class| **class != old.class) {
+            return Err(CommandError::Conflict(format!(
+                "the fragments of drive {} stay in class {}, so a drive of class {class} can't \
+                 replace it: leave out the class, or use `holdfast admin drive add`",
+                old.id, old.class
+            )));
+        }
+        let nodes = self.metadata.nodes().await.map_err(failed)?;
+        let mut others = nodes.into_iter().filter(|node| node.name != old.node);
+        let Some(node) = others.find(|node| new.node.as_ref() == Some(&node.name)) else {
+            return Ok(());
+        };
+        let new = Drive {
+            id: DriveId::generate(),
+            node: node.name,
+            zone: node.zone,
+            ..old.clone()
+        };
+        self.departure(&[old.id]).await?.with(new).check_removal()
+    }
+
+    async fn record(&self, drive: DriveId) -> Result<DriveRecord, CommandError> {
+        let records = self.metadata.drive_records().await.map_err(failed)?;
+        let found = records.into_iter().find(|record| record.id == drive);
+        let found =
+            found.ok_or_else(|| CommandError::NotFound(format!("there is no drive {drive}")))?;
+        // This worker does not know the contents of another region's drives, which would appear
+        // empty.
+        let here = self.metadata.region();
+        match &found.drive {
+            Some(known) if known.region != *here => Err(CommandError::Conflict(format!(
+                "drive {drive} is in region {}, but this worker manages the drives of {here}: \
+                 send the request to a worker there (--endpoint)",
+                known.region
+            ))),
+            _ => Ok(found),
+        }
+    }
+
+    fn state(&self, drive: DriveId) -> DriveState {
+        let drives = self.host.drives();
+        let found = drives.iter().find(|other| other.id == drive);
+        found.map_or(DriveState::Missing, |drive| drive.state)
+    }
+}
+
+pub(super) fn not_recorded(error: MetadataError) -> CommandError {
+    match error {
+        MetadataError::Conflict(text) => CommandError::Conflict(text),
+        _ => failed(error),
+    }
+}
+
+pub(super) fn failed(error: impl ToString) -> CommandError {
+    CommandError::Failed(error.to_string())
+}

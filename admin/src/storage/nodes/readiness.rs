@@ -1,0 +1,189 @@
+//! The worker that supports storage nodes under Kubernetes. It notifies each node whether it is
+//! [intact](super::safety), and lets a new volume replace the drive that was at its mount point.
+//!
+//! Nodes request both services in their self-descriptions, so other clusters incur no cost. In any
+//! cluster, after a restore, the worker also adopts the drives that were added since the backup.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use holdfast_admin_api::storage::drives::AddDrive;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::drives::DriveDuty;
+use holdfast_remote::{NodeView, RemoteStore};
+use holdfast_types::{Drive, DriveState, FragmentStore as _};
+use holdfast_workers::{Marks, Progress, WorkError, Worker};
+
+use super::set::{NodeSet, new_folders};
+use crate::maintenance::orders::CommandError;
+use crate::storage::drives::DriveSet;
+
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// The worker `node-readiness`.
+pub struct NodeReadiness {
+    /// The metadata handle, used only for the lease.
+    metadata: Metadata,
+    nodes: Arc<NodeSet>,
+    marks: Option<Marks>,
+    probed: usize,
+    whole: usize,
+    /// By node, the reasons why its missing drives were not replaced. They are not treated as
+    /// errors, because an error would delay the next assessments.
+    refusals: HashMap<String, Vec<String>>,
+}
+
+impl NodeReadiness {
+    /// Creates the worker for the nodes of this process's region.
+    #[must_use]
+    pub fn new(nodes: Arc<NodeSet>, marks: Option<Marks>) -> Self {
+        Self {
+            metadata: nodes.metadata.clone(),
+            nodes,
+            marks,
+            probed: 0,
+            whole: 0,
+            refusals: HashMap::new(),
+        }
+    }
+
+    async fn assess(&mut self) -> Result<(), WorkError> {
+        let (survey, mut views) = self.nodes.survey(self.marks.as_ref()).await?;
+        let unrepaired = survey.unrepaired(&self.nodes.metadata).await?;
+        views.retain(is_assessed);
+        let (store, mut whole) = (&self.nodes.store, 0);
+        let reports = Vec::from_iter(views.iter().map(|view| {
+            let mut problems = survey.problems(view, *unrepaired.get(&view.node).unwrap_or(&0));
+            problems.extend(self.refusals.get(&view.node).into_iter().flatten().cloned());
+            whole += usize::from(problems.is_empty());
+            store.assess(view, problems)
+        }));
+        join_all(reports).await;
+        (self.probed, self.whole) = (views.len(), whole);
+        Ok(())
+    }
+
+    async fn adopt_drives(&self, store: &RemoteStore) -> Result<(), WorkError> {
+        // A `drive add` may be about to record its drive.
+        let Ok(_one) = self.nodes.upkeep.drives.changing.try_lock() else {
+            return Ok(());
+        };
+        let (metadata, cluster) = (&self.nodes.metadata, self.nodes.cluster);
+        Ok(DriveSet::adopt_from_nodes(metadata, store, cluster).await?)
+    }
+
+    /// Replaces a node's missing drives, and completes a replacement that was interrupted after the
+    /// new drive was recorded. Returns the refusals.
+    ///
+    /// An unmounted disk looks like a new volume. A drive is therefore replaced only if no blob
+    /// needs it, and a drive that returns takes its place again.
+    async fn replace_missing(
+        &self,
+        node: &NodeView,
+        drives: &[Drive],
+    ) -> Result<Vec<String>, WorkError> {
+        let own = drives.iter().filter(|it| it.node == node.node);
+        let missing = Vec::from_iter(own.clone().filter(|it| it.state == DriveState::Missing));
+        if missing.is_empty() {
+            return Ok(Vec::new());
+        }
+        let records = self.nodes.metadata.drive_records().await?;
+        let is_in_use = |drive: &&Drive| {
+            let mut records = records.iter();
+            records.any(|it| it.id == drive.id && it.duty == DriveDuty::InUse)
+        };
+        let mut refusals = Vec::new();
+        for old in missing.into_iter().filter(is_in_use) {
+            let mut removed = records.iter().filter(|it| it.duty == DriveDuty::Removed);
+            let mounted = node.drives.iter().find(|it| it.path == old.path);
+            if let Some(returned) = mounted.filter(|drive| removed.any(|it| it.id == drive.id)) {
+                refusals.push(format!(
+                    "{} holds drive {}, which was removed after its fragments were rebuilt: empty that disk, or delete the pod's claim",
+                    old.path, returned.id
+                ));
+                continue;
+            }
+            let is_in_its_place = |it: &&Drive| it.path == old.path && it.state.readable();
+            let successor = own.clone().find(is_in_its_place);
+            if successor.is_none() && !new_folders(node, &records).contains(&old.path) {
+                continue;
+            }
+            let what = format!("drive {} of node {}", old.path, old.node);
+            match self.replace(old, successor).await {
+                Ok(()) => tracing::warn!(drive = %old.id, "another volume has replaced {what}"),
+                Err(error) => refusals.push(format!("can't replace {what}: {error}")),
+            }
+        }
+        Ok(refusals)
+    }
+
+    /// Replaces `old` by `successor`. Without a successor, formats the old drive's folder as a new
+    /// drive.
+    async fn replace(&self, old: &Drive, successor: Option<&Drive>) -> Result<(), CommandError> {
+        let upkeep = &self.nodes.upkeep;
+        upkeep.drives.stake_of(old.id).await?;
+        if let Some(successor) = successor {
+            upkeep.drain_drives(vec![successor.id], false).await?;
+            return upkeep.drain_drives(vec![old.id], true).await;
+        }
+        let new = AddDrive {
+            path: old.path.clone(),
+            node: Some(old.node.clone()),
+            shared_disk: false,
+            class: None,
+        };
+        upkeep.replace_drive(old.id, new).await.map(drop)
+    }
+}
+
+/// Returns whether a node needs an assessment. A node that replaces drives is assessed even before
+/// its first probe.
+fn is_assessed(node: &NodeView) -> bool {
+    node.is_probed || node.replaces_empty_drives
+}
+
+#[async_trait]
+impl Worker for NodeReadiness {
+    fn name(&self) -> &'static str {
+        "node-readiness"
+    }
+
+    fn is_regional(&self) -> bool {
+        true
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let store = self.nodes.store.in_region(self.nodes.region.clone());
+        let views = Vec::from_iter(store.nodes().into_iter().filter_map(|it| it.1.ok()));
+        self.adopt_drives(&store).await?;
+        match views.iter().any(is_assessed) {
+            true => self.assess().await?,
+            false => (self.probed, self.whole) = (0, 0),
+        }
+        let (drives, mut refusals) = (store.known_drives(), HashMap::new());
+        for view in views.iter().filter(|it| it.replaces_empty_drives) {
+            let refused = self.replace_missing(view, &drives).await?;
+            refusals.insert(view.node.clone(), refused);
+        }
+        self.refusals = refusals;
+        Ok(Progress::Idle)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(PAUSE).await;
+    }
+
+    fn doing(&self) -> String {
+        match self.probed {
+            0 => "no storage node has a readiness probe".to_owned(),
+            probed => format!("{} of {probed} storage nodes are intact", self.whole),
+        }
+    }
+}

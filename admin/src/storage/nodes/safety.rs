@@ -1,0 +1,316 @@
+//! Two checks of a region's storage nodes, computed from the placements of their blobs.
+//!
+//! - A node is *intact* if it has its drives, all gateways reach it, and no fragment waits to be
+//!   rebuilt on it.
+//! - Nodes *may stop* if every readable blob stays readable, and writes continue wherever the
+//!   layout allows that.
+//!
+//! Both checks ignore blobs that are already lost, and copies in other regions.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use holdfast_admin_api::units::count;
+use holdfast_erasure::forecast::what_if::{Writes, as_if_well};
+use holdfast_metadata::cluster::drives::DriveDuty;
+use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
+use holdfast_metadata::model::Policy;
+use holdfast_metadata::placement::index::{PlacementSet, SetFilter, SetWalk};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_remote::NodeView;
+use holdfast_types::{Drive, DriveId, DriveState, FragmentStore as _, Region};
+use holdfast_workers::Marks;
+
+use super::NodeSet;
+use crate::storage::placement::{can_write, shortfall};
+
+/// A gateway that has sent no heartbeat for this long is considered stopped.
+const SILENT_MS: u64 = 15_000;
+
+/// A gateway notices within this time that a node's former address is dead: two polls that time out. An earlier
+/// heartbeat may describe the node's previous start.
+const NOTICED_MS: u64 = 6000;
+
+/// A snapshot of the state of a region's drives.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Survey {
+    drives: BTreeMap<DriveId, Drive>,
+    /// The drives that are being drained or were replaced.
+    leaving: HashSet<DriveId>,
+    /// The drives that may be intact but are on a node that does not respond.
+    offline: HashSet<DriveId>,
+    /// The drives that were rolled back and have not been compared with the metadata yet.
+    behind: HashSet<DriveId>,
+    /// The online nodes that some gateway does not reach, each with that gateway.
+    unreached: BTreeMap<String, String>,
+    /// The nodes that a gateway reaches, but this process does not.
+    unseen: BTreeSet<String>,
+}
+
+impl NodeSet {
+    /// Polls the nodes, and returns the survey and the views of the nodes that responded.
+    pub(super) async fn survey(
+        &self,
+        marks: Option<&Marks>,
+    ) -> Result<(Survey, Vec<NodeView>), MetadataError> {
+        self.upkeep.drives.host.see_changes().await;
+        let store = self.store.in_region(self.region.clone());
+        store.look_again().await;
+        let views = Vec::from_iter(store.nodes().into_iter().filter_map(|it| it.1.ok()));
+        let (drives, mut survey) = (store.drives(), Survey::default());
+        let processes = self.metadata.processes().await?;
+        for view in &views {
+            let mut gateways = processes.iter().filter(|it| self.is_own_gateway(it));
+            if let Some(gateway) = gateways.find(|it| !reaches(it, view)) {
+                let name = gateway.process.name.clone();
+                survey.unreached.insert(view.node.clone(), name);
+            }
+        }
+        let records = self.metadata.drive_records().await?.into_iter();
+        let leaving = records.filter(|it| it.duty != DriveDuty::InUse);
+        survey.leaving.extend(leaving.map(|it| it.id));
+        let ids = drives.iter().map(|it| it.id);
+        survey
+            .offline
+            .extend(ids.filter(|it| store.is_on_offline_node(*it)));
+        for drive in drives.iter().filter(|it| survey.offline.contains(&it.id)) {
+            let mut gateways = processes.iter().filter(|it| self.is_own_gateway(it));
+            if gateways.any(|it| it.process.reaches.contains(&drive.node)) {
+                survey.unseen.insert(drive.node.clone());
+            }
+        }
+        if let Some(marks) = marks {
+            let readable = drives.iter().filter(|it| it.state.readable());
+            let readable = readable.map(|it| it.id).collect();
+            survey.behind.extend(marks.behind_now(readable).await?);
+        }
+        survey.drives = drives.into_iter().map(|it| (it.id, it)).collect();
+        Ok((survey, views))
+    }
+
+    fn is_own_gateway(&self, seen: &SeenProcess) -> bool {
+        let region = seen.process.region.as_ref().unwrap_or(&self.first_region);
+        seen.process.role == ProcessRole::Gateway
+            && seen.seen_ms_ago < SILENT_MS
+            && *region == self.region
+    }
+}
+
+fn reaches(gateway: &SeenProcess, node: &NodeView) -> bool {
+    gateway.process.reaches.contains(&node.node)
+        && gateway.seen_ms_ago + NOTICED_MS <= node.running_ms
+}
+
+async fn each_set(
+    metadata: &Metadata,
+    filter: SetFilter,
+    mut visit: impl FnMut(&PlacementSet) + Send,
+) -> Result<(), MetadataError> {
+    let mut walk = SetWalk::new(filter);
+    while !walk.is_at_end() {
+        let sets = metadata.next_sets(&mut walk).await?;
+        sets.iter().for_each(&mut visit);
+    }
+    Ok(())
+}
+
+impl Survey {
+    fn is_readable(&self, id: DriveId) -> bool {
+        self.drives.get(&id).is_some_and(|it| it.state.readable())
+    }
+
+    /// Returns, by node, the number of blobs that have a fragment to be rebuilt on that node.
+    pub(super) async fn unrepaired(
+        &self,
+        metadata: &Metadata,
+    ) -> Result<HashMap<String, u64>, MetadataError> {
+        let mut blobs = HashMap::new();
+        let mut add = |set: &PlacementSet| {
+            for node in self.nodes_lacking(set) {
+                *blobs.entry(node.to_owned()).or_default() += set.blobs;
+            }
+        };
+        each_set(metadata, SetFilter::Damaged, &mut add).await?;
+        // The fragments of a replaced drive are queued for repair only after a while.
+        let is_gone = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
+        let gone = Vec::from_iter(self.leaving.iter().copied().filter(is_gone));
+        if !gone.is_empty() {
+            let add_new = |set: &PlacementSet| {
+                if set.damaged == 0 {
+                    add(set);
+                }
+            };
+            each_set(metadata, SetFilter::OnDrives(gone), add_new).await?;
+        }
+        Ok(blobs)
+    }
+
+    /// Returns the nodes on which a set lacks a fragment. A missing fragment counts for the node of
+    /// its drive, or without a drive for each node that could take it.
+    fn nodes_lacking(&self, set: &PlacementSet) -> BTreeSet<&str> {
+        let may_return = |id| self.offline.contains(&id) && !self.leaving.contains(&id);
+        if set.spares(|id| self.is_readable(id) || may_return(id)) < 0 {
+            return BTreeSet::new();
+        }
+        let placement = &set.sample.placement;
+        let intact = set.intact_drives().filter(|id| self.is_readable(*id));
+        let intact = Vec::from_iter(intact.map(|id| &self.drives[&id]));
+        let could_take = |drive: &&Drive| {
+            let on_node = intact.iter().filter(|it| it.node == drive.node).count();
+            drive.state == DriveState::Online
+                && !set.is_on(drive.id)
+                && intact.iter().any(|it| it.class == drive.class)
+                && on_node < usize::from(placement.layout.m())
+        };
+        let mut nodes = BTreeSet::new();
+        for id in &placement.drives {
+            match id.and_then(|id| self.drives.get(&id)) {
+                Some(drive) if intact.iter().any(|it| it.id == drive.id) => {}
+                // A replaced drive on an offline node falls to the last arm, because its fragment
+                // will be rebuilt elsewhere.
+                Some(drive) if !self.offline.contains(&drive.id) || may_return(drive.id) => {
+                    nodes.insert(drive.node.as_str());
+                }
+                _ => nodes.extend(self.drives.values().filter(could_take).map(|it| &*it.node)),
+            }
+        }
+        nodes
+    }
+
+    /// Returns the reasons why an online node is not intact.
+    pub(super) fn problems(&self, node: &NodeView, unrepaired: u64) -> Vec<String> {
+        let own = Vec::from_iter(self.drives.values().filter(|it| it.node == node.node));
+        let mut problems = Vec::new();
+        if own.is_empty() && !node.new_folders.is_empty() {
+            problems.push("its folders were not added as drives yet".to_owned());
+        }
+        for Drive {
+            id, path, state, ..
+        } in own
+        {
+            if self.behind.contains(id) {
+                problems.push(format!(
+                    "drive {path} has gone back in time, and is being checked"
+                ));
+            } else if !state.readable() && !self.leaving.contains(id) {
+                problems.push(format!(
+                    "drive {path} is {state} (`holdfast admin drive list` has the next step)"
+                ));
+            }
+        }
+        let unreached = self.unreached.get(&node.node);
+        problems.extend(unreached.map(|it| unreached_by(it, "it")));
+        if unrepaired > 0 {
+            let blobs = count(unrepaired, "blob");
+            problems.push(format!("fragments of {blobs} are still to be rebuilt"));
+        }
+        problems
+    }
+
+    /// Returns the reasons why the nodes in `stopping` may not stop together. Empty if they may.
+    pub(super) async fn obstacles(
+        &self,
+        metadata: &Metadata,
+        stopping: &BTreeSet<&str>,
+    ) -> Result<Vec<String>, MetadataError> {
+        if !self.unseen.is_empty() {
+            let unknown = |node| format!("a gateway reaches node {node}, but this worker does not");
+            return Ok(self.unseen.iter().map(unknown).collect());
+        }
+        let own = self
+            .drives
+            .values()
+            .filter(|it| stopping.contains(&*it.node));
+        let own = Vec::from_iter(own.filter(|it| it.state.readable()).map(|it| it.id));
+        if own.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut endangered = 0;
+        each_set(metadata, SetFilter::OnDrives(own), |set| {
+            endangered += set.blobs * u64::from(self.needs(set, stopping));
+        })
+        .await?;
+        let mut reasons = Vec::new();
+        if endangered > 0 {
+            reasons.push(format!(
+                "{} would become unreadable",
+                count(endangered, "blob")
+            ));
+        }
+        let policies = metadata.policies().await?;
+        let stopped = |policy| self.stopped_writes(policy, metadata.region(), stopping);
+        reasons.extend(policies.iter().filter_map(stopped));
+        if !reasons.is_empty() {
+            reasons.extend(self.causes(stopping));
+        }
+        Ok(reasons)
+    }
+
+    /// Returns whether all gateways can use the drive while the nodes in `stopping` are off.
+    fn remains(&self, drive: &Drive, stopping: &BTreeSet<&str>) -> bool {
+        drive.state.readable()
+            && !stopping.contains(&*drive.node)
+            && !self.unreached.contains_key(&drive.node)
+    }
+
+    /// Returns whether the set is readable now but may not be without the nodes in `stopping`.
+    fn needs(&self, set: &PlacementSet, stopping: &BTreeSet<&str>) -> bool {
+        let remains = |id| {
+            let drive = self.drives.get(&id);
+            drive.is_some_and(|it| self.remains(it, stopping)) && !self.behind.contains(&id)
+        };
+        set.spares(|id| self.is_readable(id)) >= 0 && set.spares(remains) < 0
+    }
+
+    fn stopped_writes(
+        &self,
+        policy: &Policy,
+        region: &Region,
+        stopping: &BTreeSet<&str>,
+    ) -> Option<String> {
+        let with = |is_kept: &dyn Fn(&Drive) -> bool| {
+            Vec::from_iter(self.drives.values().filter(|it| is_kept(it)).cloned())
+        };
+        let others = with(&|it| !stopping.contains(&*it.node) && !self.leaving.contains(&it.id));
+        let at_best = Vec::from_iter(others.iter().map(as_if_well));
+        if !can_write(policy, region, &with(&|_| true)) || !can_write(policy, region, &at_best) {
+            return None;
+        }
+        let after = with(&|it| self.remains(it, stopping));
+        let why = shortfall(policy, region, &after, Writes::Owing)?;
+        Some(format!(
+            "writes of policy {} would fail: {why}",
+            policy.name
+        ))
+    }
+
+    /// Describes the faults of the nodes that are not stopping.
+    fn causes(&self, stopping: &BTreeSet<&str>) -> BTreeSet<String> {
+        let others = self
+            .drives
+            .values()
+            .filter(|it| !stopping.contains(&*it.node));
+        let cause = |drive: &Drive| {
+            let Drive {
+                node, path, state, ..
+            } = drive;
+            if self.offline.contains(&drive.id) {
+                Some(format!("node {node} is offline"))
+            } else if let Some(gateway) = self.unreached.get(node) {
+                Some(unreached_by(gateway, &format!("node {node}")))
+            } else if self.behind.contains(&drive.id) {
+                Some(format!("drive {path} of node {node} has gone back in time"))
+            } else {
+                (*state != DriveState::Online)
+                    .then(|| format!("drive {path} of node {node} is {state}"))
+            }
+        };
+        others.filter_map(cause).collect()
+    }
+}
+
+fn unreached_by(gateway: &str, node: &str) -> String {
+    format!("a gateway ({gateway}) has not confirmed that it reaches {node}")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,297 @@
+//! Predicts the effect of failures: which drives, nodes and zones can be lost, alone or in pairs,
+//! before data is lost or writes stop.
+//!
+//! The results are exact, because the real placement code determines where fragments can be and
+//! whether a put would find enough drives. Where placement chooses among equally good drives, the
+//! worst case is assumed: it chose the drives that fail. Of equivalent drives (same node and
+//! state), two represent all.
+//!
+//! The results cover blobs placed on the drives in their current state, and blobs that were placed
+//! while all drives were healthy and have not been repaired since. Drives that are unreadable now
+//! count as already failed.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use holdfast_types::{Drive, DriveId, DriveState, FailureDomain, Layout, Pool, Scheme};
+
+use crate::placement::{PlacementRequest, place_by};
+use crate::put::quorum::{domain_of, write_quorum};
+
+/// The drives and the storage scheme to analyse.
+#[derive(Debug, Clone, Copy)]
+pub struct WhatIf<'a> {
+    /// All drives of all regions.
+    pub drives: &'a [Drive],
+    /// The blob's pool.
+    pub pool: &'a Pool,
+    /// The blob's layout.
+    pub layout: Layout,
+    /// The failure domain whose loss the blob's policy protects against.
+    pub protect: FailureDomain,
+    /// The write quorum, if it differs from the layout's.
+    pub quorum: Option<u8>,
+}
+
+/// A drive, node or zone that fails as a whole.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unit {
+    /// The kind of failure domain.
+    pub kind: FailureDomain,
+    /// The name of the node or zone, or the drive's path. A path is prefixed with the node's name
+    /// if there are several nodes. A drive without a path is named by its id.
+    pub name: String,
+    drives: BTreeSet<DriveId>,
+}
+
+impl Unit {
+    /// Returns the drives in this unit.
+    #[must_use]
+    pub const fn drives(&self) -> &BTreeSet<DriveId> {
+        &self.drives
+    }
+}
+
+impl fmt::Display for Unit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.kind {
+            FailureDomain::Drive => "drive",
+            FailureDomain::Node => "node",
+            FailureDomain::Zone => "zone",
+        };
+        write!(f, "{kind} {}", self.name)
+    }
+}
+
+/// The effect of a failure on new writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Writes {
+    /// Writes succeed with all fragments.
+    Whole,
+    /// Writes succeed, but some fragments stay pending until there are drives for them.
+    Owing,
+    /// Writes are refused.
+    Blocked,
+}
+
+/// The effect on blobs and writes while some units are down.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outcome {
+    /// The failed units: one or two.
+    pub failed: Vec<Unit>,
+    /// Worst-case number of unavailable fragments of one blob, including those on drives that are
+    /// already offline.
+    pub fragments: usize,
+    /// Whether some blob is unreadable while the units are down, and is lost if they never return.
+    pub loses: bool,
+    /// The effect on new writes.
+    pub writes: Writes,
+}
+
+impl<'a> WhatIf<'a> {
+    /// Creates an analysis for blobs stored with `scheme`.
+    #[must_use]
+    pub const fn new(drives: &'a [Drive], scheme: &'a Scheme) -> Self {
+        Self {
+            drives,
+            pool: &scheme.pool,
+            layout: scheme.layout,
+            protect: scheme.protect,
+            quorum: scheme.quorum,
+        }
+    }
+
+    /// Returns how many fragments beyond `k` are durable when a write is acknowledged.
+    #[must_use]
+    pub fn spares_at_acknowledgement(&self) -> u8 {
+        write_quorum(self.layout, self.quorum) - self.layout.k()
+    }
+
+    /// Returns the outcome of a write on the drives in their current state.
+    #[must_use]
+    pub fn writes(&self) -> Writes {
+        match place_by(self.drives, &self.want(), |_| false, &mut |_, among| {
+            among[0]
+        }) {
+            Err(_) => Writes::Blocked,
+            Ok(plan) if plan.chosen.iter().all(Option::is_some) => Writes::Whole,
+            Ok(_) => Writes::Owing,
+        }
+    }
+
+    /// Returns how many fragments beyond `k` a write of `blob_len` bytes would get now, or `None`
+    /// if it would be refused.
+    #[must_use]
+    pub fn spares_of_write(&self, blob_len: u64) -> Option<usize> {
+        let want = PlacementRequest {
+            blob_len,
+            ..self.want()
+        };
+        let plan = place_by(self.drives, &want, |_| false, &mut |_, among| among[0]).ok()?;
+        let placed = plan.chosen.iter().flatten().count();
+        placed.checked_sub(self.layout.k().into())
+    }
+
+    /// Returns the outcome without any further failure. A store with too few drives is already
+    /// affected.
+    #[must_use]
+    pub fn now(&self) -> Outcome {
+        self.outcome(Vec::new())
+    }
+
+    /// Returns the outcomes for each unit failing alone, and for each pair of units of any kinds. A
+    /// pair in which one unit contains the other is skipped. Nodes and zones count as units only if
+    /// there are several.
+    #[must_use]
+    pub fn failures(&self) -> Vec<Outcome> {
+        let units = self.units();
+        let mut outcomes: Vec<_> = units
+            .iter()
+            .map(|unit| self.outcome(vec![unit.clone()]))
+            .collect();
+        for (at, one) in units.iter().enumerate() {
+            for two in &units[at + 1..] {
+                if one.drives.is_disjoint(&two.drives) {
+                    outcomes.push(self.outcome(vec![one.clone(), two.clone()]));
+                }
+            }
+        }
+        outcomes
+    }
+
+    /// Returns the outcome if the given units fail together.
+    #[must_use]
+    pub fn outcome(&self, failed: Vec<Unit>) -> Outcome {
+        let gone = |id: &DriveId| failed.iter().any(|unit| unit.drives.contains(id));
+        let away: BTreeSet<DriveId> = self
+            .drives
+            .iter()
+            .filter(|drive| !drive.state.readable())
+            .map(|drive| drive.id)
+            .collect();
+        let of_new = self.worst(self.drives, &gone);
+        let mut well: Vec<Drive> = self.drives.iter().map(as_if_well).collect();
+        // The size of a drive that was missing at the start is unknown, but it had space for its blobs.
+        let largest = well.iter().map(|it| it.capacity_bytes).max().unwrap_or(0);
+        for drive in well.iter_mut().filter(|it| it.capacity_bytes == 0) {
+            (drive.capacity_bytes, drive.free_bytes) = (largest, largest);
+        }
+        let of_old = self.worst(&well, &|id| gone(id) || away.contains(id));
+        let (fragments, loses) = (of_new.0.max(of_old.0), of_new.1 || of_old.1);
+        let left: Vec<Drive> = self
+            .drives
+            .iter()
+            .filter(|drive| !gone(&drive.id))
+            .cloned()
+            .collect();
+        let writes = WhatIf {
+            drives: &left,
+            ..*self
+        }
+        .writes();
+        Outcome {
+            failed,
+            fragments,
+            loses,
+            writes,
+        }
+    }
+
+    /// Returns the worst-case number of unavailable fragments of a blob placed on `drives`, and
+    /// whether the blob is then unreadable.
+    fn worst(&self, drives: &[Drive], gone: &dyn Fn(&DriveId) -> bool) -> (usize, bool) {
+        let mut prefers_gone = |drives: &[&Drive], among: &[usize]| {
+            let doomed = among.iter().find(|at| gone(&drives[**at].id));
+            *doomed.unwrap_or(&among[0])
+        };
+        match place_by(drives, &self.want(), |_| false, &mut prefers_gone) {
+            // No blob can be placed on these drives, so none is lost.
+            Err(_) => (0, false),
+            Ok(plan) => {
+                let placed: Vec<_> = plan.chosen.iter().flatten().collect();
+                let fragments = placed.iter().filter(|drive| gone(&drive.id)).count();
+                let left = placed.len() - fragments;
+                (fragments, left < usize::from(self.layout.k()))
+            }
+        }
+    }
+
+    /// Returns the zones, the nodes, and up to two of each group of equivalent drives.
+    #[must_use]
+    pub fn units(&self) -> Vec<Unit> {
+        let here: Vec<&Drive> = self
+            .drives
+            .iter()
+            .filter(|drive| self.pool.admits(drive))
+            .collect();
+        let mut units = Vec::new();
+        for kind in [FailureDomain::Zone, FailureDomain::Node] {
+            let names: BTreeSet<_> = here.iter().map(|drive| domain_of(drive, kind)).collect();
+            if names.len() < 2 {
+                continue;
+            }
+            for (zone, node) in names {
+                let inside = here
+                    .iter()
+                    .filter(|drive| domain_of(drive, kind) == (zone.clone(), node.clone()));
+                units.push(Unit {
+                    kind,
+                    drives: inside.map(|drive| drive.id).collect(),
+                    name: match kind {
+                        FailureDomain::Node => node,
+                        FailureDomain::Zone | FailureDomain::Drive => zone,
+                    },
+                });
+            }
+        }
+        // Nodes may give their drives the same paths.
+        let has_nodes = here.iter().any(|drive| drive.node != here[0].node);
+        let mut alike: Vec<(&Drive, usize)> = Vec::new();
+        for drive in here {
+            let same = |other: &Drive| {
+                (&other.zone, &other.node, other.state) == (&drive.zone, &drive.node, drive.state)
+            };
+            match alike.iter_mut().find(|(other, _)| same(other)) {
+                Some((_, count)) if *count >= ALIKE => continue,
+                Some((_, count)) => *count += 1,
+                None => alike.push((drive, 1)),
+            }
+            units.push(Unit {
+                kind: FailureDomain::Drive,
+                name: match drive.path.as_str() {
+                    "" => drive.id.to_string(),
+                    path if has_nodes => format!("{}:{path}", drive.node),
+                    path => path.to_owned(),
+                },
+                drives: BTreeSet::from([drive.id]),
+            });
+        }
+        units
+    }
+
+    fn want(&self) -> PlacementRequest<'_> {
+        PlacementRequest {
+            layout: self.layout,
+            blob_len: 1,
+            pool: self.pool,
+            protect: self.protect,
+            quorum: self.quorum,
+        }
+    }
+}
+
+/// Returns a copy of the drive that is online and empty.
+#[must_use]
+pub fn as_if_well(drive: &Drive) -> Drive {
+    Drive {
+        state: DriveState::Online,
+        free_bytes: drive.capacity_bytes,
+        ..drive.clone()
+    }
+}
+
+/// Number of drives that represent a group of equivalent drives. Two are needed to form a pair.
+const ALIKE: usize = 2;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,426 @@
+//! Reads a *run* of consecutive stripes, and returns the wanted blocks in order despite drive
+//! failures.
+//!
+//! Each wanted block is requested from its own drive, with consecutive blocks of a fragment in one
+//! call. The exception is when rebuilding it causes less traffic between zones: see
+//! `run/sources.rs`.
+//!
+//! A block that is missing, corrupt, late or on a suspect drive is rebuilt from any `k` other
+//! blocks of its stripe, which are requested only then. A late read is hedged, not cancelled, and
+//! the first result wins. Before a read fails for lack of blocks, all blocks are requested again:
+//! see `run/again.rs`.
+//!
+//! Memory: at most `k + m` blocks for each stripe of the run.
+
+mod again;
+mod far;
+mod mend;
+pub(crate) mod sources;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use holdfast_types::{DriveId, ReadBlocks, StoreError};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::failure::Damage;
+use crate::get::reading::{Reading, Unavailable, Wanted};
+use crate::health::Use;
+use crate::location::BlobLocationExt as _;
+use crate::put::quorum::FragmentSet;
+
+pub(crate) use again::Begun;
+pub(crate) use sources::sources;
+
+/// A drive that has not responded within this time has failed, even if there is no alternative.
+pub(crate) const READ_DEADLINE: Duration = Duration::from_secs(30);
+
+/// The state of one block of the run.
+#[derive(Debug, Clone)]
+enum Cell {
+    Unasked,
+    Asked,
+    /// Requested, but overdue, so other blocks are requested as well.
+    Late,
+    Have(Bytes),
+    Bad(Cause),
+}
+
+/// The reason why a block could not be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// The block is missing or corrupt on its drive.
+    Lost,
+    /// The drive could not be read, but may be back soon.
+    Away,
+    /// The drive did not respond within [`READ_DEADLINE`].
+    Silent,
+}
+
+/// A pending call to a drive.
+struct Call {
+    fragment: usize,
+    drive: DriveId,
+    stripes: Range<usize>,
+    /// When the call becomes late. For a far drive, this is `None` until the call's task reports it
+    /// as late.
+    late_at: Option<Instant>,
+}
+
+/// The error is `None` if the call exceeded [`READ_DEADLINE`].
+type CallResult = Result<ReadBlocks, Option<StoreError>>;
+
+struct Answer {
+    call: usize,
+    took: Duration,
+    result: CallResult,
+}
+
+enum Event {
+    Answer(Answer),
+    /// The call with this number is late. The future yields its eventual response.
+    Late(usize, BoxFuture<'static, Event>),
+    /// The call with this number was not sent.
+    Withdrawn(usize),
+}
+
+/// The state of one run.
+pub(crate) struct Run {
+    reading: Arc<Reading>,
+    first: u64,
+    /// Indexed by stripe within the run, then by fragment.
+    cells: Vec<Vec<Cell>>,
+    wanted: VecDeque<Wanted>,
+    begun: Begun,
+    calls: Vec<Option<Call>>,
+    answers: FuturesUnordered<BoxFuture<'static, Event>>,
+}
+
+impl Run {
+    /// Begins to read the `wanted` blocks of `stripes`.
+    pub(crate) fn start(
+        reading: Arc<Reading>,
+        stripes: Range<u64>,
+        wanted: impl IntoIterator<Item = Wanted>,
+        begun: Begun,
+    ) -> Self {
+        let width = usize::from(reading.location.placement.layout.width());
+        let unknown: Vec<Cell> = (0..width)
+            .map(|index| match reading.drive(index) {
+                Some(_) => Cell::Unasked,
+                None => Cell::Bad(Cause::Lost),
+            })
+            .collect();
+        let mut run = Self {
+            first: stripes.start,
+            cells: stripes.map(|_| unknown.clone()).collect(),
+            wanted: wanted.into_iter().collect(),
+            begun,
+            calls: Vec::new(),
+            answers: FuturesUnordered::new(),
+            reading,
+        };
+        run.ask_for_wanted();
+        run
+    }
+
+    /// Returns the next wanted block, or `None` after the last block or an error.
+    pub(crate) async fn next(&mut self) -> Option<Result<(Wanted, Bytes), Unavailable>> {
+        let wanted = *self.wanted.front()?;
+        let at = self.row(wanted.stripe);
+        let mut asked_again = 0;
+        loop {
+            if let Cell::Have(block) = &self.cells[at][wanted.fragment] {
+                let block = block.clone();
+                self.wanted.pop_front();
+                self.begun = Begun::Yes;
+                return Some(Ok((wanted, block)));
+            }
+            match self.mend().await {
+                Ok(()) if matches!(self.cells[at][wanted.fragment], Cell::Have(_)) => {}
+                Ok(()) => self.wait().await,
+                Err(_) if self.ask_again(wanted, asked_again).await => asked_again += 1,
+                Err(unavailable) => {
+                    self.wanted.clear();
+                    return Some(Err(unavailable));
+                }
+            }
+        }
+    }
+
+    fn row(&self, stripe: u64) -> usize {
+        usize::try_from(stripe - self.first).expect("a run has few stripes")
+    }
+
+    /// Requests the wanted blocks, or nearer blocks to rebuild them from. Skips suspect drives.
+    fn ask_for_wanted(&mut self) {
+        let mut by_row: BTreeMap<usize, FragmentSet> = BTreeMap::new();
+        for wanted in &self.wanted {
+            let row = by_row.entry(self.row(wanted.stripe)).or_default();
+            row.insert(wanted.fragment);
+        }
+        let near = self.reading.near;
+        let of_use = match near.is_empty() {
+            true => by_row
+                .values()
+                .fold(FragmentSet::default(), |all, row| all.union(*row)),
+            false => (0..self.reading.location.placement.drives.len()).collect(),
+        };
+        let health = &self.reading.shared.health;
+        let is_well = |&fragment: &usize| {
+            let drive = self.reading.drive(fragment);
+            drive.is_some_and(|drive| !health.suspect(drive, Use::Read))
+        };
+        let well: FragmentSet = of_use.iter().filter(is_well).collect();
+        let mut by_fragment: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        for (row, wanted) in by_row {
+            for fragment in sources(wanted, well, near, self.k()).iter() {
+                by_fragment.entry(fragment).or_default().push(row);
+            }
+        }
+        for (fragment, rows) in by_fragment {
+            self.ask(fragment, &rows);
+        }
+    }
+
+    /// Requests a fragment's blocks that were not requested yet, consecutive ones in one call. If
+    /// another run has found the fragment missing, marks them as lost without a call.
+    fn ask(&mut self, fragment: usize, rows: &[usize]) {
+        let drive = self.reading.drive(fragment);
+        let mut open: Option<Range<usize>> = None;
+        for &row in rows {
+            if !matches!(self.cells[row][fragment], Cell::Unasked) {
+                continue;
+            }
+            let Some(drive) = drive else {
+                self.cells[row][fragment] = Cell::Bad(Cause::Lost);
+                continue;
+            };
+            self.cells[row][fragment] = Cell::Asked;
+            open = Some(match open {
+                Some(range) if range.end == row => range.start..row + 1,
+                Some(range) => {
+                    self.call(fragment, drive, range);
+                    row..row + 1
+                }
+                None => row..row + 1,
+            });
+        }
+        if let (Some(range), Some(drive)) = (open, drive) {
+            self.call(fragment, drive, range);
+        }
+    }
+
+    fn call(&mut self, fragment: usize, drive: DriveId, stripes: Range<usize>) {
+        self.reading.shared.counting.reads.add(1);
+        let reading = &self.reading;
+        let (started, hedge_after) = (Instant::now(), reading.hedge_after(fragment));
+        let store = Arc::clone(&reading.shared.store);
+        let header = reading.location.header(fragment);
+        let first = self.first + stripes.start as u64;
+        let count = stripes.len() as u64;
+        // A call to an offline node would only block the window.
+        let far = reading.far_of(fragment);
+        let admit = far
+            .filter(|_| store.round_trip_to(drive).is_some())
+            .map(|far| {
+                let lens = (first..first + count).map(|it| u64::from(header.block_len(it)));
+                far.flow.admit(Arc::clone(&store), drive, lens.sum())
+            });
+        let (call, is_once) = (self.calls.len(), reading.is_once);
+        self.calls.push(Some(Call {
+            fragment,
+            drive,
+            stripes,
+            late_at: admit.is_none().then(|| started + hedge_after),
+        }));
+        let read = async move {
+            let read = match is_once {
+                true => store.read_once(drive, &header, first, count),
+                false => store.read(drive, &header, first, count),
+            };
+            match timeout(READ_DEADLINE, read).await {
+                Ok(result) => result.map_err(Some),
+                Err(_) => Err(None),
+            }
+        };
+        self.answers.push(match admit {
+            Some(admit) => {
+                let shared = Arc::clone(&reading.shared);
+                let has_stalled = move || shared.health.last_late_read(drive) > Some(started);
+                far::start(call, admit, has_stalled, read, hedge_after)
+            }
+            None => Box::pin(read.map(move |result| {
+                let took = started.elapsed();
+                Event::Answer(Answer { call, took, result })
+            })),
+        });
+    }
+
+    /// Waits until a response arrives or a call becomes late. Call this only after [`Run::mend`]
+    /// has ensured that a response is pending.
+    async fn wait(&mut self) {
+        let late = |cell: &Cell| matches!(cell, Cell::Asked);
+        let next_late = self
+            .calls
+            .iter()
+            .flatten()
+            .filter(|call| late(&self.cells[call.stripes.start][call.fragment]))
+            .filter_map(|call| call.late_at)
+            .min();
+        tokio::select! {
+            biased;
+            Some(answer) = self.answers.next() => self.take(answer),
+            () = sleep_until(next_late.unwrap_or_else(Instant::now)), if next_late.is_some() => {
+                self.mark_late(Instant::now());
+            }
+        }
+    }
+
+    fn mark_late(&mut self, now: Instant) {
+        for call in self
+            .calls
+            .iter()
+            .flatten()
+            .filter(|call| call.late_at.is_some_and(|it| it <= now))
+        {
+            let mut newly = false;
+            for row in call.stripes.clone() {
+                let cell = &mut self.cells[row][call.fragment];
+                if matches!(cell, Cell::Asked) {
+                    *cell = Cell::Late;
+                    newly = true;
+                }
+            }
+            if newly {
+                self.reading.shared.counting.reads_late.add(1);
+                self.reading.shared.health.late(call.drive, Use::Read);
+            }
+        }
+    }
+
+    fn take(&mut self, event: Event) {
+        match event {
+            Event::Answer(answer) => self.take_answer(answer),
+            Event::Late(call, answer) => {
+                let now = Instant::now();
+                let call = self.calls[call].as_mut();
+                call.expect("its answer follows").late_at = Some(now);
+                self.answers.push(answer);
+                self.mark_late(now);
+            }
+            Event::Withdrawn(call) => {
+                let call = self.calls[call].take().expect("a call ends once");
+                self.set(&call, |_| Cell::Unasked);
+            }
+        }
+    }
+
+    fn take_answer(&mut self, answer: Answer) {
+        let call = self.calls[answer.call]
+            .take()
+            .expect("a call is answered once");
+        match answer.result {
+            Ok(read) => {
+                self.reading.call_took(call.fragment, answer.took);
+                if call.late_at.is_none_or(|it| Instant::now() < it) {
+                    self.reading.shared.health.good(call.drive, Use::Read);
+                }
+                self.take_blocks(&call, read.blocks);
+            }
+            Err(error) => {
+                self.reading.shared.counting.reads_failed.add(1);
+                let cause = self.take_error(&call, error);
+                self.set(&call, |_| Cell::Bad(cause));
+            }
+        }
+    }
+
+    fn take_blocks(&mut self, call: &Call, blocks: Vec<Option<Bytes>>) {
+        let header = self.reading.location.header(call.fragment);
+        let mut blocks = blocks.into_iter();
+        let mut rotten = 0_usize;
+        let first = self.first;
+        self.set(call, |row| {
+            let expected = header.block_len(first + row as u64) as usize;
+            match blocks.next().flatten() {
+                Some(block) if block.len() == expected => Cell::Have(block),
+                _ => {
+                    rotten += 1;
+                    Cell::Bad(Cause::Lost)
+                }
+            }
+        });
+        if rotten > 0 {
+            self.reading.shared.counting.blocks_rotten.add(rotten);
+            let reason = format!("{rotten} blocks do not match their checksums");
+            self.reading.failed(call.fragment, reason);
+            self.reading
+                .damaged(call.fragment, call.drive, Damage::Corrupt);
+        }
+    }
+
+    fn take_error(&self, call: &Call, error: Option<StoreError>) -> Cause {
+        let Call {
+            fragment, drive, ..
+        } = *call;
+        let reading = &self.reading;
+        let reason = match &error {
+            Some(error) => error.to_string(),
+            None => format!(
+                "drive {drive} did not respond within {} s",
+                READ_DEADLINE.as_secs()
+            ),
+        };
+        reading.failed(fragment, reason);
+        match error {
+            Some(StoreError::NotFound { .. }) => {
+                reading.gone(fragment);
+                reading.damaged(fragment, drive, Damage::Missing);
+                Cause::Lost
+            }
+            Some(StoreError::Corrupt { .. }) => {
+                reading.gone(fragment);
+                reading.damaged(fragment, drive, Damage::Corrupt);
+                Cause::Lost
+            }
+            Some(StoreError::Unavailable { .. } | StoreError::Io { .. }) => {
+                reading.shared.health.failed(drive, Use::Read);
+                Cause::Away
+            }
+            None => {
+                reading.shared.health.failed(drive, Use::Read);
+                Cause::Silent
+            }
+            Some(error @ (StoreError::Exists { .. } | StoreError::Contract(_))) => {
+                tracing::error!(%error, "a read was rejected as invalid");
+                Cause::Lost
+            }
+        }
+    }
+
+    /// Updates the cells of a call, except those that already have their block.
+    fn set(&mut self, call: &Call, mut to: impl FnMut(usize) -> Cell) {
+        for row in call.stripes.clone() {
+            let new = to(row);
+            let cell = &mut self.cells[row][call.fragment];
+            if !matches!(cell, Cell::Have(_)) {
+                *cell = new;
+            }
+        }
+    }
+
+    fn k(&self) -> usize {
+        usize::from(self.reading.location.placement.layout.k())
+    }
+
+    fn count(&self, row: usize, which: impl Fn(&Cell) -> bool) -> usize {
+        self.cells[row].iter().filter(|cell| which(cell)).count()
+    }
+}

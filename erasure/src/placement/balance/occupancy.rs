@@ -1,0 +1,258 @@
+//! The distribution of one blob's fragments over zones and nodes, and the moves that it allows.
+//!
+//! A fragment may change zones only from a zone with the most fragments of the blob to a zone with
+//! the fewest, and the counts must differ. The same rule applies to nodes. For an evenly spread
+//! blob, such a move just swaps two counts. The blob stays as evenly spread as before, so the
+//! `spread` task has nothing to undo: see [`spread`](crate::placement::spread).
+//!
+//! A zone can therefore gain or lose at most one fragment of each blob. Summing over all blobs
+//! gives the minimum and maximum bytes that the zone can hold.
+
+use super::tree::DriveTree;
+
+/// The number of one blob's fragments in each zone and node.
+#[derive(Debug)]
+pub(super) struct Occupancy<'a> {
+    tree: &'a DriveTree,
+    /// The zones that hold a fragment.
+    zones: Vec<ZoneLoad>,
+    /// The nodes that hold a fragment, each with its number of fragments.
+    nodes: Vec<(usize, usize)>,
+    /// `most` is the highest fragment count of any zone. `least` is the lowest among zones with an
+    /// unused drive.
+    most: usize,
+    least: Option<usize>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ZoneLoad {
+    zone: usize,
+    fragments: usize,
+    /// `most` is the highest fragment count of the zone's nodes. `least` is the lowest among nodes
+    /// with an unused drive.
+    most: usize,
+    least: Option<usize>,
+}
+
+/// The zones and nodes to which one fragment may move.
+#[derive(Debug)]
+pub(super) struct AllowedMoves<'a> {
+    of: &'a Occupancy<'a>,
+    pub(super) zone: usize,
+    pub(super) node: usize,
+    pub(super) leaves_zone: bool,
+    pub(super) leaves_node: bool,
+    /// Number of the blob's fragments on this fragment's node.
+    fragments: usize,
+}
+
+impl<'a> Occupancy<'a> {
+    pub(super) fn of(tree: &'a DriveTree, on: &[Option<usize>]) -> Self {
+        let mut nodes: Vec<(usize, usize)> = Vec::with_capacity(on.len());
+        for &drive in on.iter().flatten() {
+            let node = tree.drives[drive].node;
+            match nodes.iter_mut().find(|one| one.0 == node) {
+                Some((_, fragments)) => *fragments += 1,
+                None => nodes.push((node, 1)),
+            }
+        }
+        let mut zones: Vec<ZoneLoad> = Vec::new();
+        for &(node, _) in &nodes {
+            let zone = tree.nodes[node].zone;
+            if zones.iter().all(|load| load.zone != zone) {
+                zones.push(ZoneLoad::of(tree, zone, &nodes));
+            }
+        }
+        let least = if zones.len() < tree.zones.len() {
+            Some(0)
+        } else {
+            let open = zones.iter().filter(|load| load.least.is_some());
+            open.map(|load| load.fragments).min()
+        };
+        Self {
+            tree,
+            most: zones.iter().map(|load| load.fragments).max().unwrap_or(0),
+            least,
+            zones,
+            nodes,
+        }
+    }
+
+    /// Returns whether a zone has at least two fragments more than another zone with an unused
+    /// drive, or the same is true of two nodes in a zone.
+    pub(super) fn is_uneven(&self) -> bool {
+        let differ =
+            |most: usize, least: Option<usize>| least.is_some_and(|least| most > least + 1);
+        let mut zones = self.zones.iter();
+        differ(self.most, self.least) || zones.any(|zone| differ(zone.most, zone.least))
+    }
+
+    fn zone(&self, zone: usize) -> ZoneLoad {
+        let found = self.zones.iter().find(|load| load.zone == zone);
+        found.copied().unwrap_or(ZoneLoad {
+            zone,
+            fragments: 0,
+            most: 0,
+            least: Some(0),
+        })
+    }
+
+    fn on_node(&self, node: usize) -> usize {
+        let found = self.nodes.iter().find(|one| one.0 == node);
+        found.map_or(0, |one| one.1)
+    }
+
+    /// Returns the allowed destinations of the fragment on `drive`.
+    pub(super) fn ways(&self, drive: usize) -> AllowedMoves<'_> {
+        let leaf = &self.tree.drives[drive];
+        let zone = self.zone(leaf.zone);
+        let fragments = self.on_node(leaf.node);
+        let leaves_node = fragments == zone.most;
+        AllowedMoves {
+            of: self,
+            zone: leaf.zone,
+            node: leaf.node,
+            leaves_zone: leaves_node && self.gives(&zone),
+            leaves_node,
+            fragments,
+        }
+    }
+
+    /// Returns whether a zone can give one fragment to another zone.
+    fn gives(&self, zone: &ZoneLoad) -> bool {
+        let takes = |least| {
+            self.least
+                .is_some_and(|zones| zones < zone.fragments && least < zone.most)
+        };
+        zone.fragments == self.most && self.fewest_in_least().is_some_and(takes)
+    }
+
+    /// Returns whether a zone can take one more fragment.
+    fn takes(&self, zone: &ZoneLoad) -> bool {
+        let full = self.zones.iter().filter(|load| load.fragments == self.most);
+        let most = full.map(|load| load.most).max().unwrap_or(0);
+        Some(zone.fragments) == self.least
+            && zone.fragments < self.most
+            && zone.least.is_some_and(|least| least < most)
+    }
+
+    /// Returns the lowest fragment count of a node in the zones with the fewest fragments.
+    fn fewest_in_least(&self) -> Option<usize> {
+        if self.zones.len() < self.tree.zones.len() {
+            return Some(0);
+        }
+        let least = self
+            .zones
+            .iter()
+            .filter(|load| Some(load.fragments) == self.least);
+        least.filter_map(|load| load.least).min()
+    }
+}
+
+impl ZoneLoad {
+    fn of(tree: &DriveTree, zone: usize, nodes: &[(usize, usize)]) -> Self {
+        let here = || nodes.iter().filter(|one| tree.nodes[one.0].zone == zone);
+        let least = if here().count() < tree.zones[zone].len() {
+            Some(0)
+        } else {
+            let open = here().filter(|one| one.1 < tree.nodes[one.0].drives.len());
+            open.map(|one| one.1).min()
+        };
+        Self {
+            zone,
+            fragments: here().map(|one| one.1).sum(),
+            most: here().map(|one| one.1).max().unwrap_or(0),
+            least,
+        }
+    }
+}
+
+impl AllowedMoves<'_> {
+    /// Returns whether the fragment may move to some node of `zone`.
+    pub(super) fn enters_zone(&self, zone: usize) -> bool {
+        let of = self.of;
+        zone == self.zone || self.leaves_zone && Some(of.zone(zone).fragments) == of.least
+    }
+
+    /// Returns whether the fragment may move to `node`, given that it may enter the node's zone.
+    pub(super) fn enters_node(&self, node: usize) -> bool {
+        let fragments = self.of.on_node(node);
+        let zone = self.of.zone(self.of.tree.nodes[node].zone);
+        node == self.node
+            || self.leaves_node && Some(fragments) == zone.least && fragments < self.fragments
+    }
+}
+
+/// The minimum and maximum bytes that each zone and node can hold.
+#[derive(Debug)]
+pub(super) struct Limits {
+    zones: Vec<Sum>,
+    nodes: Vec<Sum>,
+    /// Total bytes of one fragment of every blob.
+    each: u64,
+}
+
+/// Byte totals over the blobs that have a fragment in one zone or node.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sum {
+    least: u64,
+    most: u64,
+    each: u64,
+}
+
+impl Limits {
+    pub(super) fn new(tree: &DriveTree) -> Self {
+        Self {
+            zones: vec![Sum::default(); tree.zones.len()],
+            nodes: vec![Sum::default(); tree.nodes.len()],
+            each: 0,
+        }
+    }
+
+    /// Adds a blob whose fragments are `bytes` long each.
+    pub(super) fn add(&mut self, blob: &Occupancy<'_>, bytes: u64) {
+        if blob.zones.is_empty() {
+            return;
+        }
+        self.each += bytes;
+        for zone in &blob.zones {
+            let (gives, takes) = (blob.gives(zone), blob.takes(zone));
+            self.zones[zone.zone].add(bytes, zone.fragments, gives, takes);
+            let is_uneven = zone.least.is_some_and(|least| least < zone.most);
+            let here = blob.nodes.iter();
+            for &(node, fragments) in here.filter(|one| blob.tree.nodes[one.0].zone == zone.zone) {
+                let gives = fragments == zone.most && (is_uneven || gives);
+                let has_room = fragments < blob.tree.nodes[node].drives.len();
+                let takes = has_room && Some(fragments) == zone.least && (is_uneven || takes);
+                self.nodes[node].add(bytes, fragments, gives, takes);
+            }
+        }
+    }
+
+    /// Returns the maximum bytes that a drive can hold, which is one fragment of every blob.
+    pub(super) const fn of_drive(&self) -> u64 {
+        self.each
+    }
+
+    pub(super) fn of_zone(&self, zone: usize) -> (u64, u64) {
+        self.zones[zone].range(self.each)
+    }
+
+    pub(super) fn of_node(&self, node: usize) -> (u64, u64) {
+        self.nodes[node].range(self.each)
+    }
+}
+
+impl Sum {
+    fn add(&mut self, bytes: u64, fragments: usize, gives: bool, takes: bool) {
+        self.least += bytes * (fragments - usize::from(gives)) as u64;
+        self.most += bytes * (fragments + usize::from(takes)) as u64;
+        self.each += bytes;
+    }
+
+    /// Returns the minimum and maximum bytes. The maximum includes one fragment of each blob that
+    /// has none here yet.
+    const fn range(self, each: u64) -> (u64, u64) {
+        (self.least, self.most + (each - self.each))
+    }
+}

@@ -1,0 +1,285 @@
+//! Rebalancing within one pool. The methods are documented on [`DriveUsage`](super::DriveUsage) and
+//! [`BalancePlan`](super::BalancePlan).
+
+use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
+
+use super::occupancy::{Limits, Occupancy};
+use super::shares;
+use super::takers::TargetIndex;
+use super::tree::DriveTree;
+use crate::placement::spread::{FragmentMove, Spread};
+
+/// The bytes that placements occupy on each drive of a pool.
+#[derive(Debug)]
+pub(super) struct PoolUsage {
+    tree: DriveTree,
+    /// Bytes on each drive.
+    held: Vec<u64>,
+    limits: Limits,
+    spread: Option<Spread>,
+    waiting_bytes: u64,
+}
+
+impl PoolUsage {
+    pub(super) fn of(drives: &[Drive]) -> Self {
+        let tree = DriveTree::new(drives);
+        Self {
+            held: vec![0; tree.drives.len()],
+            limits: Limits::new(&tree),
+            tree,
+            spread: Spread::over(drives),
+            waiting_bytes: 0,
+        }
+    }
+
+    pub(super) fn count_bytes(&mut self, location: &BlobLocation, bytes: u64) {
+        let mut on = self.tree.find(&location.placement.drives);
+        for FragmentMove { index, to, .. } in
+            misplaced(&self.tree, self.spread.as_ref(), location, &on)
+        {
+            on[usize::from(index.0)] = self.tree.by_id.get(&to).copied();
+            self.waiting_bytes += bytes;
+        }
+        for &drive in on.iter().flatten() {
+            self.held[drive] += bytes;
+        }
+        self.limits.add(&Occupancy::of(&self.tree, &on), bytes);
+    }
+
+    pub(super) fn plan(self, least_bytes: u64) -> PoolPlan {
+        let shares = shares::shares(&self.tree, &self.held, &self.limits);
+        let loads = self.held.iter().zip(shares).map(|(&held, share)| {
+            let away = held.abs_diff(share);
+            Load {
+                share,
+                first: held,
+                now: held,
+                is_far: permille(away, share) >= FAR_PERMILLE && away >= least_bytes.max(1),
+            }
+        });
+        PoolPlan::new(self.tree, loads.collect(), self.spread)
+    }
+
+    pub(super) const fn waiting_bytes(&self) -> u64 {
+        self.waiting_bytes
+    }
+
+    pub(super) fn waits_for_spread(&self) -> bool {
+        let held: u64 = self.held.iter().sum();
+        self.waiting_bytes > held / 10
+    }
+}
+
+/// Returns the moves that `spread` would make for a blob whose fragments are `on` these drives.
+fn misplaced(
+    tree: &DriveTree,
+    spread: Option<&Spread>,
+    location: &BlobLocation,
+    on: &[Option<usize>],
+) -> Vec<FragmentMove> {
+    match spread {
+        Some(spread) if Occupancy::of(tree, on).is_uneven() => spread.moves(location),
+        _ => Vec::new(),
+    }
+}
+
+/// Chooses the moves within one pool. It assumes that every move it returns is carried out.
+#[derive(Debug)]
+pub(super) struct PoolPlan {
+    tree: DriveTree,
+    loads: Vec<Load>,
+    takers: TargetIndex,
+    spread: Option<Spread>,
+    /// Bytes of all placements, and of those that the second pass has visited so far.
+    total_bytes: u64,
+    seen_bytes: u64,
+    /// Whether any drive was far from its share. If not, the pool is left alone while other pools
+    /// are rebalanced.
+    is_wanted: bool,
+}
+
+/// A drive's target and actual bytes during a plan.
+#[derive(Debug)]
+struct Load {
+    share: u64,
+    /// Bytes on the drive before the plan (`first`), and after the moves chosen so far (`now`).
+    first: u64,
+    now: u64,
+    is_far: bool,
+}
+
+impl PoolPlan {
+    fn new(tree: DriveTree, loads: Vec<Load>, spread: Option<Spread>) -> Self {
+        let mut takers = TargetIndex::new(&tree);
+        for (drive, load) in loads.iter().enumerate() {
+            takers.set(&tree, drive, load.rank_as_taker());
+        }
+        Self {
+            total_bytes: loads.iter().map(|load| load.first).sum(),
+            seen_bytes: 0,
+            is_wanted: loads.iter().any(|load| load.is_far),
+            tree,
+            loads,
+            takers,
+            spread,
+        }
+    }
+
+    pub(super) fn wanted_bytes(&self) -> u64 {
+        let far = self.loads.iter().filter(|load| load.is_far);
+        let [lacking, spare] = far.fold([0, 0], |[lacking, spare], load| {
+            [lacking + load.lacks(), spare + load.surplus()]
+        });
+        lacking.max(spare)
+    }
+
+    pub(super) fn worst_permille(&self) -> u64 {
+        let away = |load: &Load| permille(load.now.abs_diff(load.share), load.share);
+        self.loads.iter().map(away).max().unwrap_or_default()
+    }
+
+    pub(super) fn close(&mut self, drive: DriveId) {
+        if let Some(&drive) = self.tree.by_id.get(&drive) {
+            self.takers.set(&self.tree, drive, None);
+        }
+    }
+
+    pub(super) fn moves_of_bytes(
+        &mut self,
+        location: &BlobLocation,
+        bytes: u64,
+    ) -> Vec<FragmentMove> {
+        let before = self.tree.find(&location.placement.drives);
+        self.seen_bytes += bytes * before.iter().flatten().count() as u64;
+        let waits = !misplaced(&self.tree, self.spread.as_ref(), location, &before).is_empty();
+        if waits || bytes == 0 || !self.is_wanted {
+            return Vec::new();
+        }
+        let mut blob = BlobMoves {
+            on: before.clone(),
+            before,
+            bytes,
+        };
+        let mut moves = Vec::new();
+        while let Some((which, from, to)) = self.next_move(&blob) {
+            self.loads[from].now -= bytes;
+            self.loads[to].now += bytes;
+            for drive in [from, to] {
+                if self.takers.has(drive) {
+                    let rank = self.loads[drive].rank_as_taker();
+                    self.takers.set(&self.tree, drive, rank);
+                }
+            }
+            blob.on[which] = Some(to);
+            let index = u8::try_from(which).expect("a blob has at most 48 fragments");
+            moves.push(FragmentMove {
+                index: FragmentIndex(index),
+                from: self.tree.drives[from].id,
+                to: self.tree.drives[to].id,
+            });
+        }
+        moves
+    }
+
+    /// Returns the next move as (fragment, source, target). Prefers the source that is fullest
+    /// relative to its share.
+    fn next_move(&self, blob: &BlobMoves) -> Option<(usize, usize, usize)> {
+        // Blobs written since the first pass can push `seen_bytes` beyond the total.
+        let progress = rank(self.seen_bytes, self.total_bytes).min(WHOLE);
+        let here = blob.on.iter().zip(&blob.before).enumerate();
+        let mut givers: Vec<(usize, usize)> = here
+            .filter(|(_, (now, before))| now == before)
+            .filter_map(|(which, (now, _))| Some((which, (*now)?)))
+            .filter(|&(_, drive)| self.loads[drive].can_give(blob.bytes))
+            .collect();
+        if givers.is_empty() {
+            return None;
+        }
+        givers.sort_by_key(|&(_, drive)| {
+            let load = &self.loads[drive];
+            std::cmp::Reverse(rank(load.now, load.share))
+        });
+        let occupancy = Occupancy::of(&self.tree, &blob.on);
+        givers.into_iter().find_map(|(which, from)| {
+            let limit = if self.loads[from].is_behind(progress) {
+                u64::MAX
+            } else {
+                progress
+            };
+            let fits = |drive: usize| {
+                self.loads[drive].lacks() >= blob.bytes
+                    && !blob.on.contains(&Some(drive))
+                    && !blob.before.contains(&Some(drive))
+            };
+            let to = self.takers.first(&occupancy.ways(from), limit, fits)?;
+            Some((which, from, to))
+        })
+    }
+}
+
+/// A blob whose moves are being chosen.
+struct BlobMoves {
+    /// The drive of each fragment, before and after the moves chosen so far.
+    before: Vec<Option<usize>>,
+    on: Vec<Option<usize>>,
+    /// Length of one fragment.
+    bytes: u64,
+}
+
+impl Load {
+    const fn lacks(&self) -> u64 {
+        self.share.saturating_sub(self.now)
+    }
+
+    const fn surplus(&self) -> u64 {
+        self.now.saturating_sub(self.share)
+    }
+
+    /// Returns whether the drive can give up a fragment. It may drop slightly below its share,
+    /// because the exact surpluses of other drives would not suffice to fill a drive that is far
+    /// below its share.
+    const fn can_give(&self, bytes: u64) -> bool {
+        self.now >= bytes.saturating_add(self.share - self.share / GIVES_BELOW)
+    }
+
+    /// Returns whether the drive is far above its share and has shed less than `progress` of its
+    /// surplus.
+    fn is_behind(&self, progress: u64) -> bool {
+        let given = self.first.saturating_sub(self.now);
+        let due = self.first.saturating_sub(self.share);
+        self.is_far && self.now > self.share && rank(given, due) < progress
+    }
+
+    /// Returns the drive's rank as a target, lowest first. Drives far below their share come first,
+    /// ordered by the fraction of their deficit that was filled. The other drives follow, emptiest
+    /// first.
+    fn rank_as_taker(&self) -> Option<u64> {
+        if self.lacks() == 0 {
+            None
+        } else if self.is_far && self.first < self.share {
+            Some(rank(
+                self.now.saturating_sub(self.first),
+                self.share - self.first,
+            ))
+        } else {
+            Some(WHOLE + rank(self.now, self.share))
+        }
+    }
+}
+
+/// Returns `part / whole` as a fixed-point number in which [`WHOLE`] is 1.
+fn rank(part: u64, whole: u64) -> u64 {
+    let rank = u128::from(part) * u128::from(WHOLE) / u128::from(whole.max(1));
+    u64::try_from(rank).unwrap_or(u64::MAX)
+}
+
+fn permille(part: u64, whole: u64) -> u64 {
+    part.saturating_mul(1000) / whole.max(1)
+}
+
+const WHOLE: u64 = 1 << 32;
+/// The deviation from its share, in thousandths, at which a drive is corrected. New writes even out
+/// smaller deviations, because they prefer drives with free space.
+const FAR_PERMILLE: u64 = 100;
+/// A drive gives up fragments until it is 1/50 below its share.
+const GIVES_BELOW: u64 = 50;

@@ -1,0 +1,195 @@
+//! Verifies that a drive holds an intact fragment, and chooses target drives for fragments that
+//! must be rebuilt.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_types::{
+    BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex, Pool, StoreError,
+};
+use tokio::time::timeout;
+
+use crate::blobs::Blobs;
+use crate::location::BlobLocationExt as _;
+use crate::placement::{Group, Order, pick, room_for, weighted};
+use crate::rebuild::background::{Reads, Runs};
+
+/// Timeout for reading one run of blocks from a drive.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// The result of verifying one fragment on a drive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FragmentCheck {
+    /// The fragment is complete, and every block matches its checksum.
+    Good,
+    /// The drive does not have the fragment.
+    Missing,
+    /// The fragment is damaged.
+    Corrupt(String),
+    /// The fragment's state is unknown, because it can't be read now.
+    Unreadable(String),
+}
+
+impl Blobs {
+    /// Verifies every block of a fragment, on its drive's node. Memory: one run of its blocks, from
+    /// the read budget.
+    #[boxed]
+    pub async fn check_fragment(
+        &self,
+        location: &BlobLocation,
+        index: FragmentIndex,
+        drive: DriveId,
+    ) -> FragmentCheck {
+        if let Err(malformed) = location.check() {
+            return FragmentCheck::Unreadable(malformed.to_string());
+        }
+        let header = location.header(usize::from(index.0));
+        let mut runs = match Runs::reserve(self, location, Reads::OneFragment).await {
+            Ok(runs) => runs,
+            Err(busy) => return FragmentCheck::Unreadable(busy.to_string()),
+        };
+        while let Some(run) = runs.next_long() {
+            let (store, count) = (&self.shared.store, run.end - run.start);
+            let read = store.first_bad_block(drive, &header, run.start, count);
+            match in_time(drive, read).await {
+                Ok(None) => {}
+                Ok(Some(number)) => return corrupt_block(number),
+                Err(check) => return check,
+            }
+        }
+        FragmentCheck::Good
+    }
+
+    /// Reads and verifies a run of a fragment's blocks. The error describes what is wrong with the
+    /// fragment.
+    pub(crate) async fn read_run(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        run: Range<u64>,
+    ) -> Result<Vec<Bytes>, FragmentCheck> {
+        let (first, count) = (run.start, run.end - run.start);
+        let read = self.shared.store.read_once(drive, header, first, count);
+        let read = in_time(drive, read).await?;
+        let mut blocks = Vec::with_capacity(read.blocks.len());
+        for (block, number) in read.blocks.into_iter().zip(first..) {
+            blocks.push(block.ok_or_else(|| corrupt_block(number))?);
+        }
+        Ok(blocks)
+    }
+
+    /// Returns whether enough of a blob's drives are readable, according to their last known state.
+    /// This is only a hint. A caller that needs the blob should read it, which contacts the drives
+    /// again.
+    #[must_use]
+    pub fn is_in_reach(&self, location: &BlobLocation) -> bool {
+        let drives = self.shared.store.known_drives();
+        let placed = &location.placement.drives;
+        let readable = drives
+            .iter()
+            .filter(|drive| drive.state.readable() && placed.contains(&Some(drive.id)));
+        readable.count() >= usize::from(location.placement.layout.k())
+    }
+
+    /// Queries the drives and returns whether every fragment of a blob exists. Reads only headers,
+    /// not blocks. The caller must set a timeout.
+    #[boxed]
+    pub async fn has_all_fragments(&self, location: &BlobLocation) -> bool {
+        if location.check().is_err() {
+            return false;
+        }
+        let store = &self.shared.store;
+        let drives = location.placement.drives.iter().copied().enumerate();
+        let answers = drives.map(|(index, drive)| async move {
+            let header = location.header(index);
+            match drive {
+                Some(drive) => store.stat(drive, &header.id).await.ok() == Some(header),
+                None => false,
+            }
+        });
+        !join_all(answers).await.contains(&false)
+    }
+
+    /// Chooses drives in the blob's pool for the fragments `indices`.
+    ///
+    /// Drives in `not` and drives with another fragment of the blob are excluded. Targets come from
+    /// the zones and nodes with the fewest other fragments, weighted by free space. In a large
+    /// pool, all blobs on the same drives get the same targets. If there are too few drives, the
+    /// last indices get no target.
+    #[must_use]
+    pub fn choose_targets(
+        &self,
+        location: &BlobLocation,
+        indices: &[FragmentIndex],
+        not: &[DriveId],
+    ) -> Vec<(FragmentIndex, DriveId)> {
+        let drives = self.shared.store.known_drives();
+        let placement = &location.placement;
+        let pool = Pool::of(placement, &drives);
+        let pool_drives = drives.iter().filter(|drive| pool.admits(drive)).count();
+        let group = Group::of_set(pool_drives, placement.drives.iter().flatten().copied());
+        let room = room_for(placement.layout.fragment_len(location.len));
+        let is_here = |drive: &&Drive| placement.drives.contains(&Some(drive.id));
+        let is_allowed = |drive: &&Drive| !not.contains(&drive.id);
+        // A fragment on a drive in `not` is leaving, so it does not count toward its zone.
+        let stay = drives.iter().filter(is_here).filter(is_allowed);
+        let free = drives
+            .iter()
+            .filter(|drive| pool.can_write(drive, room) && !is_here(drive) && is_allowed(drive));
+        let (stay, free): (Vec<_>, Vec<_>) = (stay.collect(), free.collect());
+        let mut rng = self.shared.rng.lock();
+        let mut choose = |drives: &[&Drive], among: &[usize]| match group {
+            Some(group) => group.choose(drives, among),
+            None => weighted(drives, among, &mut *rng),
+        };
+        let mut picked = pick(&free, &stay, indices.len(), Order::ByZone, &mut choose);
+        // Balancing by zone may put more than `m` fragments on one node. Balance by node instead if
+        // that avoids it.
+        let crowds_a_node = |picked: &[&Drive]| {
+            picked.iter().any(|new| {
+                let all = stay.iter().chain(picked);
+                let beside = all.filter(|it| it.node == new.node && it.zone == new.zone);
+                beside.count() > usize::from(placement.layout.m())
+            })
+        };
+        if crowds_a_node(&picked) && free.iter().any(|it| it.node != free[0].node) {
+            let by_node = pick(&free, &stay, indices.len(), Order::ByNode, &mut choose);
+            if !crowds_a_node(&by_node) {
+                picked = by_node;
+            }
+        }
+        let picked = picked.into_iter().map(|drive| drive.id);
+        indices.iter().copied().zip(picked).collect()
+    }
+}
+
+async fn in_time<T>(
+    drive: DriveId,
+    read: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, FragmentCheck> {
+    match timeout(DEADLINE, read).await {
+        Ok(read) => read.map_err(|error| verdict(&error)),
+        Err(_) => Err(FragmentCheck::Unreadable(format!(
+            "drive {drive} did not respond within {} s",
+            DEADLINE.as_secs()
+        ))),
+    }
+}
+
+fn corrupt_block(number: u64) -> FragmentCheck {
+    FragmentCheck::Corrupt(format!("block {number} is corrupt"))
+}
+
+fn verdict(error: &StoreError) -> FragmentCheck {
+    match error {
+        StoreError::NotFound { .. } => FragmentCheck::Missing,
+        StoreError::Corrupt { what, .. } => FragmentCheck::Corrupt(what.clone()),
+        StoreError::Unavailable { .. }
+        | StoreError::Io { .. }
+        | StoreError::Exists { .. }
+        | StoreError::Contract(_) => FragmentCheck::Unreadable(error.to_string()),
+    }
+}

@@ -1,0 +1,100 @@
+//! Decides whether a copy or a rename may reuse stored blobs. They must have the redundancy that a
+//! PUT would give them.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use holdfast_metadata::objects::protection::{Strengthen, WeakBlob, protects};
+use holdfast_metadata::placement::reencode::BlobOwner;
+use holdfast_s3::error::S3Error;
+use holdfast_types::BlobLocation;
+use tokio::time::{Instant, sleep};
+
+use crate::ops::Handler;
+use crate::ops::error::{Target, provoked};
+use crate::ops::get::version::Found;
+use crate::ops::write::plan::WritePlan;
+
+/// How long a rename waits for its object to be re-encoded.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+impl Handler {
+    /// Whether `range` of a version from [`Self::find_to_share`] is protected as `plan` requires, in every region that has it.
+    pub(crate) async fn is_protected(
+        &self,
+        plan: &WritePlan,
+        found: &Found,
+        range: Range<u64>,
+        target: Target<'_>,
+    ) -> Result<bool, S3Error> {
+        if range.is_empty() {
+            return Ok(true);
+        }
+        // Most objects have one blob, which the lookup has returned.
+        if let Some(first) = found.first.as_ref().filter(|it| range.end <= it.len) {
+            return Ok(self.suffices(&first.blob, plan));
+        }
+        Ok(self
+            .weak_blobs(plan, found, range, target)
+            .await?
+            .is_empty())
+    }
+
+    /// Queues a version for re-encoding for its future `owner` if it has less redundancy than
+    /// `plan` requires, and waits for the result.
+    pub(super) async fn await_protection(
+        &self,
+        plan: &WritePlan,
+        found: &Found,
+        owner: BlobOwner,
+        target: Target<'_>,
+    ) -> Result<(), S3Error> {
+        let all = || 0..found.version.size;
+        if self.is_protected(plan, found, all(), target).await? {
+            return Ok(());
+        }
+        let weak = self.weak_blobs(plan, found, all(), target).await?;
+        let blobs = weak.into_iter().map(|it| WeakBlob {
+            blob: it.blob,
+            region: it.placement.region,
+            owner: owner.clone(),
+        });
+        let queued = self.metadata.strengthen(Strengthen {
+            blobs: blobs.collect(),
+            are_owners_stored: false,
+        });
+        queued.await.map_err(|error| target.error(error))?;
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
+            sleep(POLL_EVERY).await;
+            let weak = self.weak_blobs(plan, found, all(), target).await?;
+            if weak.is_empty() {
+                return Ok(());
+            }
+        }
+        Err(provoked(format!(
+            "The policy {} requires more redundancy for the new key, and the object is still being re-encoded. \
+             Please retry, or copy the object instead.",
+            plan.policy.name
+        )))
+    }
+
+    async fn weak_blobs(
+        &self,
+        plan: &WritePlan,
+        found: &Found,
+        range: Range<u64>,
+        target: Target<'_>,
+    ) -> Result<Vec<BlobLocation>, S3Error> {
+        let placed = self.metadata.placements_of_range(found.version.uid, range);
+        let mut placed = placed.await.map_err(|error| target.error(error))?;
+        placed.retain(|blob| !self.suffices(blob, plan));
+        Ok(placed)
+    }
+
+    fn suffices(&self, blob: &BlobLocation, plan: &WritePlan) -> bool {
+        let scheme = plan.policy.scheme_in(&blob.placement.region, blob.len);
+        protects(&blob.placement, &scheme, &self.blobs.known_drives())
+    }
+}

@@ -1,0 +1,554 @@
+//! GetObject: reads a version, or a range of it, from its blobs.
+//!
+//! The slices that the range needs are looked up before the response begins: the first together
+//! with the version, and the rest while the first block is being read. The read then keeps this map
+//! of slices (large maps are shared, see `maps.rs`). A concurrent overwrite or delete therefore
+//! does not interrupt it, and the sweep spares its version.
+//!
+//! The first bytes are read before the response head is sent, so an early failure becomes an S3
+//! error. A later failure closes the connection. A truncated read always ends in an error, and so
+//! does a read of a whole object that has the wrong content (see `verify.rs`).
+
+mod arrivals;
+mod attributes;
+pub(crate) mod debts;
+pub(crate) mod demand;
+pub(crate) mod many;
+mod maps;
+pub(crate) mod restore;
+mod upcoming;
+pub(crate) mod verify;
+pub(crate) mod version;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream};
+use holdfast_erasure::{BlobStream, GetError, Reader};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::model::{LocatedSlice, Version};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{ByteRange, ByteStream, GetObjectInput, GetObjectOutput, Select};
+use holdfast_sealing::{CustomerKey, Open, OpenError, Tampered};
+use holdfast_types::Region;
+use holdfast_types::mutant::{self, Mutant};
+
+use self::arrivals::Arrivals;
+pub(super) use self::maps::Maps;
+use self::upcoming::{Rest, Upcoming};
+use super::Handler;
+use super::encryption::Unopened;
+use super::error::{Target, corrupt, get_error, unavailable_in};
+use demand::CountedDownload;
+use verify::whole;
+use version::{LOOKUPS, View, kept_changing};
+
+/// Length of the range whose slices one query loads, either before the first block (if its slice is
+/// not known yet) or for [`Arrivals`]. With parts of 5 MiB or more, that is at most about 50 rows.
+/// A longer read uses the version's shared map.
+const STRETCH_BYTES: u64 = 256 << 20;
+
+impl Handler {
+    pub(super) async fn get_object(
+        &self,
+        input: &GetObjectInput,
+    ) -> Result<GetObjectOutput, S3Error> {
+        for _ in 0..LOOKUPS {
+            let mut start = self.start_read();
+            let (mut found, view) = self.look(input, first_byte(input.select)).await?;
+            self.check_region(&found.bucket)?;
+            start.first = found.first.take();
+            let bucket = self.request.bucket_named(&input.bucket);
+            start.counted = bucket.and_then(|it| self.read_counter.for_bucket(it));
+            let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
+            let key = input.customer_key.as_ref();
+            let key = self.key_of_read(&found.version, key, &target).await?;
+            let opened = self
+                .open_located(start, &found.version, view.bytes(), key.as_ref())
+                .await;
+            if let Some((body, region)) = opened.map_err(|failure| failure.of(&target))? {
+                let body = if view.bytes() == (0..found.version.size) {
+                    let (bucket, key) = (input.bucket.as_str(), input.key.as_str());
+                    let version = &found.version.version_id.0;
+                    let object = format!("version {version} of {bucket}/{key}");
+                    whole(&found.version, object, body).await?
+                } else {
+                    body
+                };
+                let View { mut head, range } = view;
+                head.served_from = (self.blobs.region_count() > 1 && !found.version.is_at_source())
+                    .then(|| region.to_string());
+                return Ok(GetObjectOutput { head, range, body });
+            }
+        }
+        Err(kept_changing())
+    }
+
+    /// Registers a read. Must be called before the location of its data is looked up.
+    pub(super) fn start_read(&self) -> Start {
+        Start {
+            reader: self.blobs.readers().begin(),
+            first: None,
+            counted: None,
+        }
+    }
+
+    /// Opens a range and reads its first bytes. Returns `None` if the version no longer exists.
+    /// `key` is the SSE-C or SSE-KMS key, if the version needs one.
+    pub(super) async fn open(
+        &self,
+        start: Start,
+        version: &Version,
+        range: Range<u64>,
+        key: Option<&CustomerKey>,
+    ) -> Result<Option<ByteStream>, Failure> {
+        let opened = self.open_located(start, version, range, key).await?;
+        Ok(opened.map(|(body, _)| body))
+    }
+
+    /// Like `open`, for an import or a link, without authorization.
+    pub(super) async fn read_for_transfer(
+        &self,
+        bucket: &BucketName,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<Option<ByteStream>, S3Error> {
+        let key = self
+            .key_of_read(version, None, &Target::bucket(bucket))
+            .await?;
+        let opened = self
+            .open(self.start_read(), version, range, key.as_ref())
+            .boxed()
+            .await;
+        opened.map_err(|failure| failure.of(&Target::bucket(bucket)))
+    }
+
+    /// Like `open`, but also returns the region that the first bytes came from.
+    #[tracing::instrument(name = "open", level = "debug", skip_all, fields(?range))]
+    async fn open_located(
+        &self,
+        Start {
+            reader,
+            first,
+            counted,
+        }: Start,
+        version: &Version,
+        range: Range<u64>,
+        key: Option<&CustomerKey>,
+    ) -> Result<Option<(ByteStream, Region)>, Failure> {
+        reader.set_version(version.uid.as_u128());
+        let own = self.metadata.region();
+        if range.is_empty() {
+            return Ok(Some((stream::empty().boxed(), own.clone())));
+        }
+        if version.is_at_source() {
+            let body = self.read_at_source(version, range).boxed().await;
+            return Ok(body
+                .map_err(Failure::Source)?
+                .map(|body| (body, own.clone())));
+        }
+        let has_first =
+            |slice: &LocatedSlice| (slice.start..slice.start + slice.len).contains(&range.start);
+        let slices = match first.filter(has_first) {
+            Some(first) => vec![first],
+            None => {
+                let stretch = range.start.saturating_add(STRETCH_BYTES);
+                let stretch = range.start..range.end.min(stretch);
+                self.metadata.slices(version.uid, stretch).boxed().await?
+            }
+        };
+        let Some(mapped) = slices.last().map(|slice| slice.start + slice.len) else {
+            return Ok(None);
+        };
+        let last_known = slices.last().filter(|_| mapped < range.end);
+        let last_known = last_known.cloned().map(Box::new);
+        // The stream moves its state for each block, so the state is boxed. Rare steps are boxed to
+        // keep the futures small.
+        let mut reading = Box::new(Reading::new(self, version, range.clone(), slices, key));
+        reading.counted = counted;
+        let rest = async {
+            match &last_known {
+                Some(known) => self.rest_of_map(version, known, range.end).boxed().await,
+                None => Ok(Some(Rest::Own(Vec::new()))),
+            }
+        };
+        let (first, rest) = tokio::join!(reading.next(), rest);
+        let Some(rest) = rest? else {
+            return Ok(None);
+        };
+        reading.slices.append(rest);
+        let Some(first) = first? else {
+            return Err(Failure::Hole { at: range.start });
+        };
+        let current = reading.current.as_ref();
+        let region = current
+            .map_or(own, |it| &it.slice.blob.placement.region)
+            .clone();
+        let later = stream::unfold(Some(reading), |reading| async move {
+            let mut reading = reading?;
+            match reading.next().await {
+                Ok(Some(bytes)) => Some((Ok(bytes), Some(reading))),
+                Ok(None) => None,
+                Err(failure) => {
+                    let id = &reading.gateway.request.id;
+                    tracing::warn!(%id, %failure, at = reading.at, "a read failed partway through the object");
+                    Some((Err(failure.in_the_middle()), None))
+                }
+            }
+        });
+        let sent = self.metrics.bytes_out.clone();
+        let body = stream::once(async move { Ok(first) })
+            .chain(later)
+            .inspect(move |piece| {
+                // Keep the read registered until the body is dropped, not just until its last
+                // chunk.
+                let _in_progress = &reader;
+                if let Ok(bytes) = piece {
+                    sent.inc_by(bytes.len() as u64);
+                }
+            });
+        Ok(Some((body.boxed(), region)))
+    }
+
+    /// Loads the slices after `known`, up to byte `end`. Returns `None` if the version no longer
+    /// exists.
+    async fn rest_of_map(
+        &self,
+        version: &Version,
+        known: &LocatedSlice,
+        end: u64,
+    ) -> Result<Option<Rest>, Failure> {
+        let range = known.start + known.len..end;
+        if range.end - range.start > STRETCH_BYTES {
+            match self.maps.get(self, version, known).await {
+                // The unreadable slice may be outside the range.
+                Err(Failure::Metadata(MetadataError::Lost | MetadataError::Corrupt(_))) => {}
+                map => return Ok(map?.map(|map| Rest::Shared(map, range))),
+            }
+        }
+        let slices = self.metadata.slices(version.uid, range.clone()).await?;
+        // A deleted version may still have its first slices.
+        let is_complete = slices
+            .last()
+            .is_some_and(|it| it.start + it.len >= range.end);
+        Ok(is_complete.then_some(Rest::Own(slices)))
+    }
+}
+
+/// Returns the offset of the first requested byte, if the request alone determines it. A negative
+/// offset counts from the end.
+fn first_byte(select: Select) -> Option<i64> {
+    let signed = |it| i64::try_from(it).unwrap_or(i64::MAX);
+    match select {
+        Select::All => Some(0),
+        Select::Range(ByteRange::FromTo { first, .. } | ByteRange::From { first }) => {
+            Some(signed(first))
+        }
+        Select::Range(ByteRange::Last { len }) => Some(-signed(len)),
+        Select::Part(_) => None,
+    }
+}
+
+/// A registered read. Data that is deleted from now on stays on the drives until the read ends.
+pub(super) struct Start {
+    reader: Reader,
+    /// The slice that contains the first byte, if known.
+    first: Option<LocatedSlice>,
+    /// Set if the read counts towards a copy on demand.
+    counted: Option<CountedDownload>,
+}
+
+/// The state of a read in progress: its upcoming slices and the blob that is being read.
+struct Reading {
+    gateway: Handler,
+    version: uuid::Uuid,
+    customer_key: Option<CustomerKey>,
+    slices: Upcoming,
+    current: Option<Current>,
+    arrivals: Arrivals,
+    counted: Option<CountedDownload>,
+    /// Object offset at which the read began.
+    start: u64,
+    /// Object offset of the next byte.
+    at: u64,
+    end: u64,
+}
+
+/// The slice that is being read.
+struct Current {
+    bytes: BlobBytes,
+    slice: LocatedSlice,
+    /// Object offset at which reading this slice ends.
+    end: u64,
+    looked_again: PlacementReloaded,
+    /// Regions in which reading this slice has failed.
+    given_up: Vec<Region>,
+}
+
+/// A blob's byte stream, which is decrypted if the blob is encrypted.
+enum BlobBytes {
+    Plain(BlobStream),
+    Sealed(Box<Open<BlobStream>>),
+}
+
+impl BlobBytes {
+    async fn next(&mut self) -> Option<Result<Bytes, OpenError<GetError>>> {
+        match self {
+            Self::Plain(bytes) => Some(bytes.next().await?.map_err(OpenError::Source)),
+            Self::Sealed(open) => open.next().await,
+        }
+    }
+}
+
+/// Whether a blob's placement has been reloaded after a failed read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PlacementReloaded {
+    No,
+    Yes,
+}
+
+impl Reading {
+    fn new(
+        gateway: &Handler,
+        version: &Version,
+        range: Range<u64>,
+        slices: Vec<LocatedSlice>,
+        key: Option<&CustomerKey>,
+    ) -> Self {
+        let gateway = gateway.for_download();
+        Self {
+            gateway,
+            version: version.uid,
+            customer_key: key.cloned(),
+            slices: Upcoming::new(slices),
+            current: None,
+            arrivals: Arrivals::after(range.start),
+            counted: None,
+            start: range.start,
+            at: range.start,
+            end: range.end,
+        }
+    }
+
+    /// Returns the next chunk, or `None` at the end of the range.
+    async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        while self.at < self.end {
+            self.use_arrived_copies();
+            let Some(current) = &mut self.current else {
+                let slice = self.slices.next(&self.gateway).await;
+                let slice = slice.ok_or(Failure::Hole { at: self.at })?;
+                if let Some(counted) = &self.counted {
+                    let end = self.end.min(slice.start + slice.len);
+                    counted.count(&slice, end.saturating_sub(self.at));
+                }
+                match self.begin(slice, PlacementReloaded::No) {
+                    Err(Failure::Key(Unopened::MasterKey(_))) => {
+                        self.begin_rewrapped().boxed().await?
+                    }
+                    begun => begun?,
+                }
+                continue;
+            };
+            if self.slices.is_reached(&self.gateway, self.at) {
+                let announce = self.slices.announce(&self.gateway, self.at, self.end);
+                announce.boxed().await;
+            }
+            match current.bytes.next().await {
+                Some(Ok(bytes)) => {
+                    self.at += bytes.len() as u64;
+                    // Allow another reload, because a blob may move several times during a slow
+                    // download.
+                    current.looked_again = PlacementReloaded::No;
+                    return Ok(Some(bytes));
+                }
+                Some(Err(OpenError::Source(error))) => self.look_again(error).boxed().await?,
+                Some(Err(OpenError::Tampered(tampered))) => return Err(tampered.into()),
+                None if self.at == current.end => self.current = None,
+                None => return Err(Failure::Hole { at: self.at }),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Switches to this region's copies once they exist.
+    fn use_arrived_copies(&mut self) {
+        let metadata = &self.gateway.metadata;
+        let own = metadata.region();
+        // A local copy that could not be read is not tried again.
+        let is_far = |it: &Current| {
+            self.at < it.end && it.slice.blob.placement.region != *own && !it.given_up.contains(own)
+        };
+        for slice in self.arrivals.take(metadata, self.at) {
+            let is_current = |it: &mut Current| it.slice.start == slice.start && is_far(it);
+            match self.current.take_if(is_current) {
+                Some(_) => self.slices.resume(slice),
+                None => self.slices.replace(&self.gateway, slice),
+            }
+        }
+        if self.arrivals.is_due(self.at) {
+            let first_far = match self.current.as_ref().is_some_and(is_far) {
+                true => Some(self.at),
+                false => self.slices.first_outside(own),
+            };
+            let rest = first_far.map(|start| start..self.end);
+            self.arrivals.look_up(metadata, self.version, rest);
+        }
+    }
+
+    fn begin(
+        &mut self,
+        slice: LocatedSlice,
+        looked_again: PlacementReloaded,
+    ) -> Result<(), Failure> {
+        let slice_end = slice.start + slice.len;
+        if !(slice.start..slice_end).contains(&self.at) {
+            return Err(Failure::Hole { at: self.at });
+        }
+        let end = slice_end.min(self.end);
+        let in_blob = |at: u64| slice.blob_offset + (at - slice.start);
+        let range = in_blob(self.at)..in_blob(end);
+        let location = slice.blob.clone();
+        let blobs = &self.gateway.blobs;
+        let has_begun = self.at > self.start;
+        let get = |location, range| {
+            if has_begun {
+                blobs.get_on(location, range)
+            } else {
+                blobs.get(location, range)
+            }
+        };
+        let bytes = match &slice.seal {
+            None => BlobBytes::Plain(get(location, range)),
+            // This mutant takes the range from the ciphertext without decrypting it.
+            Some(seal) if mutant::active(Mutant::SkipDecrypt) && range != (0..seal.content_len) => {
+                BlobBytes::Plain(get(location, range))
+            }
+            Some(seal) => {
+                let (blob, customer) = (location.blob, self.customer_key.as_ref());
+                let key = self.gateway.unseal(blob, seal, customer)?;
+                let open = Open::range(&key, seal.content_len, &range, |sealed| {
+                    get(location, sealed)
+                });
+                BlobBytes::Sealed(Box::new(open.ok_or(Failure::Hole { at: self.at })?))
+            }
+        };
+        self.current = Some(Current {
+            bytes,
+            slice,
+            end,
+            looked_again,
+            given_up: Vec::new(),
+        });
+        Ok(())
+    }
+
+    /// Reloads the current slice and opens it. This handles a data key that was rewrapped, and
+    /// whose old master key was removed, after the slice was loaded.
+    async fn begin_rewrapped(&mut self) -> Result<(), Failure> {
+        let slices = self
+            .gateway
+            .metadata
+            .slices(self.version, self.at..self.at + 1)
+            .await?;
+        let slice = slices.into_iter().next();
+        self.begin(
+            slice.ok_or(Failure::Hole { at: self.at })?,
+            PlacementReloaded::No,
+        )
+    }
+
+    /// Reloads the placement after a read error. If the blob has moved, the read continues at the
+    /// new location. Otherwise it continues in the nearest other region that has the blob.
+    async fn look_again(&mut self, error: GetError) -> Result<(), Failure> {
+        let Some(current) = self.current.take() else {
+            return Err(error.into());
+        };
+        if matches!(error, GetError::Busy(_)) {
+            return Err(error.into());
+        }
+        let metadata = &self.gateway.metadata;
+        let slices = metadata.slices(self.version, self.at..self.at + 1).await?;
+        let placed = current.slice.blob.clone();
+        // A replaced version has no slices, but its blobs stay until this read ends.
+        let slice = slices.into_iter().next().unwrap_or(current.slice);
+        let mut places = metadata.everywhere(slice.blob.blob).await?;
+        let region = &placed.placement.region;
+        let in_region = places.iter().find(|it| it.placement.region == *region);
+        if current.looked_again == PlacementReloaded::No
+            && let Some(blob) = in_region.filter(|it| **it != placed).cloned()
+        {
+            return self.begin(LocatedSlice { blob, ..slice }, PlacementReloaded::Yes);
+        }
+        let mut given_up = current.given_up;
+        given_up.push(placed.placement.region);
+        places.retain(|it| !given_up.contains(&it.placement.region));
+        self.gateway.blobs.sort_nearest_first(&mut places);
+        let Some(blob) = places.into_iter().next() else {
+            let has_regions = self.gateway.blobs.region_count() > 1;
+            return Err(match error {
+                GetError::Unavailable { .. } if has_regions => Failure::Regions(given_up, error),
+                _ => error.into(),
+            });
+        };
+        tracing::debug!(region = %blob.placement.region, "continuing a read from another region: {error}");
+        self.begin(LocatedSlice { blob, ..slice }, PlacementReloaded::Yes)?;
+        if let Some(current) = &mut self.current {
+            current.given_up = given_up;
+        }
+        Ok(())
+    }
+}
+
+/// Why a read could not begin or continue.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    /// The data can't be read from the drives.
+    #[error(transparent)]
+    Bytes(#[from] GetError),
+    /// None of the regions that store the data can serve it. The error is from the last region
+    /// tried.
+    #[error("{1}")]
+    Regions(Vec<Region>, GetError),
+    /// The location of the data can't be looked up.
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+    /// A blob's data key can't be unwrapped.
+    #[error(transparent)]
+    Key(#[from] Unopened),
+    /// A blob fails authentication on decryption, although its fragments are intact.
+    #[error(transparent)]
+    Tampered(#[from] Tampered),
+    /// The source of an import failed to serve the data.
+    #[error(transparent)]
+    Source(S3Error),
+    /// The slices of a version have a gap.
+    #[error("no slice holds byte {at} of the version")]
+    Hole {
+        /// Offset of the missing byte.
+        at: u64,
+    },
+}
+
+impl Failure {
+    /// Converts the failure to an error response.
+    pub(super) fn of(self, target: &Target<'_>) -> S3Error {
+        match self {
+            Self::Bytes(error) => get_error(error),
+            Self::Regions(regions, error) => unavailable_in(&regions).because(error),
+            Self::Metadata(error) => target.error(error),
+            Self::Source(error) => error,
+            wrong @ (Self::Key(_) | Self::Tampered(_) | Self::Hole { .. }) => corrupt(wrong),
+        }
+    }
+
+    /// Converts the failure to an error in the body stream. The client sees only a closed
+    /// connection.
+    fn in_the_middle(self) -> S3Error {
+        match self {
+            Self::Bytes(error) => get_error(error),
+            Self::Regions(regions, error) => unavailable_in(&regions).because(error),
+            other => S3Error::internal(other),
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Verifies the download of a whole object against its stored length and checksum.
+//!
+//! Each block is verified on its drive. But the list of an object's blocks and its length are in a
+//! database that has no checksums. A client that receives the announced number of bytes assumes
+//! that they are correct. The last chunk is therefore held back until verification succeeds, so
+//! that a mismatch shows as a truncated response.
+//!
+//! Only a full-object CRC is verified, because it costs almost nothing. For a SHA or a composite
+//! checksum, only the length is compared.
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use holdfast_metadata::model::Version;
+use holdfast_s3::checksum::ChecksumHasher;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::ByteStream;
+use holdfast_s3::op::checksum::{Checksum, ChecksumType};
+
+use crate::ops::convert;
+
+/// Error for data that differs from what was written.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the data of {object} differs from what was written: {what}. The response was aborted before \
+     its end. Delete nothing; `holdfast admin verify --deep` shows whether metadata or data is \
+     damaged"
+)]
+struct ContentMismatch {
+    object: String,
+    what: String,
+}
+
+/// The state of a body that is being verified.
+struct VerifiedBody {
+    bytes: ByteStream,
+    /// The running checksum and its expected value.
+    sum: Option<(ChecksumHasher, Checksum)>,
+    /// Number of bytes still expected.
+    left: u64,
+    /// Whether the response has begun. After that, no other code logs an error.
+    has_begun: bool,
+    object: String,
+}
+
+/// Wraps a version's data so that the last chunk is released only after verification. The first
+/// chunk is read immediately, so an object of one chunk fails before the response begins.
+pub(crate) async fn whole(
+    version: &Version,
+    object: String,
+    bytes: ByteStream,
+) -> Result<ByteStream, S3Error> {
+    // Boxed, because the stream moves its state for each block.
+    let mut whole = Box::new(VerifiedBody {
+        bytes,
+        sum: sum_of(version)?,
+        left: version.size,
+        has_begun: false,
+        object,
+    });
+    let first = match whole.next().await {
+        None => return Ok(stream::empty().boxed()),
+        Some(first) => first?,
+    };
+    whole.has_begun = true;
+    let later = stream::unfold(Some(whole), |whole| async move {
+        let mut whole = whole?;
+        match whole.next().await? {
+            Ok(bytes) => Some((Ok(bytes), Some(whole))),
+            Err(error) => Some((Err(error), None)),
+        }
+    });
+    Ok(stream::once(async { Ok(first) }).chain(later).boxed())
+}
+
+/// Returns a hasher and the expected value, if the version has a full-object CRC.
+fn sum_of(version: &Version) -> Result<Option<(ChecksumHasher, Checksum)>, S3Error> {
+    let Some(stored) = &version.attributes.checksum else {
+        return Ok(None);
+    };
+    let stored = convert::object_checksum(stored)?;
+    let algorithm = stored.checksum.algorithm;
+    let is_of_all = stored.kind == ChecksumType::FullObject;
+    Ok(
+        (algorithm.is_crc() && is_of_all)
+            .then(|| (ChecksumHasher::new(algorithm), stored.checksum)),
+    )
+}
+
+impl VerifiedBody {
+    async fn next(&mut self) -> Option<Result<Bytes, S3Error>> {
+        let bytes = match self.bytes.next().await {
+            Some(Ok(bytes)) => bytes,
+            None if self.left > 0 => {
+                return Some(Err(self.wrong(format!("{} bytes are missing", self.left))));
+            }
+            ended => return ended,
+        };
+        let Some(left) = self.left.checked_sub(bytes.len() as u64) else {
+            return Some(Err(self.wrong("it is too long".to_owned())));
+        };
+        self.left = left;
+        if let Some((hasher, _)) = &mut self.sum {
+            hasher.update_shared(&bytes);
+        }
+        if left == 0
+            && let Some((hasher, kept)) = self.sum.take()
+        {
+            let found = hasher.finish();
+            if found != kept {
+                let what = format!(
+                    "its {} is {}, not {}",
+                    kept.algorithm.as_str(),
+                    hex::encode(&found.digest),
+                    hex::encode(&kept.digest)
+                );
+                return Some(Err(self.wrong(what)));
+            }
+        }
+        Some(Ok(bytes))
+    }
+
+    fn wrong(&self, what: String) -> S3Error {
+        let other = ContentMismatch {
+            object: self.object.clone(),
+            what,
+        };
+        if self.has_begun {
+            tracing::error!("a response was aborted: {other}");
+        }
+        S3Error::internal(other)
+    }
+}

@@ -1,0 +1,35 @@
+//! Overlays: buckets that show objects for which they have no rows. These are forks, imports and
+//! past states.
+//!
+//! If the bucket has its own rows for a key, they take precedence. Otherwise the key is resolved in
+//! its [`Base`]. The `read` module does lookups and listings, and `write` copies an object from the
+//! base before a command changes it. See `docs/internals/adr/0026-imports-are-overlays.md`.
+
+mod read;
+mod write;
+
+use holdfast_metadata::model::Bucket;
+
+pub(crate) use self::write::{KeyWrite, Write};
+use holdfast_s3::name::BucketName;
+
+/// The layer beneath a bucket's own rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Base {
+    /// A snapshot or another point in a history. The database merges the layers.
+    Snapshot,
+    /// The source of an import. The gateway merges the layers.
+    Source,
+}
+
+impl Base {
+    /// Returns `None` for the current state of an ordinary bucket. A bucket that is being imported
+    /// has no history.
+    fn of(name: &BucketName, bucket: &Bucket) -> Option<Self> {
+        if name.point().is_some() || bucket.mode.is_fork() {
+            Some(Self::Snapshot)
+        } else {
+            bucket.mode.is_importing().then_some(Self::Source)
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The plan of a write: how its data is stored, and which regions must have it before the response.
+//!
+//! A storage class chooses the layout, and may add regions or a stronger commit mode to those of
+//! the bucket's policy. The request may strengthen the commit mode too. An operator may let a
+//! bucket continue without a region that is down, but that never weakens the request's own
+//! requirement.
+
+use std::ops::RangeInclusive;
+
+use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
+use holdfast_metadata::regions::destinations::{Candidate, Destination, destinations};
+use holdfast_metadata::regions::{CommitRequirement, StoredBytes};
+use holdfast_metadata::storage_class::{self, is_aws_class};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::header;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::StorageClass;
+use holdfast_types::Region;
+
+use crate::ops::error::{Target, corrupt};
+use crate::ops::{Handler, convert};
+
+/// The storage policy, regions and commit mode of one write.
+#[derive(Debug)]
+pub(crate) struct WritePlan {
+    /// The policy, with only the rules for the object's key.
+    pub(crate) policy: Policy,
+    /// The regions to which the commit mode applies.
+    promised: Vec<Destination>,
+    commit: CommitMode,
+}
+
+/// The storage policies that apply to a write.
+#[derive(Debug, Clone)]
+pub(crate) struct WritePolicies {
+    of_bucket: Policy,
+    /// The storage class's policy, if it differs from the bucket's.
+    of_class: Option<Policy>,
+}
+
+impl Handler {
+    /// Returns the policies for new data in a bucket. Fails if the bucket's data may not be stored
+    /// in this region.
+    pub(crate) async fn policy(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        class: Option<&StorageClass>,
+    ) -> Result<WritePolicies, S3Error> {
+        self.check_region(bucket)?;
+        let stored = self.bucket_context(name).await?.storage_policy.clone();
+        let of_bucket = stored.ok_or_else(|| corrupt(NoPolicy(bucket.policy.clone())))?;
+        let mut of_class = None;
+        if let Some(class) = class.filter(|class| !class.is_standard()) {
+            let called = storage_class::policy_name(class.as_str());
+            if called != of_bucket.name {
+                of_class = self.policy_called(name, &called).await?;
+                if of_class.is_none() && !is_aws_class(class.as_str()) {
+                    return Err(StorageClass::invalid(class.as_str()));
+                }
+            }
+        }
+        Ok(WritePolicies {
+            of_bucket,
+            of_class,
+        })
+    }
+
+    /// Like `policy`, for an existing object. Uses the bucket's policy if the policy of the
+    /// object's class was deleted.
+    pub(crate) async fn stored_policies(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        class: &StorageClass,
+    ) -> Result<WritePolicies, S3Error> {
+        match self.policy(name, bucket, Some(class)).await {
+            Err(error) if error.code() == ErrorCode::InvalidStorageClass => {
+                self.policy(name, bucket, None).await
+            }
+            found => found,
+        }
+    }
+
+    pub(crate) async fn policy_called(
+        &self,
+        bucket: &BucketName,
+        policy: &str,
+    ) -> Result<Option<Policy>, S3Error> {
+        let found = self.metadata.policy(policy).await;
+        found.map_err(|error| Target::bucket(bucket).error(error))
+    }
+
+    /// Plans the write of an object by its [policies](Handler::policy).
+    pub(crate) fn plan(
+        &self,
+        WritePolicies {
+            of_bucket,
+            of_class,
+        }: WritePolicies,
+        bucket: &Bucket,
+        object: &Candidate<'_>,
+    ) -> Result<WritePlan, S3Error> {
+        let here = self.metadata.region();
+        let count_others = |all: &[Destination]| all.iter().filter(|to| to.region != *here).count();
+        let all = destinations(of_class.iter().chain([&of_bucket]), bucket, object);
+        let least_commit = of_bucket.commit.max(self.commit);
+        let policy = of_class.unwrap_or(of_bucket);
+        let others = count_others(&all);
+        let requested = match self.commit {
+            CommitMode::Async => 0,
+            CommitMode::SemiSync(regions) => usize::from(regions),
+            CommitMode::Sync => others.max(1),
+        };
+        if others < requested {
+            return Err(S3Error::invalid_argument(
+                format!(
+                    "Under the policy {} and the bucket's replication rules, this object is \
+                     copied to {others} other regions.",
+                    policy.name
+                ),
+                header::COMMIT.as_str(),
+                &self.commit.to_string(),
+            ));
+        }
+        let mut up = all.clone();
+        up.retain(|to| !bucket.replication.waived.contains(&to.region));
+        Ok(WritePlan {
+            promised: if count_others(&up) >= requested {
+                up
+            } else {
+                all
+            },
+            commit: policy.commit.max(least_commit),
+            policy: policy.for_key(object.key),
+        })
+    }
+
+    /// Plans a write to an upload whose final size will be within `sizes`.
+    pub(crate) async fn plan_upload(
+        &self,
+        name: &BucketName,
+        (bucket, upload): (&Bucket, &Upload),
+        sizes: RangeInclusive<u64>,
+    ) -> Result<WritePlan, S3Error> {
+        let class = convert::storage_class(upload.attributes.storage_class.as_deref())?;
+        let policy = self.policy(name, bucket, Some(&class)).await?;
+        let object = Candidate {
+            sizes,
+            ..Candidate::new(&upload.key, &upload.attributes, 0)
+        };
+        self.plan(policy, bucket, &object)
+    }
+}
+
+impl WritePlan {
+    /// For data that is written in `here`, returns the other eligible regions and how many of them
+    /// must have a copy.
+    pub(crate) fn awaited(&self, here: &Region) -> (Vec<Region>, usize) {
+        let others: Vec<Region> = self.regions().filter(|it| it != here).collect();
+        let least = match self.commit {
+            CommitMode::Async => 0,
+            CommitMode::SemiSync(regions) => usize::from(regions).min(others.len()),
+            CommitMode::Sync => others.len(),
+        };
+        (others, least)
+    }
+
+    /// Like `awaited`, for data that is already stored in some region, so `here` counts too.
+    /// Returns `None` if there is nothing to wait for.
+    pub(crate) fn promise(&self, bytes: StoredBytes, here: &Region) -> Option<CommitRequirement> {
+        let mut regions: Vec<Region> = self.regions().collect();
+        let least = match self.commit {
+            CommitMode::Async => 0,
+            CommitMode::SemiSync(others) => (usize::from(others) + 1).min(regions.len()),
+            CommitMode::Sync => regions.len(),
+        };
+        // A region outside `promised` counts only if the commit mode allows a choice of regions.
+        let has_choice =
+            matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < least);
+        if has_choice && !regions.contains(here) {
+            regions.push(here.clone());
+        }
+        (least > 0).then(|| CommitRequirement {
+            bytes,
+            unlisted_parts: Vec::new(),
+            regions,
+            least,
+            policy: self.policy.name.clone(),
+            destinations: self.promised.clone(),
+        })
+    }
+
+    fn regions(&self) -> impl Iterator<Item = Region> {
+        self.promised.iter().map(|to| to.region.clone())
+    }
+}
+
+/// Error for a bucket whose storage policy does not exist.
+#[derive(Debug, thiserror::Error)]
+#[error("the bucket's policy `{0}` does not exist")]
+struct NoPolicy(String);

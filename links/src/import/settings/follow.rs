@@ -1,0 +1,291 @@
+//! The three-way merge of a bucket's settings: a change at the source is taken over unless the setting was changed here too.
+
+use std::collections::BTreeSet;
+
+use futures::future::BoxFuture;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::imports::{Import, SeenSetting};
+use holdfast_metadata::links::{Choice, Difference, DifferenceKind, Pair, Subject};
+use holdfast_metadata::model::BucketId;
+use parking_lot::Mutex;
+use serde_json::json;
+
+use super::setting::{SETTINGS, Setting};
+use crate::Engine;
+use crate::import::choices::digest;
+use crate::import::source::Source;
+use crate::remote::{Result, TransferError, retrying};
+
+/// Number of earlier documents of a setting that are remembered, to detect that the source has
+/// reverted to one.
+const MAX_EARLIER: usize = 8;
+const EARLIER_DOCUMENT: &str =
+    "the source has an earlier document again, so it may have gone back in time";
+
+/// Whether a setting of the source is recorded as having returned to an earlier document.
+pub(crate) async fn has_earlier_setting(metadata: &Metadata, bucket: BucketId) -> Result<bool> {
+    for setting in SETTINGS.into_iter().filter(|it| it.is_risky()) {
+        let subject = Subject::Setting(setting.name.to_owned());
+        let record = metadata.difference(Pair::import(bucket), &subject).await?;
+        if record.is_some_and(|it| it.difference.reason == EARLIER_DOCUMENT) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+struct SettingSync<'a> {
+    engine: &'a Engine,
+    source: &'a Source,
+    setting: Setting,
+    /// The setting as last merged. `None` if the import was started by a release that did not
+    /// record it.
+    base: Option<&'a SeenSetting>,
+    /// MinIO has run again since this setting was last compared, so a change here is a conflict.
+    is_after_return: bool,
+}
+
+enum Merged {
+    Agreed(SeenSetting),
+    Accepted,
+    Differs(String),
+}
+
+impl Engine {
+    /// Takes over the source's changes of the bucket's settings now, instead of in the next pass.
+    pub fn refresh_settings<'a>(&'a self, import: &'a Import) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.follow_settings(import).await.map(drop) })
+    }
+
+    /// Merges the source's settings into the bucket. Returns the settings that still differ, each
+    /// with the reason.
+    pub(crate) async fn follow_settings(
+        &self,
+        import: &Import,
+    ) -> Result<Vec<(&'static str, String)>> {
+        let (source, pair) = (&self.source_of(import).await?, Pair::import(import.bucket));
+        let (mut seen, mut problems) = (
+            self.metadata.import_settings(import.bucket).await?,
+            Vec::new(),
+        );
+        for setting in source.imported_settings() {
+            // This record holds the stamp of the MinIO run after which the setting was last merged.
+            let mark = format!("after-return:{}", setting.name);
+            let settled = SeenSetting {
+                there: Some(source.stamp().to_owned()),
+                ..SeenSetting::default()
+            };
+            let sync = SettingSync {
+                is_after_return: source.returned_ms().is_some()
+                    && seen.get(&mark) != Some(&settled),
+                engine: self,
+                source,
+                setting,
+                base: seen.get(setting.name),
+            };
+            match retrying(TransferError::is_brief, |_| sync.run()).await? {
+                Merged::Agreed(base) => {
+                    if sync.base != Some(&base) || sync.is_after_return {
+                        let mark = sync.is_after_return.then_some((mark, settled));
+                        seen.extend(mark);
+                        seen.insert(setting.name.to_owned(), base);
+                        self.metadata
+                            .save_import_settings(import.bucket, seen.clone())
+                            .await?;
+                    }
+                    let subject = Subject::Setting(setting.name.to_owned());
+                    if self.metadata.difference(pair, &subject).await?.is_some() {
+                        self.metadata.clear_difference(pair, subject).await?;
+                    }
+                }
+                Merged::Accepted => {}
+                Merged::Differs(mut reason) => {
+                    if source.remote.volume.is_some() && setting.name == "policy" {
+                        if let Some(base) = sync.remove_unchanged().await? {
+                            seen.insert(setting.name.to_owned(), base);
+                            self.metadata
+                                .save_import_settings(import.bucket, seen.clone())
+                                .await?;
+                        }
+                        if self.own_setting(source, setting).await?.is_none() {
+                            reason += ". Meanwhile the bucket has no policy";
+                        }
+                    }
+                    problems.push((setting.name, reason));
+                }
+            }
+        }
+        Ok(problems)
+    }
+}
+
+impl SettingSync<'_> {
+    fn meaning(&self, document: Option<&str>) -> Option<String> {
+        self.setting.meaning(self.source, document)
+    }
+
+    async fn run(&self) -> Result<Merged> {
+        let Self {
+            engine,
+            source,
+            setting,
+            base,
+            is_after_return,
+        } = *self;
+        let mut left_out = Vec::new();
+        let there = match source.document(setting, &mut left_out).await {
+            Err(error) if !error.is_transient() => {
+                let reason = format!("it can't be read from the source: {error}");
+                return Ok(
+                    match self
+                        .record(DifferenceKind::LeftOut, &reason, String::new())
+                        .await?
+                    {
+                        Some(Choice::Both) => Merged::Accepted,
+                        _ => Merged::Differs(reason),
+                    },
+                );
+            }
+            document => document?,
+        };
+        for note in left_out {
+            log_once(format!("bucket {}: {note}", source.name.as_str()));
+        }
+        let (there, theirs) = (there.as_deref(), self.meaning(there.as_deref()));
+        let unchanged_there = base.filter(|it| self.meaning(it.there.as_deref()) == theirs);
+        if let Some(base) = unchanged_there.filter(|_| !is_after_return) {
+            return Ok(Merged::Agreed(base.clone()));
+        }
+        let here = engine.own_setting(source, setting).await?;
+        let ours = self.meaning(here.as_deref());
+        let mut reason = match base {
+            _ if ours == theirs || setting.is_own_key(here.as_deref()) => {
+                return self.agreed(there).await;
+            }
+            Some(base) if unchanged_there.is_some() => {
+                if self.meaning(base.here.as_deref()) == ours {
+                    return Ok(Merged::Agreed(base.clone()));
+                }
+                "it was changed here before MinIO ran again".to_owned()
+            }
+            None if there.is_none() && !setting.is_risky() => return self.agreed(there).await,
+            None => "it differs, and either side may have changed it".to_owned(),
+            Some(base) if self.meaning(base.here.as_deref()) != ours => {
+                if source
+                    .is_older_rewrite(setting, base.there.as_deref())
+                    .await?
+                {
+                    return Ok(Merged::Agreed(self.next_base(there, base.here.clone())));
+                }
+                "it was changed both here and at the source".to_owned()
+            }
+            Some(base)
+                if base
+                    .earlier
+                    .iter()
+                    .any(|it| self.meaning(Some(it)) == theirs) =>
+            {
+                EARLIER_DOCUMENT.to_owned()
+            }
+            Some(_) => match engine.store_setting(source, setting, there).await {
+                Ok(()) => return self.agreed(there).await,
+                Err(error) => refusal(error)?,
+            },
+        };
+        match self
+            .record(
+                DifferenceKind::Conflict,
+                &reason,
+                digest(&json!([ours, theirs])),
+            )
+            .await?
+        {
+            // The setting here still counts as changed, so the source's next change does not replace it.
+            Some(Choice::Here) => {
+                return Ok(Merged::Agreed(
+                    self.next_base(there, there.map(str::to_owned)),
+                ));
+            }
+            Some(Choice::There) => match engine.force_setting(source, setting, there).await {
+                Ok(_) => return self.agreed(there).await,
+                Err(error) => reason = refusal(error)?,
+            },
+            Some(Choice::Both) => return Ok(Merged::Accepted),
+            None => {}
+        }
+        Ok(Merged::Differs(reason))
+    }
+
+    /// Removes a bucket policy that came from MinIO's volume and is outdated there, and returns the
+    /// new base. The policy only grants rights to anonymous callers, and would expose MinIO's new
+    /// objects to them too.
+    async fn remove_unchanged(&self) -> Result<Option<SeenSetting>> {
+        let here = self.engine.own_setting(self.source, self.setting).await?;
+        let is_unchanged = |base: &&SeenSetting| {
+            here.is_some() && self.meaning(base.here.as_deref()) == self.meaning(here.as_deref())
+        };
+        let Some(base) = self.base.filter(is_unchanged) else {
+            return Ok(None);
+        };
+        self.engine
+            .store_setting(self.source, self.setting, None)
+            .await?;
+        Ok(Some(SeenSetting {
+            earlier: base.earlier.clone(),
+            ..SeenSetting::default()
+        }))
+    }
+
+    async fn record(
+        &self,
+        kind: DifferenceKind,
+        reason: &str,
+        fingerprint: String,
+    ) -> Result<Option<Choice>> {
+        let difference = Difference {
+            subject: Subject::Setting(self.setting.name.to_owned()),
+            kind,
+            reason: reason.to_owned(),
+            fingerprint,
+        };
+        Ok(self
+            .engine
+            .metadata
+            .record_difference(Pair::import(self.source.bucket), difference)
+            .await?)
+    }
+
+    async fn agreed(&self, there: Option<&str>) -> Result<Merged> {
+        let here = self.engine.own_setting(self.source, self.setting).await?;
+        Ok(Merged::Agreed(self.next_base(there, here)))
+    }
+
+    fn next_base(&self, there: Option<&str>, here: Option<String>) -> SeenSetting {
+        let base = self.base.filter(|_| self.setting.is_risky());
+        let earlier = base
+            .iter()
+            .flat_map(|it| it.there.iter().chain(&it.earlier));
+        SeenSetting {
+            there: there.map(str::to_owned),
+            here,
+            earlier: earlier.take(MAX_EARLIER).cloned().collect(),
+        }
+    }
+}
+
+fn refusal(error: TransferError) -> Result<String> {
+    match &error {
+        TransferError::Local(local) if error.is_transient() && local.status() != 501 => Err(error),
+        _ => Ok(format!(
+            "it was changed at the source, and this store refuses the change: {error}"
+        )),
+    }
+}
+
+/// Every pass finds the same tags again.
+fn log_once(message: String) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if LOGGED.lock().insert(message.clone()) {
+        tracing::warn!("{message}");
+    }
+}

@@ -1,0 +1,292 @@
+//! The steps around each key's copy from MinIO's volume: checking the free space and, in a release,
+//! deleting MinIO's files.
+//!
+//! A key's files are deleted only after each of its versions was read back here, or was replaced or
+//! deleted by a client, and all fragments here are intact. The key is detached from the import
+//! first, so that its absence from the volume is never mistaken for a delete. A second round
+//! handles the keys that lacked space or waited for a repair.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use holdfast_metadata::imports::{Import, KeyState};
+use holdfast_metadata::links::{Pair, Subject};
+use holdfast_metadata::model::{Quota, Version};
+use holdfast_minio::Summary;
+use holdfast_workers::healing::verify::first_damage;
+
+use super::release::require_stopped;
+use super::space::{Claim, MEASUREMENT_LAG, Space, needed_bytes};
+use crate::Engine;
+use crate::import::choices::Outcome;
+use crate::import::source::Source;
+use crate::import::sync_key::{KeySync, listed_fields};
+use crate::remote::volume::MinioVolume;
+use crate::remote::{Result, TransferError};
+
+/// The entry in an import's settings that records the quota, in bytes, that the import has set.
+const QUOTA: &str = "quota";
+/// The seconds between the checks of a key whose repair is queued. An idle repair worker starts within five.
+const REPAIR_PAUSES: [u64; 4] = [2, 4, 4, 8];
+
+pub(crate) struct VolumePass {
+    volume: MinioVolume,
+    pub(crate) space: Space,
+    /// False if the bucket does not fit. Its keys are then only checked for obstacles.
+    copies: bool,
+    /// When the first release was ordered, if this pass is one.
+    released_ms: Option<u64>,
+    /// True in the second round, until a key is still damaged after [`REPAIR_PAUSES`].
+    awaits_repairs: AtomicBool,
+}
+
+pub(crate) enum Admission {
+    Granted(Option<Claim>),
+    Skipped(Outcome),
+}
+
+impl VolumePass {
+    /// Returns `None` if the source is not a volume. Otherwise also records whether the bucket
+    /// fits.
+    pub(crate) async fn begin(
+        engine: &Engine,
+        source: &Source,
+        import: &mut Import,
+    ) -> Result<Option<Self>> {
+        let job = &mut import.job;
+        let (Some(volume), Some(facts)) = (&source.remote.volume, &mut job.source.volume) else {
+            return Ok(None);
+        };
+        let policy = engine
+            .gateway
+            .existing_bucket(&source.name)
+            .await?
+            .bucket
+            .policy
+            .clone();
+        let (releases, space) = (
+            job.pass.releases,
+            Space::new(engine, policy, job.pass.releases),
+        );
+        if !releases && !facts.has_fit && job.pass.saved.unfit_bytes == 0 {
+            facts.has_fit = space
+                .promise(needed_bytes(job.total_versions, job.total_bytes))
+                .await;
+        }
+        if job.pass.is_second_round {
+            tokio::time::sleep(MEASUREMENT_LAG).await;
+        }
+        Ok(Some(Self {
+            awaits_repairs: AtomicBool::new(job.pass.is_second_round),
+            volume: volume.clone(),
+            space,
+            copies: releases || facts.has_fit,
+            released_ms: facts.released_ms.filter(|_| releases),
+        }))
+    }
+
+    /// Claims the space for the key's missing versions.
+    pub(crate) async fn admit(
+        &self,
+        sync: &KeySync<'_>,
+        listed: Option<&(Vec<Version>, KeyState)>,
+    ) -> Result<Admission> {
+        let (source, key) = (sync.source, sync.key);
+        if self.released_ms.is_some() {
+            sync.engine.require_all_drives().await?;
+        }
+        let bytes = match listed {
+            Some((theirs, state)) => missing_bytes(theirs, state),
+            None => missing_bytes(
+                &source.versions_of(key).await?,
+                &sync.engine.key_state(source.bucket, key).await?,
+            ),
+        };
+        if bytes == 0 {
+            return Ok(Admission::Granted(None));
+        }
+        if self.copies
+            && let Some(claim) = self.space.claim(bytes).await
+        {
+            return Ok(Admission::Granted(Some(claim)));
+        }
+        let [bucket, key] = [&source.remote_name, key].map(str::to_owned);
+        let obstacle = self
+            .volume
+            .with(move |volume| match volume.versions(&bucket, &key) {
+                Ok(versions) => versions.into_iter().find_map(|it| it.obstacle),
+                Err(error) => Some(error.to_string()),
+            });
+        Ok(Admission::Skipped(match obstacle.await? {
+            Some(reason) => sync.leave_out(&TransferError::Refused(reason)).await?,
+            None => Outcome {
+                unfit_bytes: bytes,
+                ..Outcome::default()
+            },
+        }))
+    }
+
+    /// The key's versions on the volume, if this is a release and the key has no recorded difference.
+    pub(crate) async fn releasable(&self, sync: &KeySync<'_>) -> Result<Option<Vec<Summary>>> {
+        if self.released_ms.is_none() || has_record(sync).await? {
+            return Ok(None);
+        }
+        let versions = self
+            .volume
+            .summaries(&sync.source.remote_name, sync.key)
+            .await?;
+        Ok(Some(versions).filter(|it| !it.is_empty()))
+    }
+
+    /// Deletes the files of versions that were `verified` just now.
+    pub(crate) async fn release(
+        &self,
+        sync: &KeySync<'_>,
+        verified: Vec<Summary>,
+    ) -> Result<Outcome> {
+        let (engine, source) = (sync.engine, sync.source);
+        require_stopped(&self.volume.recent_activity().await?)?;
+        // Without versioning here, the older versions were never copied.
+        if has_record(sync).await? || !source.is_versioned && verified.len() > 1 {
+            return Ok(Outcome::default());
+        }
+        let problem = |reason: String| Outcome {
+            problem: Some(reason),
+            ..Outcome::default()
+        };
+        // No comparison covers a detached key's new versions.
+        if verified
+            .iter()
+            .any(|it| Some(it.modified_ms) > self.released_ms)
+            && engine
+                .key_state(source.bucket, sync.key)
+                .await?
+                .is_detached()
+        {
+            return Ok(problem(
+                "MinIO wrote it after its release: copy it here from a running MinIO, and delete it there".to_owned(),
+            ));
+        }
+        if let Some(damage) = self.lasting_damage(sync).await? {
+            return Ok(problem(format!(
+                "its copy here is not intact ({damage}), so MinIO's files stay: repeat the release after the repair"
+            )));
+        }
+        engine
+            .metadata
+            .detach_imported_key(source.bucket, sync.key.as_bytes())
+            .await?;
+        let [bucket, key] = [&source.remote_name, sync.key].map(str::to_owned);
+        match self
+            .volume
+            .with(move |it| it.remove_key(&bucket, &key, &verified))
+            .await?
+        {
+            Err(holdfast_minio::Error::Object(reason)) => Ok(problem(reason)),
+            removed => Ok(removed.map(|()| Outcome::default())?),
+        }
+    }
+
+    async fn lasting_damage(&self, sync: &KeySync<'_>) -> Result<Option<String>> {
+        let mut pauses = REPAIR_PAUSES.into_iter();
+        loop {
+            let damage = damage_of_key(sync).await?;
+            // Check the drives afterwards, because a drive's open files stay readable after its
+            // folder is gone.
+            sync.engine.require_all_drives().await?;
+            if damage.is_none() || !self.awaits_repairs.load(Ordering::Relaxed) {
+                return Ok(damage);
+            }
+            match pauses.next() {
+                Some(seconds) => tokio::time::sleep(Duration::from_secs(seconds)).await,
+                None => self.awaits_repairs.store(false, Ordering::Relaxed),
+            }
+        }
+    }
+}
+
+impl Engine {
+    /// Gives a bucket the quota that it has on MinIO's volume, unless an operator has set another. It is lifted while
+    /// MinIO's objects are copied, which would count against it.
+    pub(crate) async fn follow_quota(&self, import: &Import, is_copying: bool) -> Result<()> {
+        let source = self.source_of(import).await?;
+        let Some(volume) = &source.remote.volume else {
+            return Ok(());
+        };
+        let mut seen = self.metadata.import_settings(import.bucket).await?;
+        let of_bytes = |bytes| Quota {
+            bytes,
+            objects: None,
+        };
+        let taken = seen
+            .get(QUOTA)
+            .and_then(|it| it.here.as_ref()?.parse().ok());
+        let current = self.metadata.bucket(&import.name).await?.quota;
+        let name = source.remote_name.clone();
+        let bytes = match is_copying {
+            true => None,
+            false => volume
+                .with(move |it| it.bucket(&name))
+                .await??
+                .quota_bytes(),
+        };
+        if current == of_bytes(bytes) || !current.is_none() && current != of_bytes(taken) {
+            return Ok(());
+        }
+        if let Some(bytes) = bytes {
+            seen.entry(QUOTA.to_owned()).or_default().here = Some(bytes.to_string());
+            self.metadata
+                .save_import_settings(import.bucket, seen)
+                .await?;
+        }
+        Ok(self
+            .metadata
+            .set_quota(&import.name, of_bytes(bytes))
+            .await?)
+    }
+}
+
+/// Returns the first damage among the key's copies. Checks all versions, so that all their repairs
+/// are queued at once.
+async fn damage_of_key(sync: &KeySync<'_>) -> Result<Option<String>> {
+    let (engine, mut first) = (sync.engine, None);
+    let state = engine.key_state(sync.source.bucket, sync.key).await?;
+    for version in &state.versions {
+        let damage = first_damage(&engine.metadata, engine.gateway.blobs(), version).await?;
+        first = first.or(damage);
+    }
+    Ok(first)
+}
+
+async fn has_record(sync: &KeySync<'_>) -> Result<bool> {
+    let (pair, subject) = (
+        Pair::import(sync.source.bucket),
+        Subject::Key(sync.key.to_owned()),
+    );
+    Ok(sync
+        .engine
+        .metadata
+        .difference(pair, &subject)
+        .await?
+        .is_some())
+}
+
+/// The space that the copy of a key claims.
+pub(crate) fn missing_bytes(theirs: &[Version], state: &KeyState) -> u64 {
+    let missing = missing_versions(theirs, state).into_iter();
+    missing.map(|it| needed_bytes(1, it.size)).sum()
+}
+
+pub(super) fn missing_versions<'v>(theirs: &'v [Version], state: &KeyState) -> Vec<&'v Version> {
+    let here: std::collections::HashMap<_, _> = state
+        .versions
+        .iter()
+        .map(|it| (&it.version_id, it))
+        .collect();
+    let is_missing = |it: &&Version| {
+        let is_outdated =
+            |own: &&Version| own.is_imported() && listed_fields(own) != listed_fields(it);
+        !state.is_overridden(&it.version_id.0) && here.get(&it.version_id).is_none_or(is_outdated)
+    };
+    theirs.iter().filter(is_missing).collect()
+}

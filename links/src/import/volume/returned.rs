@@ -1,0 +1,382 @@
+//! Conflicts after a return to MinIO. Once MinIO has run on its volume again, each earlier change
+//! in this store is a conflict.
+//!
+//! MinIO's clients never saw that change, and may have built on the state that it replaced. So such
+//! a key is neither copied nor released until an operator has chosen, and clients keep getting the
+//! local state.
+//!
+//! A later write erases the date of the earlier one. So the key gets a *mark*: a record with the id
+//! [`MARK`]. Its ETag is empty while the conflict is open, and is the stamp of MinIO's run once the
+//! conflict is resolved.
+
+use futures::FutureExt;
+use holdfast_metadata::imports::{KeyState, Seen, Sighting};
+use holdfast_metadata::links::{
+    Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
+};
+use holdfast_metadata::model::{BucketId, Version, VersionId};
+use holdfast_s3::op::{ETag, WriteCondition};
+use http::Method;
+use serde_json::json;
+
+use super::space::{Space, needed_bytes};
+use crate::Engine;
+use crate::import::choices::{Outcome, digest};
+use crate::import::copy::Placement;
+use crate::import::labels;
+use crate::import::read_through::unless_ended;
+use crate::import::source::Source;
+use crate::import::sync_key::{KeySync, Mode, current_etag, listed_fields};
+use crate::remote::{Result, TransferError, retrying};
+
+/// No version has this id. It also begins the fingerprints of these conflicts.
+const MARK: &str = "after-return";
+
+/// A pass's next step for a key.
+pub(crate) enum AfterReturn {
+    /// Compare the key as usual.
+    Unaffected,
+    /// Compare the key as usual, but its record has been cleared and its state may have changed.
+    Settled,
+    /// Copy the missing versions, and keep MinIO's files.
+    KeptBoth,
+    /// Skip the key, because the conflict is unresolved.
+    Open(Outcome),
+}
+
+/// How a key that was changed here differs from MinIO's.
+struct Dispute {
+    theirs: Vec<Version>,
+    current: Option<Version>,
+    /// The current objects differ.
+    is_replaced: bool,
+    /// A write here has taken the id `null` of one of MinIO's old versions.
+    hides_old_version: bool,
+    /// MinIO's versions that were deleted here.
+    removed: Vec<Version>,
+    /// Copies whose tags or lock were changed here, each with MinIO's.
+    relabelled: Vec<(Version, Seen)>,
+    /// MinIO's versions that have an unchanged or relabelled copy here.
+    copied: Vec<VersionId>,
+}
+
+impl Source {
+    /// Returns the time up to which local changes precede MinIO's last run.
+    pub(crate) fn returned_ms(&self) -> Option<u64> {
+        self.facts.volume.as_ref()?.returned_ms
+    }
+
+    pub(crate) fn stamp(&self) -> &str {
+        self.facts.volume.as_ref().map_or("", |it| &it.activity)
+    }
+
+    /// Returns whether the key has an unresolved change from before MinIO's last run.
+    pub(super) fn has_unsettled_change(&self, state: &KeyState) -> bool {
+        let Some(returned_ms) = self.returned_ms().filter(|_| !state.is_detached()) else {
+            return false;
+        };
+        let written = state.versions.iter().filter(|it| !it.is_imported());
+        let mut changes =
+            (written.map(|it| it.last_modified_ms)).chain(state.overrides.values().copied());
+        match state.seen.get(MARK) {
+            Some(mark) => mark.etag != self.stamp(),
+            None => changes.any(|ms| ms <= returned_ms),
+        }
+    }
+}
+
+impl Engine {
+    /// Marks a key that a client is about to change, if no pass has done so since MinIO's last run.
+    pub(crate) async fn mark_earlier_change(&self, bucket: BucketId, key: &str) -> Result<()> {
+        let source = match unless_ended(self.source(bucket).await) {
+            Ok(Some(source)) if source.returned_ms().is_some() => source,
+            // A client's write must succeed even if the source is unusable.
+            Ok(_) | Err(TransferError::Refused(_)) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        let state = self.key_state(bucket, key).await?;
+        if state.seen.contains_key(MARK) || !source.has_unsettled_change(&state) {
+            return Ok(());
+        }
+        let sync = KeySync {
+            engine: self,
+            source: &source,
+            key,
+            mode: Mode::FETCH_ALL,
+        };
+        let stamp = match sync.dispute(&state).await {
+            Ok(None) => source.stamp(),
+            _ => "",
+        };
+        sync.mark(stamp, Sighting::First).await
+    }
+}
+
+impl KeySync<'_> {
+    /// Records the key's conflict, or carries out the choice. `space` is set in a pass that copies.
+    pub(crate) async fn settle_return(
+        &self,
+        known: Option<&KeyState>,
+        record: Option<&DifferenceRecord>,
+        space: Option<&Space>,
+    ) -> Result<AfterReturn> {
+        let source = self.source;
+        let record = record.filter(|it| it.difference.fingerprint.starts_with(MARK));
+        let may_be_unsettled = source.returned_ms().is_some()
+            && known.is_none_or(|it| source.has_unsettled_change(it));
+        if record.is_none() && !may_be_unsettled {
+            return Ok(AfterReturn::Unaffected);
+        }
+        let attempt = |_| self.try_settle_return(record, space).boxed();
+        match retrying(TransferError::is_brief, attempt).await {
+            Err(error) => Ok(open(error.to_string())),
+            settled => settled,
+        }
+    }
+
+    async fn try_settle_return(
+        &self,
+        record: Option<&DifferenceRecord>,
+        space: Option<&Space>,
+    ) -> Result<AfterReturn> {
+        let (metadata, pair) = (&self.engine.metadata, Pair::import(self.source.bucket));
+        let state = self.engine.key_state(pair.bucket, self.key).await?;
+        let mut has_record = record.is_some();
+        if self.source.has_unsettled_change(&state) {
+            if let Some(dispute) = self.dispute(&state).await? {
+                self.mark("", Sighting::First).await?;
+                let difference = dispute.difference(self.key, record);
+                let reason = difference.reason.clone();
+                match (metadata.record_difference(pair, difference).await?, space) {
+                    (Some(Choice::Both), _) => return Ok(AfterReturn::KeptBoth),
+                    (Some(Choice::Here), _) => {}
+                    (Some(Choice::There), Some(space)) => {
+                        self.take_minios(&dispute, space).boxed().await?
+                    }
+                    _ => return Ok(open(reason)),
+                }
+                self.note_theirs(&dispute).await?;
+                has_record = true;
+            }
+            self.mark(self.source.stamp(), Sighting::Latest).await?;
+        }
+        if !has_record {
+            return Ok(AfterReturn::Unaffected);
+        }
+        let subject = Subject::Key(self.key.to_owned());
+        metadata.clear_difference(pair, subject).await?;
+        Ok(AfterReturn::Settled)
+    }
+
+    /// After [`AfterReturn::KeptBoth`]. The versions that can't be copied stay in MinIO's files, like the others.
+    pub(crate) async fn copy_undisputed(&self) -> Result<Outcome> {
+        let mode = Mode {
+            skips_refused: true,
+            ..Mode::FETCH_ALL
+        };
+        let error = KeySync { mode, ..*self }.run(None).boxed().await.err();
+        Ok(Outcome {
+            problem: error
+                .filter(|it| it.is_transient())
+                .map(|it| it.to_string()),
+            ..Outcome::default()
+        })
+    }
+
+    async fn mark(&self, stamp: &str, sighting: Sighting) -> Result<()> {
+        let place = Version::at_source(self.source.bucket, self.key, VersionId(MARK.to_owned()));
+        let seen = Seen {
+            etag: stamp.to_owned(),
+            ..Seen::default()
+        };
+        let metadata = &self.engine.metadata;
+        Ok(metadata.record_import_seen(&place, seen, sighting).await?)
+    }
+
+    /// Compares the key with MinIO's. Returns `None` if the local changes hide nothing of MinIO's,
+    /// and have added nothing.
+    async fn dispute(&self, state: &KeyState) -> Result<Option<Dispute>> {
+        let theirs = self.source.versions_of(self.key).await?;
+        let is_decided_here = |own: &Version| {
+            let id = &own.version_id;
+            // With versioning, MinIO's newer versions arrive above a copy that was only relabelled.
+            let stays_current = id.is_null() || theirs.iter().all(|it| it.version_id != *id);
+            !own.is_imported() || state.is_overridden(&id.0) && stays_current
+        };
+        let is_replaced = match state.versions.first().filter(|it| is_decided_here(it)) {
+            None => false,
+            Some(_) if current_etag(&state.versions) != current_etag(&theirs) => true,
+            Some(own) => self.has_other_attributes(own, theirs.first()).await?,
+        };
+        let mut dispute = Dispute {
+            is_replaced,
+            current: state.versions.first().cloned(),
+            hides_old_version: false,
+            removed: Vec::new(),
+            relabelled: Vec::new(),
+            copied: Vec::new(),
+            theirs: Vec::new(),
+        };
+        for version in &theirs {
+            let id = &version.version_id;
+            let is_overridden = state.is_overridden(&id.0);
+            match state.versions.iter().find(|it| it.version_id == *id) {
+                None if is_overridden => dispute.removed.push(version.clone()),
+                None => {}
+                Some(own) if own.is_imported() && listed_fields(own) == listed_fields(version) => {
+                    dispute.copied.push(id.clone());
+                    if is_overridden && let Some(labels) = self.other_labels(own).await? {
+                        dispute.relabelled.push((own.clone(), labels));
+                    }
+                }
+                Some(own) => {
+                    dispute.hides_old_version |= (is_overridden || !own.is_imported())
+                        && !version.is_current
+                        && !version.is_delete_marker
+                        && own.etag != version.etag;
+                }
+            }
+        }
+        let differs = dispute.is_replaced
+            || dispute.hides_old_version
+            || !dispute.removed.is_empty()
+            || !dispute.relabelled.is_empty();
+        Ok(differs.then_some(Dispute { theirs, ..dispute }))
+    }
+
+    /// Whether an upload here of the same bytes differs from MinIO's object, or has less protection.
+    async fn has_other_attributes(&self, own: &Version, theirs: Option<&Version>) -> Result<bool> {
+        let is_upload = !own.is_imported() && !own.is_delete_marker;
+        let Some(theirs) = theirs.filter(|it| is_upload && !it.is_delete_marker) else {
+            return Ok(false);
+        };
+        let (description, _) = self.source.open(Method::HEAD, theirs).await?;
+        let (ours, lock) = (self.engine.labels_of(own).await?, description.lock);
+        let now_ms = self.engine.metadata.now_ms();
+        let retention = lock.retention.filter(|it| it.until_ms > now_ms);
+        Ok(!description.has_metadata(&own.attributes)
+            || description.stored().tags != ours.tags
+            || description.is_encrypted && own.attributes.encryption.is_none()
+            || lock.legal_hold == Some(true) && ours.lock.legal_hold != Some(true)
+            || retention.is_some() && retention != ours.lock.retention)
+    }
+
+    /// Returns MinIO's tags and lock of a version, if they differ from those of its copy.
+    async fn other_labels(&self, own: &Version) -> Result<Option<Seen>> {
+        if own.is_delete_marker {
+            return Ok(None);
+        }
+        let (description, _) = self.source.open(Method::HEAD, own).await?;
+        let theirs = Seen {
+            etag: own.etag.clone(),
+            tags: description.stored().tags,
+            lock: description.lock,
+        };
+        let ours = self.engine.labels_of(own).await?;
+        let merged = labels::merge(None, &ours, &theirs, self.engine.metadata.now_ms());
+        Ok(merged.is_none().then_some(theirs))
+    }
+
+    /// Replaces the local state with MinIO's. The ordinary comparison that follows restores deleted
+    /// versions.
+    async fn take_minios(&self, dispute: &Dispute, space: &Space) -> Result<()> {
+        let (engine, refused) = (self.engine, |it: &str| {
+            TransferError::Refused(it.to_owned())
+        });
+        if dispute.hides_old_version {
+            return Err(refused(
+                "a write here has taken the id null of an old version, which can't return: choose --keep both, which leaves MinIO's files",
+            ));
+        }
+        if dispute.is_replaced {
+            let absent = Version {
+                is_delete_marker: true,
+                ..Version::at_source(self.source.bucket, self.key, VersionId("null".to_owned()))
+            };
+            let theirs = dispute.theirs.first().unwrap_or(&absent);
+            let claim = space.claim(needed_bytes(1, theirs.size)).await;
+            let _claim = claim.ok_or_else(|| {
+                refused(
+                    "MinIO's object does not fit beside the one here: add space, and sync again",
+                )
+            })?;
+            let current = dispute.current.as_ref().filter(|it| !it.is_delete_marker);
+            let condition = current.map_or(WriteCondition::IfAbsent, |it| {
+                WriteCondition::IfETag(ETag::from_text(&it.etag))
+            });
+            let copy = engine.copy_version(self.source, theirs, Placement::OnTop(condition));
+            copy.await?;
+        }
+        for version in &dispute.removed {
+            engine.metadata.readmit_imported(version).await?;
+        }
+        for (own, theirs) in &dispute.relabelled {
+            let relabel = (engine.metadata).relabel_imported(own, theirs.clone(), theirs.clone());
+            relabel.await?;
+        }
+        Ok(())
+    }
+
+    /// Records MinIO's versions as seen, so that the ordinary comparison does not report the same
+    /// conflict again.
+    async fn note_theirs(&self, dispute: &Dispute) -> Result<()> {
+        let hidden = dispute.theirs.iter().filter(|it| {
+            (it.is_current || it.version_id.is_null()) && !dispute.copied.contains(&it.version_id)
+        });
+        let mut all: Vec<_> = hidden.map(|it| (it.clone(), Seen::from(it))).collect();
+        all.extend(dispute.relabelled.clone());
+        for (version, seen) in all {
+            let metadata = &self.engine.metadata;
+            (metadata.record_import_seen(&version, seen, Sighting::Latest)).await?;
+        }
+        Ok(())
+    }
+}
+
+fn open(reason: String) -> AfterReturn {
+    AfterReturn::Open(Outcome {
+        problem: Some(reason),
+        ..Outcome::default()
+    })
+}
+
+impl Dispute {
+    /// Builds the conflict's record. A choice that keeps the local state stays valid while only
+    /// that state changes.
+    fn difference(&self, key: &str, record: Option<&DifferenceRecord>) -> Difference {
+        let listed: Vec<_> = self.theirs.iter().map(listed_fields).collect();
+        let labels: Vec<_> = self.relabelled.iter().map(|it| &it.1).collect();
+        let there = format!("{MARK}{}", digest(&json!([listed, labels])));
+        let kept = record.filter(|it| {
+            matches!(it.choice, Some(Choice::Here | Choice::Both))
+                && it.difference.fingerprint.starts_with(&there)
+        });
+        let current = self.current.as_ref().map(|it| it.uid.to_string());
+        Difference {
+            subject: Subject::Key(key.to_owned()),
+            kind: DifferenceKind::Conflict,
+            reason: self.reason().to_owned(),
+            fingerprint: match kept {
+                Some(record) => record.difference.fingerprint.clone(),
+                None => there + &digest(&json!([current, self.removed.len()])),
+            },
+        }
+    }
+
+    fn reason(&self) -> &'static str {
+        let is_here = self.current.as_ref().is_some_and(|it| !it.is_delete_marker);
+        match (is_here, current_etag(&self.theirs).is_some()) {
+            (false, true) => "it was deleted here before MinIO ran again, and MinIO has it",
+            (true, false) if self.is_replaced => {
+                "it was written here before MinIO ran again, and MinIO does not have it"
+            }
+            _ if self.is_replaced => {
+                "it was changed here before MinIO ran again, and MinIO has other bytes or attributes"
+            }
+            _ if self.hides_old_version || !self.removed.is_empty() => {
+                "a version was deleted here before MinIO ran again, and MinIO has it"
+            }
+            _ => "its tags or object lock were changed here before MinIO ran again",
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Keeps the copy of MinIO's volume from filling the disk that it may share with that volume.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::Engine;
+
+/// The drives measure their free space every second.
+pub(super) const MEASUREMENT_LAG: Duration = Duration::from_secs(2);
+const ROOM_KEPT_FOR: Duration = Duration::from_millis(250);
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// A tenth of the capacity stays free for clients, up to this limit.
+const MAX_HEADROOM: u64 = 20 << 30;
+
+/// The space of a storage policy.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Room {
+    /// The bytes of objects that still fit.
+    pub free_bytes: u64,
+    /// The raw size of the drives.
+    pub capacity_bytes: u64,
+}
+
+/// Measures the space of the policy of this name. `None` if it can't be read now.
+pub type RoomGauge = Box<dyn Fn(String) -> BoxFuture<'static, Option<Room>> + Send + Sync>;
+
+/// The space that the imports of this process are about to use.
+#[derive(Default)]
+pub(crate) struct SpaceLedger {
+    gauge: OnceLock<RoomGauge>,
+    claims: Mutex<Claims>,
+}
+
+#[derive(Default)]
+struct Claims {
+    /// Bytes reserved for the keys of admitted buckets whose copy has not begun.
+    promised: u64,
+    in_flight: u64,
+    /// Bytes of finished copies that a measurement may not include yet, by the period in which they
+    /// ended.
+    recent: [u64; 2],
+    period_began: Option<Instant>,
+}
+
+impl Claims {
+    fn unmeasured(&mut self) -> u64 {
+        let age = self.period_began.map_or(Duration::MAX, |it| it.elapsed());
+        if age >= MEASUREMENT_LAG {
+            self.recent = [
+                0,
+                if age < 2 * MEASUREMENT_LAG {
+                    self.recent[0]
+                } else {
+                    0
+                },
+            ];
+            self.period_began = Some(Instant::now());
+        }
+        self.in_flight + self.recent[0] + self.recent[1]
+    }
+}
+
+impl Engine {
+    /// Sets the function that measures free space. Imports from MinIO's volume wait until this is
+    /// called.
+    pub fn measure_room_with(&self, gauge: RoomGauge) {
+        let _first_one_stays = self.remotes.space.gauge.set(gauge);
+    }
+}
+
+/// The space for versions of this total size. Small ones are stored as copies, and each has a row.
+pub(super) fn needed_bytes(versions: u64, bytes: u64) -> u64 {
+    let small = bytes.min(versions.saturating_mul(64 << 10));
+    bytes
+        .saturating_add(small)
+        .saturating_add(versions.saturating_mul(2048))
+}
+
+/// The space for one pass.
+pub(crate) struct Space {
+    ledger: Arc<SpaceLedger>,
+    policy: String,
+    /// A release frees space as it goes, so it may use half of the headroom and waits for other keys.
+    is_release: bool,
+    room: tokio::sync::Mutex<Option<(Instant, Room)>>,
+    promised: Mutex<u64>,
+}
+
+/// Space for a key that is being copied.
+pub(crate) struct Claim(Arc<SpaceLedger>, u64);
+
+impl Space {
+    pub(crate) fn new(engine: &Engine, policy: String, is_release: bool) -> Self {
+        Self {
+            ledger: Arc::clone(&engine.remotes.space),
+            policy,
+            is_release,
+            room: tokio::sync::Mutex::default(),
+            promised: Mutex::default(),
+        }
+    }
+
+    pub(super) async fn room(&self) -> Room {
+        let mut cached = self.room.lock().await;
+        loop {
+            if let Some((_, room)) = cached.filter(|it| it.0.elapsed() < ROOM_KEPT_FOR) {
+                return room;
+            }
+            if let Some(gauge) = self.ledger.gauge.get()
+                && let Some(room) = gauge(self.policy.clone()).await
+            {
+                return cached.insert((Instant::now(), room)).1;
+            }
+            tokio::time::sleep(ROOM_KEPT_FOR).await;
+        }
+    }
+
+    /// The space that copies leave to clients.
+    pub(super) fn headroom(&self, room: Room) -> u64 {
+        (room.capacity_bytes / 10).min(MAX_HEADROOM) / if self.is_release { 2 } else { 1 }
+    }
+
+    fn shortfall(&self, room: Room, bytes: u64) -> u64 {
+        bytes
+            .saturating_add(self.headroom(room))
+            .saturating_sub(room.free_bytes)
+    }
+
+    /// How much more space a copy of `bytes` needs, beside the other buckets that are being copied.
+    pub(super) async fn missing_for(&self, bytes: u64) -> u64 {
+        let (room, own) = (self.room().await, *self.promised.lock());
+        let others = self.ledger.claims.lock().promised - own;
+        self.shortfall(room, bytes.saturating_add(others))
+    }
+
+    /// Reserves space for a whole bucket. Returns whether it fits.
+    pub(super) async fn promise(&self, bytes: u64) -> bool {
+        let room = self.room().await;
+        let mut claims = self.ledger.claims.lock();
+        let taken = claims.promised + claims.unmeasured();
+        let fits = bytes == 0 || self.shortfall(room, bytes.saturating_add(taken)) == 0;
+        if fits {
+            claims.promised += bytes;
+            *self.promised.lock() += bytes;
+        }
+        fits
+    }
+
+    /// Reserves space for one key. Returns `None` if it does not fit, even after the other copies
+    /// have ended and been measured.
+    pub(crate) async fn claim(&self, bytes: u64) -> Option<Claim> {
+        loop {
+            let room = self.room().await;
+            {
+                let mut claims = self.ledger.claims.lock();
+                let unmeasured = claims.unmeasured();
+                if self.shortfall(room, bytes.saturating_add(unmeasured)) == 0 {
+                    let mut promised = self.promised.lock();
+                    let used = bytes.min(*promised);
+                    (*promised, claims.promised) = (*promised - used, claims.promised - used);
+                    claims.in_flight += bytes;
+                    return Some(Claim(Arc::clone(&self.ledger), bytes));
+                }
+                if unmeasured == 0 || !self.is_release && self.shortfall(room, bytes) > 0 {
+                    return None;
+                }
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}
+
+impl SpaceLedger {
+    /// Reserves space for a copy that a client's request needs. It may use the headroom, but leaves
+    /// as much free as it takes. The error is the number of missing bytes. A cluster's gateway
+    /// can't measure free space, and gets `None`.
+    pub(crate) async fn claim_for_client(
+        self: &Arc<Self>,
+        policy: &str,
+        bytes: u64,
+    ) -> Result<Option<Claim>, u64> {
+        let Some(gauge) = self.gauge.get().filter(|_| bytes > 0) else {
+            return Ok(None);
+        };
+        loop {
+            if let Some(room) = gauge(policy.to_owned()).await {
+                let needed =
+                    bytes.saturating_add(bytes.min(room.capacity_bytes / 10).min(MAX_HEADROOM));
+                if needed > room.free_bytes {
+                    return Err(needed - room.free_bytes);
+                }
+                let mut claims = self.claims.lock();
+                if claims.unmeasured() <= room.free_bytes - needed {
+                    claims.in_flight += bytes;
+                    return Ok(Some(Claim(Arc::clone(self), bytes)));
+                }
+            }
+            tokio::time::sleep(ROOM_KEPT_FOR).await;
+        }
+    }
+}
+
+impl Drop for Space {
+    fn drop(&mut self) {
+        self.ledger.claims.lock().promised -= *self.promised.get_mut();
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut claims = self.0.claims.lock();
+        claims.unmeasured();
+        claims.in_flight -= self.1;
+        claims.recent[0] += self.1;
+    }
+}

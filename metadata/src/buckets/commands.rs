@@ -1,0 +1,357 @@
+//! Creates, deletes and configures buckets, and locks them for writes.
+
+use async_trait::async_trait;
+use holdfast_identity::AccountId;
+use holdfast_types::Region;
+
+use crate::buckets::mode::{BucketMode, Capability};
+use crate::buckets::quota::account::{self, room_columns};
+use crate::buckets::rate_limits;
+use crate::command::CreateBucket;
+use crate::engine::apply::Apply;
+use crate::error::{MetadataError, Result};
+use crate::identity::access::bucket;
+use crate::identity::reads;
+use crate::links::routes;
+use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
+use crate::objects::locks::{self, Lock};
+use crate::regions::destinations::BucketReplication;
+use crate::regions::{backfill, copying};
+use crate::snapshots::{forks, histories, safe_points};
+use crate::sql::{Row, Statement, Tx, values};
+use crate::uploads::release;
+
+#[async_trait]
+impl Apply for CreateBucket {
+    type Outcome = Bucket;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Bucket> {
+        super::policies::commands::require(tx, &self.policy).await?;
+        let access_settings = bucket::of_new_bucket(tx, &self.access).await?;
+        let owner = self.access.owner;
+        let owner_id = (owner != AccountId::FIRST).then(|| owner.to_string());
+        let created_ms = tx.now_ms();
+        let (versioning, object_lock) = if self.object_lock {
+            (Versioning::Enabled, BucketLock::On(None))
+        } else {
+            (Versioning::Unversioned, BucketLock::Off)
+        };
+        let stored = self
+            .object_lock
+            .then(|| crate::engine::apply::json(&BucketLock::stored(None)))
+            .transpose()?;
+        let row = tx
+            .fetch_one(
+                "INSERT INTO buckets \
+                 (name, created_ms, versioning, policy, location, object_lock, owner_id) \
+                 VALUES ($1, $2, $5, $3, $4, $6, $7) \
+                 ON CONFLICT (name) DO NOTHING RETURNING bucket_id",
+                values![
+                    &self.name,
+                    created_ms,
+                    &self.policy,
+                    self.location.as_deref(),
+                    versioning_text(versioning),
+                    stored.as_deref(),
+                    owner_id.as_deref()
+                ],
+            )
+            .await?;
+        let row = row.ok_or(MetadataError::BucketExists)?;
+        let id = row.signed(0)?;
+        for (name, value) in self.settings.iter().chain(&access_settings) {
+            tx.execute(
+                "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3)",
+                values![id, name, value],
+            )
+            .await?;
+        }
+        Ok(Bucket {
+            id: BucketId(id),
+            name: self.name.clone(),
+            created_ms,
+            versioning,
+            policy: self.policy.clone(),
+            location: self.location.clone(),
+            object_lock,
+            quota: Quota::default(),
+            lifecycle_generation: 0,
+            encryption: None,
+            regions: Vec::new(),
+            replication: BucketReplication::default(),
+            owner,
+            mode: BucketMode::default(),
+            account_room: AccountRoom::default(),
+        })
+    }
+}
+
+/// Deletes a bucket that has no versions or delete markers. As on AWS, its open uploads are
+/// aborted.
+pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
+    let (BucketId(bucket), notification) = lock_with_notification(tx, &name).await?;
+    let left = tx
+        .fetch_one(
+            "SELECT sequence FROM versions WHERE bucket_id = $1 LIMIT 1",
+            values![bucket],
+        )
+        .await?;
+    if left.is_some() {
+        return Err(MetadataError::BucketNotEmpty);
+    }
+    if let Some(row) = crate::buckets::queries::of_id(tx, BucketId(bucket)).await? {
+        row.check_allows(Capability::Deletion)?;
+        routes::replace(tx, &row, &[], |_| true).await?;
+    }
+    histories::end_with_bucket(tx, BucketId(bucket)).await?;
+    forks::end_with_bucket(tx, BucketId(bucket)).await?;
+    release::abort_all(tx, bucket).await?;
+    tx.execute(
+        "DELETE FROM bucket_settings WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    tx.execute(
+        "DELETE FROM lifecycle_rules WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    tx.execute(
+        "DELETE FROM reencode_jobs WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    tx.execute(
+        "DELETE FROM missed_objectives WHERE bucket_id = $1",
+        values![bucket],
+    )
+    .await?;
+    crate::events::commands::end(tx, notification).await?;
+    rate_limits::commands::remove(tx, RateLimited::Bucket, &name).await?;
+    tx.execute("DELETE FROM buckets WHERE bucket_id = $1", values![bucket])
+        .await?;
+    Ok(())
+}
+
+/// Enables or suspends versioning. A bucket can't return to the unversioned state.
+pub(crate) async fn set_versioning(
+    tx: &mut Tx<'_>,
+    name: String,
+    versioning: Versioning,
+) -> Result<()> {
+    let bucket = lock_alone(tx, &name).await?;
+    let now = bucket.versioning;
+    if versioning != now {
+        bucket.check_allows(Capability::Versioning)?;
+        routes::refuse_if_any(tx, &bucket, "suspend versioning", |it| !it.is_mirror()).await?;
+    }
+    if bucket.object_lock != BucketLock::Off && versioning != Versioning::Enabled {
+        return Err(MetadataError::HasObjectLock);
+    }
+    if versioning == Versioning::Unversioned && now != Versioning::Unversioned {
+        return Err(MetadataError::PreconditionFailed {
+            condition: "versioning was never enabled",
+        });
+    }
+    tx.execute(
+        "UPDATE buckets SET versioning = $2 WHERE name = $1",
+        values![&name, versioning_text(versioning)],
+    )
+    .await?;
+    Ok(())
+}
+
+/// Confines a bucket's data to `regions`. An empty list removes the restriction. Fails with
+/// `BucketNotEmpty` if the bucket may have data in a region that would be excluded.
+pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region>) -> Result<()> {
+    let bucket = lock_alone(tx, &bucket).await?;
+    let goes_on = |region: &Region| regions.contains(region);
+    let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
+    if !regions.is_empty() && !admits_all {
+        bucket.check_allows(Capability::Confinement)?;
+        routes::refuse_if_any(tx, &bucket, "be confined to regions", |_| true).await?;
+        let left = tx
+            .fetch_one(
+                "SELECT 1 FROM versions WHERE bucket_id = $1 UNION ALL \
+                 SELECT 1 FROM uploads WHERE bucket_id = $1 AND state = 'open' LIMIT 1",
+                values![bucket.id.0],
+            )
+            .await?;
+        if left.is_none() {
+            safe_points::recover::refuse_if_kept(tx, &bucket).await?;
+        }
+        if left.is_some() || !safe_points::give_way(tx, bucket.id).await? {
+            return Err(MetadataError::BucketNotEmpty);
+        }
+    }
+    let names = copying::table::names(&regions);
+    let names = (!regions.is_empty()).then_some(names.as_str());
+    tx.execute(
+        "UPDATE buckets SET regions = $2 WHERE bucket_id = $1",
+        values![bucket.id.0, names],
+    )
+    .await?;
+    backfill::begin_anew_in(tx, &bucket.name).await
+}
+
+/// Sets a bucket's default encryption. A write in progress may still use the previous setting.
+pub(crate) struct SetDefaultEncryption {
+    pub(crate) bucket: String,
+    pub(crate) value: Option<String>,
+}
+
+#[async_trait]
+impl Apply for SetDefaultEncryption {
+    type Outcome = ();
+    const SHAPES_NEW_BYTES: bool = true;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        tx.fetch_in_turn(&[Lock::bucket(&self.bucket).alone()])
+            .await?;
+        let changed = tx
+            .execute(
+                "UPDATE buckets SET encryption = $2 WHERE name = $1",
+                values![&self.bucket, self.value.as_deref()],
+            )
+            .await?;
+        if changed == 0 {
+            return Err(MetadataError::NoSuchBucket);
+        }
+        Ok(())
+    }
+}
+
+/// The columns of a bucket, in the order of [`read`].
+macro_rules! bucket_columns {
+    () => {
+        "bucket_id, name, created_ms, versioning, policy, location, encryption, \
+         lifecycle_generation, object_lock, quota_bytes, quota_objects, regions, replication, \
+         owner_id, history_flags"
+    };
+}
+pub(crate) use bucket_columns;
+
+/// Returns the statement that reads a bucket by name.
+pub(crate) fn by_name(name: &str) -> Statement<'_> {
+    Statement::new(
+        concat!(
+            "SELECT ",
+            bucket_columns!(),
+            ", ",
+            room_columns!(),
+            " FROM buckets WHERE name = $1"
+        ),
+        values![name],
+    )
+}
+
+/// Returns the statement that reads a bucket by id.
+pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
+    Statement::new(
+        concat!(
+            "SELECT ",
+            bucket_columns!(),
+            ", ",
+            room_columns!(),
+            " FROM buckets WHERE bucket_id = $1"
+        ),
+        values![bucket.0],
+    )
+}
+
+/// Takes the bucket's shared lock for a publishing transaction. Until that ends, the bucket can't
+/// be deleted or its versioning changed.
+pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
+    let row = locks::fetch_under(tx, Lock::bucket(name).share(), by_name(name)).await?;
+    let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
+    tx.pin.check_bucket(bucket.id)?;
+    Ok(bucket)
+}
+
+/// Like [`lock_for_publish`], by id. Returns `None` if the bucket no longer exists.
+pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
+    let row = locks::fetch_under(tx, locks::share_bucket_of(bucket), by_id(bucket)).await?;
+    row.as_ref().map(read_for_write).transpose()
+}
+
+/// Takes the bucket's exclusive lock, to change a setting that writes depend on. No write can
+/// publish meanwhile.
+pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
+    let row = locks::fetch_under(tx, Lock::bucket(name).alone(), by_name(name)).await?;
+    let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
+    tx.pin.check_bucket(bucket.id)?;
+    Ok(bucket)
+}
+
+/// Like [`lock_alone`], by id. Returns `None` if the bucket no longer exists.
+pub(crate) async fn lock_alone_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
+    let row = locks::fetch_under(tx, locks::bucket_of_alone(bucket), by_id(bucket)).await?;
+    row.as_ref().map(read_for_write).transpose()
+}
+
+/// Like [`lock_alone`], but returns the bucket's id and the number of its notification
+/// configuration.
+pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Result<(BucketId, i64)> {
+    let numbers = Statement::new(
+        "SELECT bucket_id, notification FROM buckets WHERE name = $1",
+        values![name],
+    );
+    let row = locks::fetch_under(tx, Lock::bucket(name).alone(), numbers).await?;
+    let row = row.ok_or(MetadataError::NoSuchBucket)?;
+    let bucket = BucketId(row.signed(0)?);
+    tx.pin.check_bucket(bucket)?;
+    Ok((bucket, row.signed(1)?))
+}
+
+/// Parses a bucket's row.
+pub(crate) fn read(row: &Row) -> Result<Bucket> {
+    Ok(Bucket {
+        id: BucketId(row.signed(0)?),
+        name: row.text(1)?,
+        created_ms: row.number(2)?,
+        versioning: versioning(&row.text(3)?)?,
+        policy: row.text(4)?,
+        location: row.optional_text(5)?,
+        object_lock: BucketLock::read(row.optional_text(8)?.as_deref()),
+        quota: Quota {
+            bytes: row.optional_small(9)?,
+            objects: row.optional_small(10)?,
+        },
+        encryption: row.optional_text(6)?,
+        lifecycle_generation: row.number(7)?,
+        regions: copying::table::parse_names(&row.optional_text(11)?.unwrap_or_default())?,
+        replication: row.optional_json(12)?.unwrap_or_default(),
+        owner: reads::account_id(row, 13)?,
+        mode: BucketMode::from_bits(row.optional_number(14)?),
+        account_room: AccountRoom::default(),
+    })
+}
+
+/// Parses a row from [`by_name`] or [`by_id`], including the account's remaining quota.
+pub(crate) fn read_for_write(row: &Row) -> Result<Bucket> {
+    Ok(Bucket {
+        account_room: account::read_room(row, 15)?,
+        ..read(row)?
+    })
+}
+
+fn versioning(text: &str) -> Result<Versioning> {
+    match text {
+        "unversioned" => Ok(Versioning::Unversioned),
+        "enabled" => Ok(Versioning::Enabled),
+        "suspended" => Ok(Versioning::Suspended),
+        other => Err(MetadataError::Corrupt(format!("versioning is `{other}`"))),
+    }
+}
+
+const fn versioning_text(versioning: Versioning) -> &'static str {
+    match versioning {
+        Versioning::Unversioned => "unversioned",
+        Versioning::Enabled => "enabled",
+        Versioning::Suspended => "suspended",
+    }
+}

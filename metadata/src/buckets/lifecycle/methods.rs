@@ -1,0 +1,169 @@
+//! Lifecycle: the rules, the versions and uploads that are due, and the walk that sets the due
+//! times of rows older than the rules.
+
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use uuid::Uuid;
+
+use super::queries;
+use crate::buckets;
+use crate::buckets::lifecycle::commands::examine::{ExamineUpload, ExamineVersion};
+use crate::buckets::lifecycle::commands::rules::{RestartWalks, SETTING, SetLifecycle};
+use crate::buckets::lifecycle::commands::walk::WalkLifecycle;
+use crate::buckets::lifecycle::{
+    DueLifecycle, LifecycleBacklog, LifecycleChange, LifecycleDay, LifecycleOutcome,
+    LifecycleRules, LifecycleSubject, LifecycleWalk,
+};
+use crate::error::Result;
+use crate::handle::{MAX_ROWS, Metadata, query};
+use crate::model::{Bucket, BucketId};
+
+/// Lifecycle.
+impl Metadata {
+    /// Returns the length of a day in lifecycle rules.
+    #[must_use]
+    pub fn lifecycle_day(&self) -> LifecycleDay {
+        self.inner.rules.day()
+    }
+
+    /// Replaces or removes a bucket's lifecycle rules.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn set_lifecycle(&self, bucket: &str, change: Option<LifecycleChange>) -> Result<()> {
+        self.run(SetLifecycle {
+            bucket: bucket.to_owned(),
+            change,
+            generation: new_generation(),
+        })
+        .await
+    }
+
+    /// Returns a bucket's lifecycle rules as the S3 layer wrote them.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn lifecycle_document(&self, bucket: BucketId) -> Result<Option<String>> {
+        query!(self.reader, buckets::queries::setting(bucket, SETTING))
+    }
+
+    /// Returns a bucket's enabled rules, if it has any. Rules that were read before come from a
+    /// cache.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn lifecycle_rules(&self, bucket: &Bucket) -> Result<Option<Arc<LifecycleRules>>> {
+        match bucket.lifecycle_generation {
+            0 => return Ok(None),
+            generation => {
+                if let Some(rules) = self.inner.rules.get(generation) {
+                    return Ok(Some(rules));
+                }
+            }
+        }
+        query!(self.reader, queries::rules(bucket))
+    }
+
+    /// Returns the versions that are due for a lifecycle check, earliest due time first, starting
+    /// after `after`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn due_versions(
+        &self,
+        after: Option<&DueLifecycle>,
+        limit: usize,
+    ) -> Result<Vec<DueLifecycle>> {
+        query!(
+            self.reader,
+            queries::due_versions(after, limit.min(MAX_ROWS))
+        )
+    }
+
+    /// Returns the uploads that are due for a lifecycle check, earliest due time first, starting
+    /// after `after`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn due_uploads(
+        &self,
+        after: Option<&DueLifecycle>,
+        limit: usize,
+    ) -> Result<Vec<DueLifecycle>> {
+        query!(
+            self.reader,
+            queries::due_uploads(after, limit.min(MAX_ROWS))
+        )
+    }
+
+    /// Applies the current rules to the current state of a version or upload that is due.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`. The entry then stays due, and the call is safe to
+    /// repeat.
+    #[boxed]
+    pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleOutcome> {
+        match due.subject {
+            LifecycleSubject::Version => {
+                self.run(ExamineVersion {
+                    bucket: due.bucket,
+                    key: due.key,
+                    uid: due.id,
+                })
+                .await
+            }
+            LifecycleSubject::Upload => {
+                self.run(ExamineUpload {
+                    bucket: due.bucket,
+                    key: due.key,
+                    id: due.id,
+                })
+                .await
+            }
+        }
+    }
+
+    /// Sets the due times of one page of versions or uploads that are older than their bucket's
+    /// rules. Returns `None` when no walk is pending.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn walk_lifecycle(&self, limit: usize) -> Result<Option<LifecycleWalk>> {
+        self.run(WalkLifecycle {
+            limit: limit.clamp(1, MAX_ROWS),
+        })
+        .await
+    }
+
+    /// Restarts the walks of all buckets whose due times were computed with a different day length.
+    /// Returns the number of those buckets.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn restart_lifecycle_walks(&self) -> Result<u64> {
+        self.run(RestartWalks).await
+    }
+
+    /// Counts the pending lifecycle work, up to a limit.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn lifecycle_backlog(&self) -> Result<LifecycleBacklog> {
+        query!(self.snapshot, queries::backlog(MAX_ROWS))
+    }
+}
+
+/// Returns 62 random bits with a leading 1 bit, so that the number fits a BIGINT and is never 0.
+fn new_generation() -> u64 {
+    let random = Uuid::new_v4().as_u64_pair().1;
+    (random & (u64::MAX >> 2)) | (1 << 62)
+}

@@ -1,0 +1,4 @@
+//! Storage policies, and their assignment to buckets.
+
+pub(crate) mod commands;
+mod methods;

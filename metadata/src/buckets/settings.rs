@@ -1,0 +1,49 @@
+//! Bucket settings: named documents that only the gateway interprets.
+//!
+//! A change holds the bucket's lock in shared mode, so that no setting outlives its bucket. If two
+//! requests change a setting concurrently, the later commit wins.
+
+use async_trait::async_trait;
+
+use super::commands;
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::sql::{Tx, values};
+
+/// Sets or removes a bucket setting.
+pub(crate) struct SetBucketSetting {
+    pub(crate) bucket: String,
+    pub(crate) name: String,
+    pub(crate) value: Option<String>,
+}
+
+#[async_trait]
+impl Apply for SetBucketSetting {
+    type Outcome = ();
+
+    fn stores(&self) -> bool {
+        self.value.is_some()
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let bucket = commands::lock_for_publish(tx, &self.bucket).await?;
+        match &self.value {
+            Some(value) => {
+                tx.execute(
+                    "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3) \
+                     ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value",
+                    values![bucket.id.0, &self.name, value],
+                )
+                .await?
+            }
+            None => {
+                tx.execute(
+                    "DELETE FROM bucket_settings WHERE bucket_id = $1 AND name = $2",
+                    values![bucket.id.0, &self.name],
+                )
+                .await?
+            }
+        };
+        Ok(())
+    }
+}

@@ -1,0 +1,287 @@
+//! Maintenance: the garbage sweep, folding of usage deltas, expiry, and the change log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::{BlobId, Region};
+use uuid::Uuid;
+
+use super::queries;
+use crate::buckets::quota::fold::fold_usage;
+use crate::cleanup::expiry::{ExpireUploads, expire_outcomes};
+use crate::cleanup::sweep::{BeginSweeps, BegunSweep, FinishSweeps};
+use crate::cluster::statistics::totals;
+use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
+use crate::error::Result;
+use crate::handle::{MAX_ROWS, Metadata, command, query};
+use crate::model::{
+    BucketId, Change, ChangeCursor, Debt, Garbage, MOST_COUNTED, OpId, Reclaimed, Totals, Usage,
+};
+use crate::objects::heads::reclaim::ReclaimHeads;
+use crate::objects::outcomes::{Condemn, Resolve};
+use crate::placement::debts;
+use crate::placement::drive_numbers::DriveNumbers;
+
+/// Maintenance.
+impl Metadata {
+    /// Records the missing or damaged fragments that readers found, provided that the placement is
+    /// unchanged since the read.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn report_debts(&self, report: ReportDebts) -> Result<()> {
+        self.number_drives(report.debts.iter().map(|debt| debt.drive))
+            .await?;
+        self.run(report).await
+    }
+
+    /// Returns the debts that follow `after`, ordered by blob, region, generation and index.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn debts(&self, after: Option<&Debt>, limit: usize) -> Result<Vec<Debt>> {
+        let numbered = query!(self.reader, debts::page(after, limit.min(MAX_ROWS)))?;
+        self.named(|numbers| {
+            numbered
+                .iter()
+                .map(|(debt, number)| {
+                    let drive = numbers.drive(*number)?;
+                    Ok(Debt {
+                        drive,
+                        ..debt.clone()
+                    })
+                })
+                .collect()
+        })
+        .await
+    }
+
+    /// Returns the garbage that is due for this region's sweeper, oldest first, starting after
+    /// `after`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn due_garbage(&self, after: Option<&Garbage>, limit: usize) -> Result<Vec<Garbage>> {
+        let due = self.due_garbage_sooner(after, limit, 0).await?;
+        let ours = due.into_iter().filter(|(_, is_ours)| *is_ours);
+        Ok(ours.map(|(garbage, _)| garbage).collect())
+    }
+
+    /// Like `due_garbage`, but also returns garbage whose grace period ends within `sooner_ms`. A
+    /// negative value extends the grace period instead. Includes the garbage of other regions,
+    /// which sweep it themselves. The flag says whether an entry belongs to this region.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn due_garbage_sooner(
+        &self,
+        after: Option<&Garbage>,
+        limit: usize,
+        sooner_ms: i64,
+    ) -> Result<Vec<(Garbage, bool)>> {
+        let (floor, limit) = (self.time_floors().garbage, limit.min(MAX_ROWS));
+        query!(
+            self.reader,
+            queries::due_garbage(&self.inner.region, floor, after, limit, sooner_ms)
+        )
+    }
+
+    /// The blobs of the garbage from `first` to `last` that belonged to one of `versions`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn garbage_of_versions(
+        &self,
+        first: &Garbage,
+        last: &Garbage,
+        versions: &BTreeSet<Uuid>,
+    ) -> Result<BTreeSet<BlobId>> {
+        let rows = query!(self.reader, queries::garbage_owners(first, last))?;
+        let rows = rows
+            .into_iter()
+            .filter(|(_, owner)| versions.contains(owner));
+        Ok(rows.map(|(blob, _)| blob).collect())
+    }
+
+    /// Tries to declare a blob dead, so that its fragments can be deleted. `Dead` is permanent, and
+    /// is returned again until the sweep is finished. `Referenced` means that the blob is still
+    /// referenced, or that its garbage is not due yet.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn begin_sweep(&self, blob: BlobId, region: &Region) -> Result<SweepOutcome> {
+        let begun = self.begin_sweeps([blob].into(), region, 0, Arc::default());
+        Ok(begun.await?.remove(&blob).unwrap_or(SweepOutcome::Unknown))
+    }
+
+    /// Like `begin_sweep`, for many blobs in one transaction. Blobs whose grace period ends within
+    /// `sooner_ms` count as due, and a negative value extends the grace period. A blob that
+    /// belonged to one of the versions in `being_read` is not due. The caller must know that no
+    /// other running read began before the removal.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn begin_sweeps(
+        &self,
+        blobs: BTreeSet<BlobId>,
+        region: &Region,
+        sooner_ms: i64,
+        being_read: Arc<BTreeSet<Uuid>>,
+    ) -> Result<BTreeMap<BlobId, SweepOutcome>> {
+        let begin = BeginSweeps {
+            blobs,
+            region: region.clone(),
+            sooner_ms,
+            being_read,
+        };
+        let mut outcomes = BTreeMap::new();
+        for (blob, begun) in self.run(begin).await? {
+            let outcome = match begun {
+                BegunSweep::Referenced => SweepOutcome::Referenced,
+                BegunSweep::Unknown => SweepOutcome::Unknown,
+                BegunSweep::Dead(packed) => {
+                    let unpack = |numbers: &DriveNumbers| {
+                        packed
+                            .iter()
+                            .map(|placement| numbers.unpack(placement))
+                            .collect()
+                    };
+                    SweepOutcome::Dead(self.named(unpack).await?)
+                }
+            };
+            outcomes.insert(blob, outcome);
+        }
+        Ok(outcomes)
+    }
+
+    /// Records that a dead blob's fragments in this handle's region were deleted.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn finish_sweep(&self, garbage: Garbage) -> Result<()> {
+        self.finish_sweeps([garbage.blob].into()).await
+    }
+
+    /// Like `finish_sweep`, for many blobs in one transaction.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn finish_sweeps(&self, blobs: BTreeSet<BlobId>) -> Result<()> {
+        let region = self.inner.region.clone();
+        self.run(FinishSweeps { blobs, region }).await
+    }
+
+    /// Makes an id unpublishable, unless it is published.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn condemn(&self, blob: BlobId) -> Result<CondemnOutcome> {
+        self.without_assumption().run(Condemn(blob)).await
+    }
+
+    /// Aborts abandoned uploads, removes the next rows left by ended uploads and removed objects,
+    /// and deletes the records of uploads that ended long ago. Returns the number of uploads
+    /// processed. More work may remain unless that is 0.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn expire_uploads(&self, limit: usize) -> Result<u64> {
+        self.run(ExpireUploads { limit }).await
+    }
+
+    /// Deletes old outcome rows and old blob ids. Returns their number.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn expire_outcomes(&self, limit: usize) -> Result<u64> {
+        command!(self, expire_outcomes(limit))
+    }
+
+    /// Takes one step towards deleting the rows that deleted keys leave behind.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn reclaim_heads(&self, limit: usize) -> Result<Reclaimed> {
+        let limit = limit.clamp(1, MAX_ROWS);
+        self.run(ReclaimHeads { limit }).await
+    }
+
+    /// Folds appended usage deltas into the totals. Returns their number.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn fold_usage(&self, limit: usize) -> Result<u64> {
+        let floor = self.queue_floors().usage_deltas;
+        command!(self, fold_usage(floor, limit))
+    }
+
+    /// The totals, with each queue counted up to [`MOST_COUNTED`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn totals(&self) -> Result<Totals> {
+        self.totals_up_to(MOST_COUNTED).await
+    }
+
+    /// Like `totals`, with each queue counted up to `most`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn totals_up_to(&self, most: u64) -> Result<Totals> {
+        query!(self.reader, totals::totals(most))
+    }
+
+    /// Returns a bucket's usage.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn bucket_usage(&self, bucket: BucketId) -> Result<Usage> {
+        query!(self.reader, queries::bucket_usage(bucket))
+    }
+
+    /// Returns the name and usage of the first `limit` buckets, in name order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn usage_by_bucket(&self, limit: usize) -> Result<Vec<(String, Usage)>> {
+        query!(self.reader, queries::usage_by_bucket(limit))
+    }
+
+    /// The change log after a cursor, without gaps.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn changes(&self, after: ChangeCursor, limit: usize) -> Result<Vec<Change>> {
+        query!(self.reader, queries::changes(after, limit.min(MAX_ROWS)))
+    }
+
+    /// Determines the outcome of an attempt and makes that outcome final.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`. The outcome is then still unknown, and the call is safe to
+    /// repeat.
+    #[boxed]
+    pub async fn resolve(&self, op: OpId) -> Result<Resolved> {
+        self.run(Resolve { op }).await
+    }
+}

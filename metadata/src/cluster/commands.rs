@@ -1,0 +1,98 @@
+//! Adds and removes storage nodes, and records the heartbeats of processes.
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use crate::cluster::master_keys::wrapping_key;
+use crate::cluster::{ClusterProcess, MasterKeysInUse, ReadsReport, StorageNode};
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::objects::locks::Lock;
+use crate::sql::{Reads, Statement, Tx, values};
+
+/// Adds a node, or updates its record.
+pub(crate) async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
+    let detail = crate::engine::apply::json(&node)?;
+    tx.execute(
+        "INSERT INTO nodes (name, detail) VALUES ($1, $2) \
+         ON CONFLICT (name) DO UPDATE SET detail = excluded.detail",
+        values![&node.name, &detail],
+    )
+    .await?;
+    Ok(())
+}
+
+/// Removes a node, and returns whether it existed. The caller must deal with its drives.
+pub(crate) async fn remove_node(tx: &mut Tx<'_>, name: String) -> Result<bool> {
+    let removed = tx
+        .execute("DELETE FROM nodes WHERE name = $1", values![&name])
+        .await?;
+    Ok(removed > 0)
+}
+
+/// Records a process's heartbeat and master keys, and removes processes that have sent none for a
+/// day. Returns the keys in use, and whether the wrapping key should change
+/// ([`wrapping_key::decide_wrapping_key`]).
+pub(crate) async fn announce(
+    tx: &mut Tx<'_>,
+    process: ClusterProcess,
+) -> Result<(MasterKeysInUse, bool)> {
+    let detail = crate::engine::apply::json(&process)?;
+    let mut lock = Reads::new();
+    lock.push(Lock::wrapping_key().share());
+    let (_, now_ms) = tx.fetch_batch_and_time(lock).await?;
+    let renew = Statement::new(
+        "INSERT INTO processes (id, detail, seen_ms) VALUES ($1, $2, $3) \
+         ON CONFLICT (id) DO UPDATE SET detail = excluded.detail, seen_ms = excluded.seen_ms",
+        values![&process.id, &detail, now_ms],
+    );
+    let forget = Statement::new(
+        "DELETE FROM processes WHERE seen_ms < $1 AND id <> $2",
+        values![now_ms.saturating_sub(FORGOTTEN_AFTER_MS), &process.id],
+    );
+    tx.execute_all(&[renew, forget]).await?;
+    let facts = wrapping_key::Facts::read(tx).await?;
+    facts.note_unshared(tx).await?;
+    Ok((facts.for_process(&process), facts.better().is_some()))
+}
+
+/// Replaces the report on running reads of a gateway that has sent a heartbeat.
+pub(crate) struct ReportReads(pub(crate) Uuid, pub(crate) ReadsReport);
+
+#[async_trait]
+impl Apply for ReportReads {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let report = crate::engine::apply::json(&self.1)?;
+        tx.execute(
+            "UPDATE processes SET reads = $2 WHERE id = $1",
+            values![&self.0, &report],
+        )
+        .await?;
+        Ok(())
+    }
+}
+
+/// Probes whether writes work. Takes the table lock that every object write needs, and commits a
+/// row that is not journalled.
+pub(crate) async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
+    tx.execute("LOCK TABLE versions IN ROW EXCLUSIVE MODE", values![])
+        .await?;
+    tx.execute(
+        "UPDATE processes SET seen_ms = seen_ms WHERE id = $1",
+        values![&process],
+    )
+    .await?;
+    Ok(())
+}
+
+/// Removes the record of a process that is shutting down.
+pub(crate) async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
+    tx.execute("DELETE FROM processes WHERE id = $1", values![&process])
+        .await?;
+    Ok(())
+}
+
+/// How long a silent process stays listed. A day lets an operator see which process died overnight.
+const FORGOTTEN_AFTER_MS: u64 = 24 * 3600 * 1000;

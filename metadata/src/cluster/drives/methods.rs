@@ -1,0 +1,88 @@
+//! Operator settings for drives and workers. See [`crate::cluster::drives`].
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::DriveId;
+
+use super::queries;
+use crate::cluster::drives::commands::{forget_strays_of, put_orders, set_duty};
+use crate::cluster::drives::{DriveDuty, DriveRecord, OrdersChange, Running, WorkerOrders};
+use crate::error::Result;
+use crate::handle::{Metadata, command, query};
+
+/// Operator settings for drives and workers.
+impl Metadata {
+    /// Returns all drives, including removed ones, in id order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn drive_records(&self) -> Result<Vec<DriveRecord>> {
+        query!(self.reader, queries::records())
+    }
+
+    /// Changes a drive's duty to `to` if its current duty is in `from`, and returns whether it was.
+    /// `Removed` is permanent, and reservations on a removed drive can no longer be settled.
+    ///
+    /// # Errors
+    /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn set_drive_duty(
+        &self,
+        drive: DriveId,
+        from: &[DriveDuty],
+        to: DriveDuty,
+    ) -> Result<bool> {
+        if self.inner.drives.number(drive).is_none() {
+            // The drive was recorded by another process, such as a worker of another region.
+            self.learn_drives().await?;
+        }
+        let had = command!(self, set_duty(drive, from, to))?;
+        if had
+            && to == DriveDuty::Removed
+            && let Err(error) = self.forget_strays_of(drive).await
+        {
+            // The drive is removed regardless. The later scan for its fragments clears these
+            // records.
+            tracing::warn!(%error, %drive, "can't clear the records of orphans on a removed drive yet");
+        }
+        Ok(had)
+    }
+
+    /// Deletes the records of strays and reservations on a removed drive, whose files can no longer
+    /// be deleted.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`. Some records may remain, and the call is safe to repeat.
+    #[boxed]
+    pub async fn forget_strays_of(&self, drive: DriveId) -> Result<()> {
+        while command!(self, forget_strays_of(drive))? {}
+        Ok(())
+    }
+
+    /// Returns the range of transactions that are running now. See [`Running`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn running(&self) -> Result<Running> {
+        query!(self.reader, queries::running())
+    }
+
+    /// Stores an operator's settings for the workers with one name.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn put_worker_orders(&self, orders: OrdersChange) -> Result<()> {
+        command!(self, put_orders(orders))
+    }
+
+    /// Returns the operators' settings for workers, in name order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn worker_orders(&self) -> Result<Vec<WorkerOrders>> {
+        query!(self.reader, queries::orders())
+    }
+}

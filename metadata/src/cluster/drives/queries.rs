@@ -1,0 +1,81 @@
+//! Queries for drive duties (in use, draining or removed), running transactions and worker
+//! settings.
+
+use holdfast_types::{Drive, DriveClass, DriveId};
+
+use crate::cluster::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
+use crate::error::{MetadataError, Result};
+use crate::objects::locks::transaction_id;
+use crate::sql::{Row, Tx, oldest_running, values};
+
+/// Returns all drives, including removed drives, ordered by id.
+pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>> {
+    let rows = tx
+        .fetch(
+            "SELECT drive_id, duty, duty_since_ms, detail, COALESCE(class, 'default') FROM drives \
+             ORDER BY drive_id",
+            values![],
+        )
+        .await?;
+    rows.iter().map(record).collect()
+}
+
+pub(crate) fn record(row: &Row) -> Result<DriveRecord> {
+    let id = DriveId::try_from(row.bytes(0)?.as_slice())
+        .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
+    let duty = row.text(1)?;
+    let known = [DriveDuty::InUse, DriveDuty::Draining, DriveDuty::Removed];
+    Ok(DriveRecord {
+        id,
+        duty: known
+            .into_iter()
+            .find(|known| known.as_str() == duty)
+            .ok_or_else(|| MetadataError::Corrupt(format!("a drive's duty is `{duty}`")))?,
+        since_ms: row.number(2)?,
+        drive: described(row, 3)?,
+    })
+}
+
+/// Reads a drive from its `detail` in column `at` and its class in the next column. Returns `None`
+/// if only its number is known.
+pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>> {
+    let class = row.text(at + 1)?.parse::<DriveClass>();
+    let class = class.map_err(|error| MetadataError::Corrupt(error.to_string()))?;
+    let drive: Option<Drive> = row.optional_json(at)?;
+    Ok(drive.map(|drive| Drive { class, ..drive }))
+}
+
+/// Returns the range of running transactions. On SQLite it is empty, because readers see only
+/// transactions that the single writer has finished.
+pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running> {
+    let sql = tx.dialect().pick(
+        "SELECT 0, 0",
+        concat!("SELECT ", oldest_running!(), ", ", transaction_id!()),
+    );
+    let row = tx.fetch_one(sql, values![]).await?;
+    let row = row.ok_or_else(|| MetadataError::Corrupt("no snapshot".to_owned()))?;
+    Ok(Running {
+        oldest: row.number(0)?,
+        next: row.number(1)?,
+    })
+}
+
+/// Returns the pace and pause settings that operators have set for workers.
+pub(crate) async fn orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
+    let rows = tx
+        .fetch(
+            "SELECT name, pace_percent, paused FROM worker_orders ORDER BY name",
+            values![],
+        )
+        .await?;
+    rows.iter()
+        .map(|row| {
+            let pace_percent: u8 = row.small(1)?;
+            Ok(WorkerOrders {
+                name: row.text(0)?,
+                pace_percent: (pace_percent > 0).then_some(pace_percent),
+                paused: row.truth(2)?,
+            })
+        })
+        .collect()
+}

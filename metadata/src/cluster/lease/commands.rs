@@ -1,0 +1,229 @@
+//! Acquires, renews and releases leases, and checks the lease under which a worker's command runs.
+
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use uuid::Uuid;
+
+use crate::cluster::lease::queries::{LeaseRow, read_lease};
+use crate::cluster::lease::{Fence, LeaseAnswer, TakeLease};
+use crate::engine::apply::Apply;
+use crate::error::{MetadataError, Result};
+use crate::objects::locks::{self, Lock};
+use crate::repair::move_tasks;
+use crate::sql::{Reads, Statement, Tx, values};
+
+/// The query for the lease with a given name, with the columns that [`read_lease`] expects.
+macro_rules! lease_row {
+    () => {
+        "SELECT generation, holder, holder_name, since_ms, until_ms FROM worker_leases \
+         WHERE name = $1"
+    };
+}
+
+#[async_trait]
+impl Apply for TakeLease {
+    type Outcome = LeaseAnswer;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseAnswer> {
+        // Read without a lock, so that a process waiting for the lease does not block the holder's
+        // commands.
+        if let Some(seen) = look(tx, &self.name).await? {
+            let now_ms = tx.database_now_ms().await?;
+            if self.kept == Some(seen.generation) && self.keep(tx, now_ms).await? {
+                return Ok(LeaseAnswer::Ours {
+                    generation: seen.generation,
+                    since_ms: seen.since_ms,
+                });
+            }
+            if !self.may_have(&seen, now_ms) {
+                return Ok(seen.theirs(now_ms));
+            }
+        }
+        tx.execute(
+            "INSERT INTO worker_leases \
+             (name, generation, holder, holder_name, since_ms, until_ms) \
+             VALUES ($1, 0, $2, $3, 0, 0) ON CONFLICT DO NOTHING",
+            values![&self.name, &self.holder, &self.holder_name],
+        )
+        .await?;
+        // Renewing, ending and raising a lease lock only the row. Lock the row too, so that none of
+        // them runs between this read and the update.
+        let locked = Statement::new(concat!(lease_row!(), " FOR UPDATE"), values![&self.name]);
+        let row = locks::fetch_under(tx, Lock::lease(&self.name).alone(), locked).await?;
+        let locked = read_lease(&row.ok_or(MetadataError::NotFound("lease"))?, 0)?;
+        // Read the time after locking, because the lock may have taken a while.
+        let now_ms = tx.database_now_ms().await?;
+        if !self.may_have(&locked, now_ms) {
+            return Ok(locked.theirs(now_ms));
+        }
+        let generation = locked.generation + 1;
+        tx.execute(
+            "UPDATE worker_leases SET generation = $2, holder = $3, holder_name = $4, \
+             since_ms = $5, until_ms = $6 WHERE name = $1",
+            values![
+                &self.name,
+                generation,
+                &self.holder,
+                &self.holder_name,
+                now_ms,
+                now_ms.saturating_add(self.term_ms)
+            ],
+        )
+        .await?;
+        Ok(LeaseAnswer::Ours {
+            generation,
+            since_ms: now_ms,
+        })
+    }
+}
+
+impl TakeLease {
+    /// Returns whether the lease has expired or already belongs to this process.
+    ///
+    /// No lease lasts longer than one term. A longer lease was renewed before the database's clock
+    /// went back, and its holder may be dead, so it counts as expired. The bound is two terms
+    /// because a new leader's clock may be slightly behind.
+    fn may_have(&self, lease: &LeaseRow, now_ms: u64) -> bool {
+        let longest_ms = now_ms.saturating_add(self.term_ms.saturating_mul(2));
+        !(now_ms + 1..=longest_ms).contains(&lease.until_ms) || lease.holder == self.holder
+    }
+
+    async fn keep(&self, tx: &mut Tx<'_>, now_ms: u64) -> Result<bool> {
+        let kept = tx
+            .execute(
+                "UPDATE worker_leases SET until_ms = $4 \
+                 WHERE name = $1 AND holder = $2 AND generation = $3 AND until_ms > 0",
+                values![
+                    &self.name,
+                    &self.holder,
+                    self.kept.unwrap_or_default(),
+                    now_ms.saturating_add(self.term_ms)
+                ],
+            )
+            .await?;
+        Ok(kept > 0)
+    }
+}
+
+async fn look(tx: &mut Tx<'_>, name: &str) -> Result<Option<LeaseRow>> {
+    let row = tx.fetch_one(lease_row!(), values![name]).await?;
+    row.map(|row| read_lease(&row, 0)).transpose()
+}
+
+/// Renews all leases of a process, including expired leases that no other process has taken.
+pub(crate) struct RenewLeases {
+    pub(crate) holder: Uuid,
+    pub(crate) term_ms: u64,
+}
+
+#[async_trait]
+impl Apply for RenewLeases {
+    /// The names and generations of the renewed leases.
+    type Outcome = Vec<(String, u64)>;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome> {
+        // As a batch, the read shares its round trip with BEGIN.
+        let (_, now_ms) = tx.fetch_batch_and_time(Reads::new()).await?;
+        let until_ms = now_ms.saturating_add(self.term_ms);
+        let rows = tx
+            .fetch(
+                "UPDATE worker_leases SET until_ms = $2 WHERE holder = $1 AND until_ms > 0 \
+                 RETURNING name, generation",
+                values![&self.holder, until_ms],
+            )
+            .await?;
+        rows.iter()
+            .map(|row| Ok((row.text(0)?, row.number(1)?)))
+            .collect()
+    }
+}
+
+/// Ends the leases of one process, or of all processes.
+pub(crate) struct EndLeases {
+    pub(crate) holder: Option<Uuid>,
+}
+
+#[async_trait]
+impl Apply for EndLeases {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        match &self.holder {
+            Some(holder) => {
+                tx.execute(
+                    "UPDATE worker_leases SET until_ms = 0 WHERE holder = $1 AND until_ms > 0",
+                    values![holder],
+                )
+                .await?
+            }
+            None => {
+                tx.execute(
+                    "UPDATE worker_leases SET until_ms = 0 WHERE until_ms > 0",
+                    values![],
+                )
+                .await?
+            }
+        };
+        Ok(())
+    }
+}
+
+/// See `Metadata::raise_lease`.
+pub(crate) async fn raise_lease(tx: &mut Tx<'_>, name: String, seen: u64) -> Result<()> {
+    tx.execute(
+        "INSERT INTO worker_leases \
+         (name, generation, holder, holder_name, since_ms, until_ms) \
+         VALUES ($1, $2, $3, '', 0, 0) \
+         ON CONFLICT (name) DO UPDATE SET generation = excluded.generation, until_ms = 0 \
+         WHERE worker_leases.generation < excluded.generation",
+        values![&name, seen, &Uuid::nil()],
+    )
+    .await?;
+    Ok(())
+}
+
+/// The lease generation under which a command is sent. The command runs only while that generation
+/// is current.
+pub(crate) struct LeaseTerm {
+    name: String,
+    generation: u64,
+    task: Option<u64>,
+}
+
+impl LeaseTerm {
+    /// Returns the term that `fence` currently holds.
+    pub(crate) fn of(fence: &Fence) -> Result<Self> {
+        let name = fence.name().to_owned();
+        match fence.generation() {
+            Some(generation) => Ok(Self {
+                name,
+                generation,
+                task: fence.task(),
+            }),
+            None => Err(MetadataError::LeaseLost(name)),
+        }
+    }
+
+    /// Prevents a takeover of the lease until the transaction ends. Fails if the lease was already
+    /// taken over.
+    pub(crate) fn hold<'t>(&'t self, tx: &'t mut Tx<'_>) -> BoxFuture<'t, Result<()>> {
+        Box::pin(async move {
+            let generation = Statement::new(
+                "SELECT generation FROM worker_leases WHERE name = $1",
+                values![&self.name],
+            );
+            let lock = Lock::lease(&self.name).share();
+            let row = locks::fetch_under(tx, lock, generation).await?;
+            let now = row.map(|row| row.number(0)).transpose()?;
+            let is_held = match self.task {
+                _ if now != Some(self.generation) => false,
+                Some(task) => move_tasks::table::hold(tx, task).await?,
+                None => true,
+            };
+            if !is_held {
+                return Err(MetadataError::LeaseLost(self.name.clone()));
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,170 @@
+//! Leases of workers: see [`crate::cluster::lease`].
+
+use async_recursion::async_recursion as boxed;
+use futures::future::BoxFuture;
+use uuid::Uuid;
+
+use super::queries;
+use crate::cluster::lease::commands::{EndLeases, RenewLeases, raise_lease};
+use crate::cluster::lease::{Fence, LeaseAnswer, TakeLease, WorkerLease};
+use crate::engine::sole_server::{Sharing, SoleServer};
+use crate::error::{MetadataError, OpenError, Result};
+use crate::handle::{Metadata, command, query};
+
+/// Leases of workers.
+impl Metadata {
+    /// Returns a handle whose commands are fenced by a lease. A command runs only if the lease
+    /// still has the generation that was held when the command was sent. Otherwise it fails with
+    /// `LeaseLost` and changes nothing. Queries are not affected.
+    #[must_use]
+    pub fn under(&self, fence: &Fence) -> Self {
+        Self {
+            inner: self.inner.clone(),
+            fence: Some(fence.clone()),
+            pin: self.pin,
+            assumption: self.assumption.clone(),
+            replica: None,
+            requester: self.requester.clone(),
+            timer: None,
+        }
+    }
+
+    /// Returns the generation of this handle's lease, which accompanies operations outside the
+    /// metadata. Returns `None` for a handle without a lease.
+    ///
+    /// # Errors
+    /// `LeaseLost`.
+    pub fn term(&self) -> Result<Option<u64>> {
+        let Some(fence) = &self.fence else {
+            return Ok(None);
+        };
+        match fence.generation() {
+            Some(generation) => Ok(Some(generation)),
+            None => Err(MetadataError::LeaseLost(fence.name().to_owned())),
+        }
+    }
+
+    /// Ensures that the next holder of a lease gets a generation above `seen`, because a restored
+    /// database may have lost later generations. A holder with a lower generation loses the lease.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn raise_lease(&self, name: &str, seen: u64) -> Result<()> {
+        command!(self, raise_lease(name, seen))
+    }
+
+    /// Returns whether an action that cannot be fenced may begin now. See [`Fence::is_good`].
+    /// Always true for a handle without a lease.
+    #[must_use]
+    pub fn may_act(&self) -> bool {
+        self.fence.as_ref().is_none_or(Fence::is_good)
+    }
+
+    /// Returns whether the database is embedded, so that no other process can use it.
+    #[must_use]
+    pub fn is_embedded(&self) -> bool {
+        self.inner.engine.is_embedded()
+    }
+
+    /// Locks all other processes out of the metadata for as long as the returned guard lives, and
+    /// ends the leases of earlier processes. Returns `None` for the embedded database, which only
+    /// one process can open.
+    ///
+    /// # Errors
+    /// `InUse` or `InUseByCluster` if other processes are running. The error comes after a wait
+    /// that is long enough for a killed process to disappear.
+    pub fn serve_alone(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
+        Box::pin(async {
+            let alone = self.inner.engine.serve(Sharing::Alone).await?;
+            if alone.is_some()
+                && let Err(error) = self.end_leases_of(None).await
+            {
+                tracing::warn!(%error, "can't release the previous server's leases: background work starts when \
+                     they expire");
+            }
+            Ok(alone)
+        })
+    }
+
+    /// Like `serve_alone`, for a process of a cluster, which shares the metadata with the others.
+    /// Only a standalone server is locked out.
+    ///
+    /// # Errors
+    /// `InUse` if a standalone server is running.
+    pub fn serve_together(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
+        Box::pin(self.inner.engine.serve(Sharing::Together))
+    }
+
+    /// Takes a free lease, or keeps one that this process holds. On PostgreSQL it waits for the
+    /// previous holder's running commands.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`. After `OutcomeUnknown` the lease can be requested again.
+    #[boxed]
+    pub async fn take_lease(&self, take: TakeLease) -> Result<LeaseAnswer> {
+        self.inner
+            .engine
+            .run(take, &self.requester, self.pin, None, None)
+            .await
+    }
+
+    /// Renews all leases of a holder, and returns their names and generations. The holder has lost
+    /// any lease that is not in the result.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn renew_leases(&self, holder: Uuid, term_ms: u64) -> Result<Vec<(String, u64)>> {
+        self.inner
+            .engine
+            .run(
+                RenewLeases { holder, term_ms },
+                &self.requester,
+                self.pin,
+                None,
+                None,
+            )
+            .await
+    }
+
+    /// Releases all leases of a holder, so that other processes need not wait for them to expire.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`. The leases then expire normally.
+    #[boxed]
+    pub async fn end_leases(&self, holder: Uuid) -> Result<()> {
+        self.end_leases_of(Some(holder)).await
+    }
+
+    /// Ends the leases of `holder`, or of all processes if it is `None`.
+    async fn end_leases_of(&self, holder: Option<Uuid>) -> Result<()> {
+        self.inner
+            .engine
+            .run(EndLeases { holder }, &self.requester, self.pin, None, None)
+            .await
+    }
+
+    /// Ends the leases of the processes that used the embedded database before this one. This
+    /// process now has exclusive access, so they are gone. Does nothing on a shared database, where
+    /// other holders may be alive.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn end_leases_of_the_dead(&self) -> Result<()> {
+        if !self.is_embedded() {
+            return Ok(());
+        }
+        self.end_leases_of(None).await
+    }
+
+    /// Returns all leases, including ended ones, in name order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn worker_leases(&self) -> Result<Vec<WorkerLease>> {
+        query!(self.reader, queries::all())
+    }
+}

@@ -1,0 +1,127 @@
+//! The database's side of the marks: its epoch and its record of each drive.
+//!
+//! A mark is an epoch and a counter that both a drive and the database record, to detect that
+//! either was restored or rolled back. See `docs/internals/adr/0014-marks.md`.
+
+pub(crate) mod commands;
+mod methods;
+pub(crate) mod queries;
+
+use std::collections::BTreeMap;
+
+use holdfast_types::DriveId;
+use holdfast_types::mark::Epoch;
+use holdfast_types::mutant::{self, Mutant};
+use uuid::Uuid;
+
+use crate::recovery::restore_points::Hold;
+
+/// Whether the drives belong to this database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// The drives belong to this database.
+    Held,
+    /// This database was restored or rolled back. It gets the drives unless another database is
+    /// using them.
+    Waiting,
+    /// An operator has assigned the drives to this database, even if another database is using
+    /// them.
+    Forced,
+    /// The drives belong to another database. No process serves from this one.
+    Refused,
+}
+
+/// The database's epoch and its records of all drives.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MarkRecords {
+    /// The epoch.
+    pub epoch: Epoch,
+    /// Whether the drives belong to this database.
+    pub claim: Claim,
+    /// See [`crate::Metadata::reconcile_pending`].
+    pub reconcile_pending_since_ms: Option<u64>,
+    /// Why S3 requests are refused.
+    pub hold: Option<Hold>,
+    /// The drives that were ever marked.
+    pub drives: BTreeMap<DriveId, MarkRecord>,
+}
+
+/// The database's record of one drive's mark. It is all zeros if the drive was never marked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct MarkRecord {
+    /// The last counter issued. A drive with a higher counter shows that the database was rolled
+    /// back.
+    pub issued: u64,
+    /// The last counter known to be durable on the drive. A drive with a lower counter was itself
+    /// rolled back.
+    pub acknowledged: u64,
+    /// When the last counter was issued.
+    pub issued_ms: u64,
+    /// When the drive was found to be behind. Cleared once it has been compared with the placements
+    /// or was removed.
+    pub behind_since_ms: Option<u64>,
+}
+
+/// A request for a drive's next counter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MarkRequest {
+    /// The drive.
+    pub drive: DriveId,
+    /// Its record, read *before* its mark. The request is refused if the record has changed.
+    pub record: MarkRecord,
+    /// The counter on the drive; 0 if it has none.
+    pub counter: u64,
+}
+
+impl MarkRecords {
+    /// The record of a drive.
+    #[must_use]
+    pub fn of(&self, drive: DriveId) -> MarkRecord {
+        self.drives.get(&drive).copied().unwrap_or_default()
+    }
+
+    /// The drives that are behind, and since when.
+    pub fn behind(&self) -> impl Iterator<Item = (DriveId, u64)> {
+        let drives = self.drives.iter();
+        drives.filter_map(|(drive, record)| Some((*drive, record.behind_since_ms?)))
+    }
+}
+
+impl MarkRequest {
+    /// Returns whether the drive's counter is lower than the one that it acknowledged.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.counter < self.record.acknowledged && !mutant::active(Mutant::IgnoreDriveRollback)
+    }
+
+    /// The counter that the request issues.
+    #[must_use]
+    pub fn next_counter(&self) -> u64 {
+        self.counter.max(self.record.issued).saturating_add(1)
+    }
+}
+
+/// The row of `meta` with the epoch's id and the claim. The epoch's number is `cluster_epoch`.
+pub(crate) const EPOCH_ROW: &str = "drive_epoch";
+
+impl Claim {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Held => "held",
+            Self::Waiting => "waiting",
+            Self::Forced => "forced",
+            Self::Refused => "refused",
+        }
+    }
+
+    /// The value of [`EPOCH_ROW`].
+    pub(crate) fn row(self, id: Uuid) -> String {
+        format!("{} {}", id.simple(), self.name())
+    }
+
+    pub(crate) fn parse_row(row: &str) -> Option<(Uuid, Self)> {
+        let (id, name) = row.split_once(' ')?;
+        let mut all = [Self::Held, Self::Waiting, Self::Forced, Self::Refused].into_iter();
+        Some((id.parse().ok()?, all.find(|claim| claim.name() == name)?))
+    }
+}

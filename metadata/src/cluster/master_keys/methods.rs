@@ -1,0 +1,106 @@
+//! Master keys, the data keys that they wrap, and a bucket's default encryption.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::BlobId;
+
+use super::queries;
+use crate::buckets::commands::SetDefaultEncryption;
+use crate::cluster::master_keys::commands::{
+    Retiring, admit_master_keys, retire_master_key, rewrap,
+};
+use crate::error::Result;
+use crate::handle::{MAX_ROWS, Metadata, command, query};
+use crate::model::{MasterKeyUse, Rewrapped, WrappedRow};
+use crate::placement::blobs;
+
+/// Master keys and data keys.
+impl Metadata {
+    /// Registers master keys by name. This must happen before a key wraps its first data key. A
+    /// retired key stays retired.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn admit_master_keys(&self, keys: Vec<String>) -> Result<()> {
+        command!(self, admit_master_keys(keys))
+    }
+
+    /// Retires a master key that wraps nothing, so that it can never wrap anything again. Returns
+    /// false if the key is still in use.
+    ///
+    /// # Errors
+    /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn retire_master_key(&self, key: &str) -> Result<bool> {
+        self.retire(key, Retiring::Unused).await
+    }
+
+    /// Retires a master key that no process of the cluster has, and gives up the data that it
+    /// protects. Returns false if a process has the key. The data can still be read if the key is
+    /// found later.
+    ///
+    /// # Errors
+    /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn give_up_master_key(&self, key: &str) -> Result<bool> {
+        self.retire(key, Retiring::Lost).await
+    }
+
+    async fn retire(&self, key: &str, retiring: Retiring) -> Result<bool> {
+        let key = key.to_owned();
+        command!(self, retire_master_key(key, retiring))
+    }
+
+    /// Every master key that was ever admitted, and how much it wraps.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn master_keys(&self) -> Result<Vec<MasterKeyUse>> {
+        query!(self.reader, queries::master_keys())
+    }
+
+    /// Returns a page of the data keys that a master key wraps, in blob order, starting after
+    /// `after`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn wrapped_by(
+        &self,
+        master_key: &str,
+        after: Option<BlobId>,
+        limit: usize,
+    ) -> Result<Vec<WrappedRow>> {
+        let limit = limit.min(MAX_ROWS);
+        query!(
+            self.reader,
+            blobs::wrapped_by(master_key, after.as_ref(), limit)
+        )
+    }
+
+    /// Stores data keys that were rewrapped with master key `to`, skipping those that changed since
+    /// they were read. Returns the number stored.
+    ///
+    /// # Errors
+    /// `KeyRetired`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn rewrap(&self, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
+        let to = to.to_owned();
+        command!(self, rewrap(to, keys))
+    }
+
+    /// Sets a bucket's default encryption, for writes that do not specify any. Only the S3 layer
+    /// interprets `value`. `None` means no encryption.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn set_default_encryption(&self, bucket: &str, value: Option<String>) -> Result<()> {
+        self.run(SetDefaultEncryption {
+            bucket: bucket.to_owned(),
+            value,
+        })
+        .await
+    }
+}

@@ -1,0 +1,213 @@
+//! Settings, policies, keys, drives.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::{Drive, DriveClass, DriveId};
+
+use super::queries;
+use crate::cluster::drives::registration::{number_drives, set_drive_class, upsert_drives};
+use crate::cluster::settings::commands::{fix_setting, put_policy, put_setting, swap_setting};
+use crate::error::{MetadataError, Result};
+use crate::handle::{Metadata, command, query};
+use crate::identity::keys::root_key::set_root_key;
+use crate::identity::writes::change_iam;
+use crate::identity::{IamChange, keys};
+use crate::model::{AccessKey, Policy};
+use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
+
+/// Settings, policies, keys, drives.
+impl Metadata {
+    /// The value of a setting.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn setting(&self, key: &str) -> Result<Option<String>> {
+        query!(self.reader, queries::setting(key))
+    }
+
+    /// Sets a setting if it has no value yet. Returns the value in effect.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn fix_setting(&self, key: &str, value: &str) -> Result<String> {
+        command!(self, fix_setting(key, value))
+    }
+
+    /// Sets a setting unconditionally.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn put_setting(&self, key: &str, value: &str) -> Result<()> {
+        command!(self, put_setting(key, value))
+    }
+
+    /// Sets a setting that has no value, or still has the `expected` one. Returns whether it did.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn swap_setting(&self, key: &str, expected: &str, value: &str) -> Result<bool> {
+        command!(self, swap_setting(key, expected, value))
+    }
+
+    /// Creates or replaces a policy.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn put_policy(&self, policy: Policy) -> Result<()> {
+        command!(self, put_policy(policy))
+    }
+
+    /// The policy of this name.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn policy(&self, name: &str) -> Result<Option<Policy>> {
+        let query = async { query!(self.reader(Lookup), queries::policy(name)) };
+        self.cached(name, query).await
+    }
+
+    /// All policies, by name.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn policies(&self) -> Result<Vec<Policy>> {
+        query!(self.reader, queries::policies())
+    }
+
+    /// Adds an access key.
+    ///
+    /// # Errors
+    /// `Exists`; `NotFound` without its account or user; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn create_key(&self, key: AccessKey) -> Result<()> {
+        self.change_key(IamChange::CreateKey(key)).await
+    }
+
+    async fn change_key(&self, change: IamChange) -> Result<()> {
+        let expected = None;
+        let changes = vec![change];
+        let secrets = Arc::clone(&self.inner.secrets);
+        command!(self, change_iam(expected, changes, secrets))
+    }
+
+    /// Makes `key` the root key, which is the only key with its description, and records the
+    /// fingerprint of the key that it replaces.
+    ///
+    /// Returns false, without a change, if `key` is itself a former root key. Such a key is
+    /// accepted anyway if `may_revive` is set, or if it was imported again as an unrestricted key.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn set_root_key(&self, key: AccessKey, may_revive: bool) -> Result<bool> {
+        let secrets = Arc::clone(&self.inner.secrets);
+        let is_set = command!(self, set_root_key(key, may_revive, secrets))?;
+        *self.inner.secrets.replaced_roots.write() = None;
+        Ok(is_set)
+    }
+
+    /// The access key of this name, of any account or user, even if disabled or expired. To authenticate a request,
+    /// use `request_context`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
+        let row = query!(self.reader(Lookup), keys::one(access_key))?;
+        Ok(row.map(|row| row.key))
+    }
+
+    /// All access keys of all accounts and users, by name.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn keys(&self) -> Result<Vec<AccessKey>> {
+        let rows = query!(self.reader, keys::rows())?;
+        Ok(rows.into_iter().map(|row| row.key).collect())
+    }
+
+    /// Removes an access key.
+    ///
+    /// # Errors
+    /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn delete_key(&self, access_key: &str) -> Result<()> {
+        self.change_key(IamChange::DeleteKey(access_key.to_owned()))
+            .await
+    }
+
+    /// Records the state of drives. Drives that were recorded before keep their class.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
+        command!(self, upsert_drives(drives))?;
+        self.learn_drives().await
+    }
+
+    /// Changes a drive's class. It moves no fragment.
+    ///
+    /// # Errors
+    /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn set_drive_class(&self, drive: DriveId, class: DriveClass) -> Result<()> {
+        command!(self, set_drive_class(drive, class))
+    }
+
+    /// All drives as they were last recorded, in the order of their ids, without removed ones.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn drives(&self) -> Result<Vec<Drive>> {
+        query!(self.reader, queries::drives())
+    }
+
+    /// Loads all committed drive numbers into the cache.
+    pub(crate) async fn learn_drives(&self) -> Result<()> {
+        let numbers = query!(self.reader, queries::drive_numbers())?;
+        self.queried_drives().remember(numbers);
+        Ok(())
+    }
+
+    /// Makes sure that the drives that a command names have numbers.
+    pub(crate) async fn number_drives(
+        &self,
+        drives: impl Iterator<Item = Option<DriveId>>,
+    ) -> Result<()> {
+        let numbers = &self.inner.drives;
+        let is_new = |id: &DriveId| numbers.number(*id).is_none();
+        let new: BTreeSet<DriveId> = drives.flatten().filter(is_new).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        let ids: Vec<_> = new.into_iter().collect();
+        command!(self, number_drives(ids))?;
+        self.learn_drives().await
+    }
+
+    /// Converts drive numbers to drive ids. Reloads the numbers if one is not cached yet.
+    pub(crate) async fn named<T>(
+        &self,
+        unpack: impl Fn(&DriveNumbers) -> std::result::Result<T, UnknownNumber>,
+    ) -> Result<T> {
+        if let Ok(done) = unpack(self.queried_drives()) {
+            return Ok(done);
+        }
+        self.learn_drives().await?;
+        unpack(self.queried_drives()).map_err(|UnknownNumber(number)| {
+            MetadataError::Corrupt(format!("there is no drive number {number}"))
+        })
+    }
+}

@@ -1,0 +1,50 @@
+//! Finishes an upgrade: raises `oldest_binary` to this release once the last older process has
+//! stopped.
+//!
+//! Features that the previous release would mishandle wait for [`is_finished`]. From then on, that
+//! release refuses to open the store.
+
+use holdfast_types::release::{OURS, at_least};
+
+use super::queries;
+use crate::error::Result;
+use crate::objects::locks::Lock;
+use crate::sql::{Tx, values};
+
+/// How long an older process counts as running after its last report, unless it stopped cleanly. A
+/// silent process may only be hung.
+pub(crate) const SILENT_COUNTS_MS: u64 = 3_600_000;
+
+/// The oldest release that may open the metadata.
+pub(crate) async fn oldest_release(tx: &mut Tx<'_>) -> Result<String> {
+    let sql = "SELECT value FROM meta WHERE name = 'oldest_binary'";
+    let row = tx.fetch_one(sql, values![]).await?;
+    Ok(row.map(|row| row.text(0)).transpose()?.unwrap_or_default())
+}
+
+/// Whether older releases are locked out.
+pub(crate) async fn is_finished(tx: &mut Tx<'_>) -> Result<bool> {
+    Ok(at_least(&oldest_release(tx).await?, OURS))
+}
+
+/// Locks older releases out, unless one of their processes may still run. Returns whether they are locked out.
+pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
+    // Processes register under this lock. So one that is starting is either seen here, or refused by the trigger of schema 22.
+    tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
+    if is_finished(tx).await? {
+        return Ok(true);
+    }
+    let mut older = queries::processes(tx).await?;
+    older.retain(|seen| !at_least(&seen.process.version, OURS));
+    if older.iter().any(|seen| seen.seen_ms_ago < SILENT_COUNTS_MS) {
+        return Ok(false);
+    }
+    // The trigger would refuse these rows in the restore of a backup.
+    for seen in older {
+        let sql = "DELETE FROM processes WHERE id = $1";
+        tx.execute(sql, values![&seen.process.id]).await?;
+    }
+    let sql = "UPDATE meta SET value = $1 WHERE name = 'oldest_binary'";
+    tx.execute(sql, values![OURS]).await?;
+    Ok(true)
+}

@@ -1,0 +1,91 @@
+//! Detects that a new leader lacks writes that this process has acknowledged.
+//!
+//! The marks on the drives reveal only a rollback of several seconds, but a promoted standby lacks
+//! the *last* commits. Each object write leaves a row with the id of its attempt. A process
+//! therefore remembers its most recent attempts, and checks their rows before it uses a new leader.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sqlx::PgConnection;
+use tokio::time::Instant;
+
+use super::asynchronous;
+use crate::cluster::marks;
+use crate::config::Failover;
+use crate::engine::Surroundings;
+use crate::error::Result;
+use crate::model::OpId;
+use crate::sql::Connection;
+
+/// Number of attempts remembered. Concurrent writes are not acknowledged in commit order, so
+/// checking only the last is not enough.
+const REMEMBERED: usize = 1024;
+
+/// Far less than [`crate::command::OUTCOME_KEPT`], after which the rows are deleted.
+const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
+
+/// Counts the attempts in `$1` whose rows are missing, or were inserted to fence the attempt. A
+/// database without drives is new, and is not checked.
+const MISSING: &str = "SELECT COUNT(*) FROM unnest($1) AS op WHERE EXISTS (SELECT 1 FROM drives) \
+     AND NOT EXISTS (SELECT 1 FROM blobs WHERE blob_id = op AND state IN ('live', 'dead')) \
+     AND NOT EXISTS (SELECT 1 FROM outcomes WHERE op_id = op AND state = 'done')";
+
+/// The last acknowledged attempts, oldest first.
+#[derive(Default)]
+pub(crate) struct Acknowledged(Mutex<VecDeque<(OpId, Instant)>>);
+
+impl Acknowledged {
+    pub(crate) fn add(&self, op: OpId) {
+        let mut ops = self.0.lock();
+        if ops.len() == REMEMBERED {
+            ops.pop_front();
+        }
+        ops.push_back((op, Instant::now()));
+    }
+
+    /// Forgets all attempts. Used when a leader does not continue the previous leader's history.
+    /// The drives' marks check such a database.
+    pub(super) fn forget(&self) {
+        self.0.lock().clear();
+    }
+
+    /// Puts the database into the reconcile state if it lacks any of the writes. Without a `failover` setting, the standby
+    /// was asynchronous, and may have fallen behind before that was recorded.
+    pub(crate) async fn check(
+        &self,
+        connection: &mut PgConnection,
+        failover: Option<Failover>,
+        surroundings: &Surroundings,
+    ) -> Result<()> {
+        let ops = self.recent();
+        if ops.is_empty() {
+            return Ok(());
+        }
+        let missing = sqlx::query_scalar(MISSING).bind(ops);
+        let missing: i64 = missing.fetch_one(&mut *connection).await?;
+        if missing == 0 {
+            return Ok(());
+        }
+        tracing::error!(
+            "PostgreSQL's new leader lacks at least {missing} writes that this process has acknowledged: a standby that \
+             missed commits was promoted. Nothing is deleted: `holdfast admin status` shows the next step"
+        );
+        let mut tx = surroundings.tx(Connection::Postgres(connection));
+        tx.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
+        marks::commands::note_lost_commits(&mut tx).await?;
+        if failover.is_none() {
+            asynchronous::hold(&mut tx).await?;
+        }
+        tx.control("COMMIT").await?;
+        self.forget();
+        Ok(())
+    }
+
+    fn recent(&self) -> Vec<Vec<u8>> {
+        let ops = self.0.lock();
+        let recent = ops.iter().filter(|it| it.1.elapsed() < MAX_AGE);
+        recent.map(|it| it.0.0.as_bytes().to_vec()).collect()
+    }
+}

@@ -1,0 +1,454 @@
+//! The leader watch: one connection per process that checks that the leader still leads and that
+//! its commits cannot be lost, and samples its clock. This connection also holds the lock of
+//! [`crate::engine::sole_server`].
+//!
+//! **Data that no standby has is not trusted.** After a crash, PostgreSQL shows transactions that
+//! were never acknowledged and that a failover would lose. A tiny commit (the barrier) is therefore
+//! replicated first. Everything that is visible precedes it in the log.
+//!
+//! One barrier is enough for all connections, because they share an advisory lock with a random
+//! number, the *marker*. If a new connection finds the marker held, it has reached the same server.
+//! That server has not crashed since, because a crash would have ended all connections that hold
+//! the marker.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use holdfast_types::mutant::{self, Mutant};
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{Connection as _, PgConnection};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use uuid::Uuid;
+
+use super::acknowledged::Acknowledged;
+use super::asynchronous::{self, Recorder};
+use super::hosts::{Found, Hosts, LeaderIdentity, PATIENCE};
+use super::no_leader::NoLeader;
+use super::progress::RECORD_TIMELINE;
+use super::{AWAY, SHARE, Seen, barrier, pin, read_lease};
+use crate::config::postgres_url;
+use crate::engine::Surroundings;
+use crate::engine::postgres::checks::settings::ServerSettings;
+use crate::engine::postgres::checks::warnings;
+use crate::engine::postgres::imported;
+use crate::engine::sole_server::{Claim, Sharing, SoleServer};
+use crate::error::OpenError;
+
+/// The interval between checks of the leader.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// How often the warnings are brought up to date.
+const WARN_EVERY: Duration = Duration::from_secs(5);
+
+/// The interval between checks of the pool, which measures time by counting them.
+const CHECK_POOL_EVERY: Duration = Duration::from_secs(1);
+
+const TAKEN: &str = "other processes now hold the metadata database";
+const EMPTY: &str = "the database in PostgreSQL was replaced by an empty one, or Holdfast's role can't see its tables";
+
+/// PostgreSQL's code for `undefined_table`.
+const NO_TABLE: &str = "42P01";
+
+/// A request for the lock that a serving process needs, with the channel for the response.
+pub(crate) struct Ask {
+    pub(crate) sharing: Sharing,
+    pub(crate) answer: oneshot::Sender<Result<SoleServer, OpenError>>,
+}
+
+/// The task that watches the leader.
+pub(crate) struct Watch {
+    pub(crate) hosts: Arc<Hosts>,
+    pub(crate) seen: Arc<Seen>,
+    pub(crate) surroundings: Surroundings,
+    pub(crate) acknowledged: Arc<Acknowledged>,
+    pub(crate) asks: mpsc::Receiver<Ask>,
+    pub(crate) closed: CancellationToken,
+    pub(crate) claim: Option<Claim>,
+}
+
+/// Why the watch of a server ended.
+enum End {
+    /// The leader must be searched for again.
+    Gone,
+    /// The watch is no longer needed.
+    Closed,
+}
+
+impl Watch {
+    /// Runs until the engine is closed and the lock has been released.
+    pub(crate) async fn run(mut self, first: Found) {
+        let (mut found, lease_slot) = (Some(first), random_lock());
+        loop {
+            if let Some(leader) = found.take() {
+                if matches!(self.follow(leader, lease_slot).await, End::Closed) {
+                    return;
+                }
+                if let Some(claim) = &mut self.claim {
+                    claim.connection_broke();
+                }
+            }
+            if self.may_end() {
+                return;
+            }
+            let report = |it: &NoLeader| self.seen.away(&it.to_string(), it.reason());
+            match self.hosts.find(report).await {
+                Ok(leader) => found = Some(leader),
+                Err(error) => {
+                    self.report(&error);
+                    let woken = self.seen.woken();
+                    // A request can shorten the pause, but not below a fifth of the interval.
+                    let _ = timeout(EVERY, async { tokio::join!(woken, sleep(EVERY / 5)) }).await;
+                }
+            }
+        }
+    }
+
+    fn report(&self, error: &NoLeader) {
+        let why = error.to_string();
+        match error {
+            NoLeader::OlderTimeline { .. } | NoLeader::Replaced => self.seen.unusable(&why, &why),
+            _ if self.hosts.is_refusal(error) => self.seen.unusable(&why, error.reason()),
+            _ => self.seen.away(&why, error.reason()),
+        }
+    }
+
+    fn may_end(&self) -> bool {
+        self.closed.is_cancelled() && self.claim.as_ref().is_none_or(Claim::is_released)
+    }
+
+    /// Watches a leader for as long as it leads and responds.
+    async fn follow(&mut self, found: Found, lease_slot: i64) -> End {
+        let mut rival = self.hosts.rival(&found);
+        let Found {
+            mut connection,
+            options,
+            leads,
+            ..
+        } = found;
+        let marked = timeout(PATIENCE, self.mark(&mut connection)).await;
+        let Ok(Ok((marker, is_new))) = marked else {
+            return End::Gone;
+        };
+        if is_new {
+            if !self.hosts.may_be_promoted(leads) {
+                self.acknowledged.forget();
+            }
+            self.seen
+                .lead(&options, marker, self.hosts.standby_rule(&options));
+            if let Some(claim) = &mut self.claim {
+                claim.server_changed();
+            }
+        } else {
+            self.seen.goes_on();
+        }
+        // Retake the lock before using the server, because other processes may have taken it
+        // meanwhile.
+        if let Some(claim) = &mut self.claim
+            && timeout(PATIENCE, claim.keep(&mut connection))
+                .await
+                .is_err()
+        {
+            return End::Gone;
+        }
+        let mut barrier = self.barrier(&options, marker, leads);
+        // The lease needs its own task, because it must be renewed while this task waits for the
+        // leader.
+        let rule = self.hosts.standby_rule(&options);
+        let lease = read_lease::keep(
+            Arc::clone(&self.seen),
+            options.clone(),
+            rule,
+            marker,
+            lease_slot,
+        );
+        let _lease = AbortOnDropHandle::new(tokio::spawn(lease));
+        let (mut ticks, mut warning_ticks) = (interval(EVERY), interval(WARN_EVERY));
+        warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut pool_ticks = interval(CHECK_POOL_EVERY);
+        let mut recorder = Recorder::new(leads);
+        loop {
+            if self.claim.as_ref().is_some_and(Claim::is_lost) {
+                self.seen.unusable(TAKEN, TAKEN);
+                return End::Closed;
+            }
+            tokio::select! {
+                biased;
+                () = released(self.claim.as_ref()) => {
+                    let Some(claim) = self.claim.take() else {
+                        continue;
+                    };
+                    let given = timeout(PATIENCE, claim.give_up(&mut connection)).await;
+                    if !matches!(given, Ok(Ok(()))) {
+                        return End::Gone;
+                    }
+                }
+                () = self.closed.cancelled(), if self.claim.is_none() => {
+                    // Close explicitly, so that the server need not detect the disconnect itself.
+                    let _ = timeout(PATIENCE, connection.close()).await;
+                    return End::Closed;
+                }
+                () = &mut rival => {
+                    self.seen.away("another server is now the leader", AWAY);
+                    return End::Gone;
+                }
+                confirmed = &mut barrier.under_way => {
+                    barrier.end(confirmed, &self.seen);
+                }
+                Some(ask) = self.asks.recv() => {
+                    if timeout(PATIENCE, self.claim(ask, &mut connection)).await.is_err() {
+                        return End::Gone;
+                    }
+                }
+                _ = pool_ticks.tick() => {
+                    if timeout(PATIENCE, self.seen.check_pool(&mut connection)).await.is_err() {
+                        return End::Gone;
+                    }
+                    pool_ticks.reset();
+                }
+                _ = warning_ticks.tick() => {
+                    match timeout(PATIENCE, self.check_settings(&mut connection, &mut recorder)).await {
+                        Ok(Ok(())) => {}
+                        // The next check detects whether the connection broke.
+                        Ok(Err(error)) => tracing::debug!(%error, "can't check PostgreSQL's settings"),
+                        Err(_) => return End::Gone,
+                    }
+                }
+                () = async { tokio::select! { _ = ticks.tick() => {} () = self.seen.woken() => {} } } => {
+                    if !self.look(&mut connection, &options).await {
+                        return End::Gone;
+                    }
+                    if barrier.is_due(&self.seen) {
+                        barrier = self.barrier(&options, marker, leads);
+                    }
+                }
+            }
+        }
+    }
+
+    async fn check_settings(
+        &self,
+        connection: &mut PgConnection,
+        recorder: &mut Recorder,
+    ) -> Result<(), sqlx::Error> {
+        let (failover, pool_size) = (self.hosts.failover(), self.seen.pool_size());
+        let checked = warnings::check(connection, failover, pool_size).await?;
+        let recorded = recorder.update(connection, &checked).await;
+        self.seen.warn(checked);
+        recorded
+    }
+
+    /// Takes a share of the server's marker, or creates a marker. Returns the marker and whether it
+    /// is new.
+    async fn mark(&self, connection: &mut PgConnection) -> Result<(i64, bool), sqlx::Error> {
+        warnings::announce_limit(connection, self.seen.pool_size()).await?;
+        let known = self.seen.marker();
+        let share = sqlx::query_scalar(SHARE).bind(known);
+        if share.fetch_one(&mut *connection).await? {
+            return Ok((known, false));
+        }
+        Ok((new_marker(connection).await?, true))
+    }
+
+    /// Checks the leader's settings and clock. Returns whether it responds.
+    async fn look(&mut self, connection: &mut PgConnection, options: &PgConnectOptions) -> bool {
+        let asked = std::time::Instant::now();
+        let Ok(Ok(look)) = timeout(PATIENCE, ServerSettings::at(connection)).await else {
+            return false;
+        };
+        if let Some(clock) = &self.surroundings.database_clock {
+            clock.note(asked, look.now_ms());
+        }
+        let mut trouble = self.hosts.trouble(&look, options);
+        // Settings of a role or database apply only to new connections, so check with a new one.
+        if self.seen.take_suspicion() || trouble.is_some() {
+            match timeout(PATIENCE, look_afresh(options)).await {
+                Ok(Ok(look)) => trouble = self.hosts.trouble(&look, options),
+                _ => return false,
+            }
+        }
+        if let Some(claim) = &mut self.claim
+            && timeout(PATIENCE, claim.keep(connection)).await.is_err()
+        {
+            return false;
+        }
+        self.seen.looked(trouble);
+        true
+    }
+
+    fn barrier(&self, options: &PgConnectOptions, marker: i64, leads: LeaderIdentity) -> Barrier {
+        let (options, hosts) = (options.clone(), Arc::clone(&self.hosts));
+        let (seen, acknowledged) = (Arc::clone(&self.seen), Arc::clone(&self.acknowledged));
+        let surroundings = self.surroundings.clone();
+        let is_new = !seen.is_confirmed();
+        Barrier {
+            // The barrier waits on a single connection for as long as no standby confirms it,
+            // without reconnecting.
+            under_way: Box::pin(async move {
+                let memory = is_new.then_some((&*acknowledged, &surroundings));
+                let confirmed = confirm(&options, marker, leads, &hosts, memory).await;
+                match &confirmed {
+                    Ok(is_held) => {
+                        seen.found_promoted.fetch_or(*is_held, Ordering::SeqCst);
+                        hosts.record_use(leads);
+                    }
+                    Err(why) if why == EMPTY => seen.unusable(EMPTY, EMPTY),
+                    Err(why) => tracing::warn!(
+                        "can't confirm that the PostgreSQL leader's state is durable: {why}"
+                    ),
+                }
+                confirmed.is_ok()
+            }),
+            doubts: self.seen.doubts(),
+            state: BarrierState::UnderWay,
+        }
+    }
+
+    async fn claim(&mut self, ask: Ask, connection: &mut PgConnection) {
+        let mut claim = Claim::new(ask.sharing);
+        let taken = match &self.claim {
+            Some(_) => Err(OpenError::InUse("this process itself".to_owned())),
+            None => claim.take(connection).await,
+        };
+        let answer = taken.map(|()| {
+            let server = claim.server();
+            self.claim = Some(claim);
+            server
+        });
+        // If the requester is gone, dropping the response releases the lock.
+        let _ = ask.answer.send(answer);
+    }
+}
+
+/// Gives a server a marker, which lasts while any connection shares it.
+pub(crate) async fn new_marker(connection: &mut PgConnection) -> Result<i64, sqlx::Error> {
+    let marker = random_lock();
+    let mark = sqlx::query("SELECT pg_advisory_lock_shared($1)").bind(marker);
+    mark.execute(connection).await?;
+    Ok(marker)
+}
+
+/// Returns a random advisory lock number that no other process uses.
+fn random_lock() -> i64 {
+    let (high, low) = Uuid::new_v4().as_u64_pair();
+    (high ^ low.rotate_left(32)).cast_signed()
+}
+
+async fn released(claim: Option<&Claim>) {
+    match claim {
+        Some(claim) => claim.released().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn look_afresh(options: &PgConnectOptions) -> Result<ServerSettings, sqlx::Error> {
+    let mut connection = postgres_url::connect(options).await?;
+    let look = ServerSettings::at(&mut connection).await?;
+    connection.close().await?;
+    Ok(look)
+}
+
+/// A running or finished barrier.
+struct Barrier {
+    under_way: BoxFuture<'static, bool>,
+    /// The count of doubtful commits when the barrier began. The barrier does not cover later ones.
+    doubts: u64,
+    state: BarrierState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum BarrierState {
+    UnderWay,
+    Confirmed,
+    Failed,
+}
+
+impl Barrier {
+    fn end(&mut self, is_confirmed: bool, seen: &Seen) {
+        self.under_way = Box::pin(std::future::pending());
+        self.state = BarrierState::Failed;
+        if is_confirmed {
+            self.state = BarrierState::Confirmed;
+            seen.believe(self.doubts);
+        }
+    }
+
+    /// Returns whether another barrier is needed.
+    fn is_due(&self, seen: &Seen) -> bool {
+        match self.state {
+            BarrierState::UnderWay => false,
+            BarrierState::Confirmed => seen.doubts() != self.doubts,
+            BarrierState::Failed => true,
+        }
+    }
+}
+
+/// Reads the number of each drive.
+const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
+
+/// Waits until a standby has confirmed everything that is visible on the server, or returns the
+/// reason for the failure. A new leader is also compared with the `memory` of this process: its
+/// acknowledged writes and its drive numbers. Returns whether a new leader was an asynchronous
+/// standby.
+async fn confirm(
+    options: &PgConnectOptions,
+    marker: i64,
+    leads: LeaderIdentity,
+    hosts: &Hosts,
+    memory: Option<(&Acknowledged, &Surroundings)>,
+) -> Result<bool, String> {
+    let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
+    let mut connection = connecting
+        .map_err(|_| "no response".to_owned())?
+        .map_err(said)?;
+    let share = sqlx::query_scalar(SHARE).bind(marker);
+    let is_marked: bool = share.fetch_one(&mut connection).await.map_err(said)?;
+    if !is_marked {
+        return Err("the address now leads to a different server".to_owned());
+    }
+    let adopted = imported::adopt(&mut connection).await;
+    adopted.map_err(
+        |error| match crate::engine::postgres::sql_state(&error).as_deref() {
+            Some(NO_TABLE) => EMPTY.to_owned(),
+            _ => said(error),
+        },
+    )?;
+    let mut is_held = false;
+    if let Some((acknowledged, surroundings)) = memory {
+        let checked = acknowledged.check(&mut connection, hosts.failover(), surroundings);
+        checked.await.map_err(|error| error.to_string())?;
+        let checked = asynchronous::check(&mut connection, leads, surroundings);
+        is_held = checked.await.map_err(|error| error.to_string())?;
+    }
+    if !mutant::active(Mutant::SkipBarrier) {
+        pin(&mut connection, hosts.needs_standby())
+            .await
+            .map_err(said)?;
+        if hosts.has_servers() && leads.timeline != 0 {
+            let recording = sqlx::query(RECORD_TIMELINE).execute(&mut connection);
+            recording.await.map_err(said)?;
+        }
+        let warning = barrier::commit(&mut connection).await.map_err(said)?;
+        warning.map_or(Ok(()), Err)?;
+    }
+    if let Some((_, Surroundings { drives, .. })) = memory {
+        let rows: Vec<(i64, Vec<u8>)> = sqlx::query_as(NUMBERS)
+            .fetch_all(&mut connection)
+            .await
+            .map_err(said)?;
+        let numbers = rows.into_iter().filter_map(|(number, id)| {
+            Some((number.try_into().ok()?, id.as_slice().try_into().ok()?))
+        });
+        drives.keep_only(&numbers.collect());
+    }
+    connection.close().await.map_err(said)?;
+    Ok(is_held)
+}
+
+fn said(error: sqlx::Error) -> String {
+    error.to_string()
+}

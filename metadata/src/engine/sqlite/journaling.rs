@@ -1,0 +1,149 @@
+//! The writer's work on the journal between groups: its start, its maintenance, and changes of its quorum.
+
+use std::sync::Arc;
+
+use holdfast_types::DriveId;
+use parking_lot::Mutex;
+use sqlx::Connection as _;
+use tokio::sync::oneshot;
+
+use super::fair_queue::FairQueue;
+use super::writer::{Journal, Writer};
+use crate::engine::job::{Job, Pending};
+use crate::recovery::image::schema_of_sqlite;
+use crate::recovery::journal::{
+    Capture, JournalConfig, JournalManager, JournalSize, SharedJournalState,
+};
+
+/// A request to the writer about the journal.
+pub(crate) enum JournalRequest {
+    /// Starts the journal.
+    Keep(JournalConfig, Reply<Arc<Mutex<SharedJournalState>>>),
+    /// Applies the change. The reply is the result of [`JournalManager::is_resized`].
+    Change(JournalChange, Reply<bool>),
+}
+
+type Reply<T> = oneshot::Sender<Result<T, String>>;
+
+/// A change to the journal's size or set of drives.
+#[derive(Clone)]
+pub(crate) enum JournalChange {
+    Resize(JournalSize),
+    DeclareLost(DriveId),
+}
+
+impl Writer {
+    /// Executes a journal request, even if its sender no longer waits for the reply.
+    pub(crate) async fn follow(&mut self, order: JournalRequest) {
+        match order {
+            JournalRequest::Keep(config, reply) => {
+                let _unread = reply.send(self.keep_journal(config).await);
+            }
+            JournalRequest::Change(change, reply) => {
+                let _unread = reply.send(self.change_journal(change).await);
+            }
+        }
+    }
+
+    async fn keep_journal(
+        &mut self,
+        config: JournalConfig,
+    ) -> Result<Arc<Mutex<SharedJournalState>>, String> {
+        if self.journal.is_some() {
+            return Err("the journal is already running".to_owned());
+        }
+        self.make_ready().await.map_err(|error| error.to_string())?;
+        let Some(connection) = self.connection.as_mut() else {
+            return Err("the database is not open".to_owned());
+        };
+        let mut setup = self
+            .files
+            .connect()
+            .await
+            .map_err(|error| error.to_string())?;
+        let schema = schema_of_sqlite(&mut setup)
+            .await
+            .map_err(|error| error.to_string())?;
+        let files = Arc::clone(&self.files);
+        // Starting the journal may replay a group.
+        files.settings.suspend();
+        let keeper = JournalManager::begin(
+            config,
+            Arc::clone(&self.surroundings.clock),
+            Arc::new(move || {
+                let files = Arc::clone(&files);
+                Box::pin(async move { files.image_snapshot().await })
+            }),
+            schema.clone(),
+            self.position,
+            &mut setup,
+        )
+        .await;
+        let _closed = setup.close().await;
+        let keeper = keeper?;
+        self.position = keeper.position();
+        let capture = Capture::install(connection, schema).map_err(|error| error.to_string())?;
+        let status = keeper.status();
+        self.journal = Some(Journal {
+            capture,
+            keeper,
+            unsettled: None,
+        });
+        self.change_quorums().await;
+        Ok(status)
+    }
+
+    async fn change_journal(&mut self, change: JournalChange) -> Result<bool, String> {
+        if let Some(journal) = &mut self.journal {
+            match change {
+                JournalChange::Resize(size) => journal.keeper.resize(size),
+                JournalChange::DeclareLost(drive) => journal.keeper.declare_lost(drive),
+            }
+        }
+        self.make_ready().await.map_err(|error| error.to_string())?;
+        self.tend_journal().await;
+        let keeper = self.keeper();
+        keeper.map_or(Ok(true), |it| it.is_resized())
+    }
+
+    pub(super) async fn tend_journal(&mut self) {
+        if self.keeper().is_some_and(JournalManager::may_start)
+            && let Ok(mut connection) = self.files.connect().await
+        {
+            // Starting the journal may replay a group.
+            self.files.settings.suspend();
+            if let Some(keeper) = self.keeper() {
+                keeper.start_again(&mut connection).await;
+                self.position = keeper.position();
+            }
+            let _closed = connection.close().await;
+        }
+        if let Some(keeper) = self.keeper() {
+            keeper.tend().await;
+        }
+        self.change_quorums().await;
+    }
+
+    /// Commits each step of a quorum change in a group of its own. A failed step is retried at the
+    /// next tick.
+    async fn change_quorums(&mut self) {
+        while let Some(next) = self.keeper().and_then(|it| it.next_quorums()) {
+            let (job, outcome) = Pending::new(next.clone(), None);
+            let (mut group, (_, mut no_others)) =
+                (vec![Box::new(job) as Box<dyn Job>], FairQueue::new());
+            self.commit_group(&mut group, &mut no_others).await;
+            drop(group);
+            match (outcome.await, self.keeper()) {
+                (Ok(Ok(())), Some(keeper)) => keeper.adopt(next).await,
+                _ => return,
+            }
+        }
+    }
+
+    /// Returns the journal's manager, or `None` while a group waits for the database. A drive that
+    /// joined at that point would get neither an image with that group nor the group's record.
+    fn keeper(&mut self) -> Option<&mut JournalManager> {
+        let journal = self.journal.as_mut().filter(|it| it.unsettled.is_none());
+        journal.map(|it| &mut it.keeper)
+    }
+}

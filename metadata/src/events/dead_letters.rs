@@ -1,0 +1,5 @@
+//! Dead letters: events that their webhook rejected.
+
+mod commands;
+mod methods;
+mod queries;

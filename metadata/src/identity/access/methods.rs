@@ -1,0 +1,126 @@
+//! Loads the context of a request, and changes the access settings of buckets and objects.
+
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_identity::Identity;
+
+use crate::engine::sqlite::settings_cache::{Miss, SettingsCache};
+use crate::error::Result;
+use crate::handle::{Metadata, query};
+use crate::identity::access::bucket::ChangeBucketAccess;
+use crate::identity::context::query;
+use crate::identity::{
+    Author, BucketAccessChange, BucketContext, Caller, Context, Generation, SetObjectAcl,
+    rule_authors,
+};
+use crate::links::RuleAuthor;
+use crate::model::BucketId;
+
+/// Access.
+impl Metadata {
+    /// [`Metadata::request_context`] from the database, or from the settings cache of SQLite.
+    pub(crate) async fn load_context(
+        &self,
+        access_key: Option<&str>,
+        bucket: Option<&str>,
+    ) -> Result<Context> {
+        let cache = self.inner.engine.settings_cache();
+        let miss = match cache.map(|cache| cached_context(cache, access_key, bucket)) {
+            Some(Ok(context)) => return Ok(context.without_expired(self.now_ms())),
+            Some(Err(miss)) => miss,
+            None => None,
+        };
+        let (parsed, secrets) = (&self.inner.parsed_policies, &self.inner.secrets);
+        let context = query!(
+            self.reader(Lookup),
+            query::context(access_key, bucket, parsed, secrets)
+        )?;
+        if let (Some(cache), Some(miss)) = (cache, miss) {
+            if let (Some(name), Some(caller)) = (access_key, &context.caller) {
+                cache.insert(&miss, name, &(context.generation, Arc::clone(caller)));
+            }
+            if let (Some(name), Some(bucket)) = (bucket, &context.bucket) {
+                cache.insert(&miss, name, &(context.generation, Arc::clone(bucket)));
+            }
+        }
+        Ok(context.without_expired(self.now_ms()))
+    }
+
+    /// Returns the rights of the user with this id, as an unrestricted key of that user would have
+    /// them. The key id is empty.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn user_identity(&self, user_id: &str) -> Result<Option<Identity>> {
+        let parsed = &self.inner.parsed_policies;
+        query!(self.reader(Lookup), query::user_identity(user_id, parsed))
+    }
+
+    /// Returns the user or role that saved a rule of `bucket`, with its current policies. If it has
+    /// none, its former Deny statements are used. Returns `None` for the account, and for an author
+    /// that an older release deleted.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn rule_author(
+        &self,
+        bucket: BucketId,
+        author: &RuleAuthor,
+    ) -> Result<Option<Author>> {
+        let parsed = &self.inner.parsed_policies;
+        let identity = query!(
+            self.reader(Lookup),
+            rule_authors::identity(bucket, author, parsed)
+        )?;
+        Ok(identity.map(Author::from))
+    }
+
+    /// Changes a bucket's policy, ACL, ownership controls, public access block or website.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, also if another bucket has its name by now; `Refused` if the block or the ownership controls
+    /// forbid the change; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn change_bucket_access(
+        &self,
+        bucket: BucketId,
+        change: BucketAccessChange,
+    ) -> Result<()> {
+        self.run(ChangeBucketAccess { bucket, change }).await
+    }
+
+    /// Replaces a version's ACL.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `NoSuchKey` or `NoSuchVersion`, also for a delete marker; `SourceChanged` if it is not the
+    /// expected version; `Refused`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn set_object_acl(&self, set: SetObjectAcl) -> Result<()> {
+        self.run(set).await
+    }
+}
+
+/// The context, if all its parts are cached and belong to one generation.
+fn cached_context(
+    cache: &SettingsCache,
+    access_key: Option<&str>,
+    bucket: Option<&str>,
+) -> Result<Context, Option<Miss>> {
+    let caller: Option<(Generation, Arc<Caller>)> =
+        access_key.map(|name| cache.get(name)).transpose()?;
+    let bucket: Option<(Generation, Arc<BucketContext>)> =
+        bucket.map(|name| cache.get(name)).transpose()?;
+    let ((of_caller, caller), (of_bucket, bucket)) = (caller.unzip(), bucket.unzip());
+    let generation = of_caller.or(of_bucket);
+    let generation =
+        generation.filter(|generation| of_bucket.is_none_or(|other| other == *generation));
+    Ok(Context {
+        key_has_expired: false,
+        generation: generation.ok_or(None)?,
+        caller,
+        bucket,
+    })
+}

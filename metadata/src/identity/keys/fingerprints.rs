@@ -1,0 +1,94 @@
+//! The stored fingerprints of the root key and of former root keys.
+//!
+//! Every row reaches the drives through the journal, so none may hold a fast hash of a secret. Releases up to 0.23 stored
+//! those, and can't compare any other. They are converted when the upgrade is finished.
+
+use holdfast_sealing::Fingerprint;
+
+use crate::cluster::{settings, upgrade};
+use crate::engine::apply::json;
+use crate::error::{MetadataError, Result};
+use crate::sql::{Dialect, Tx, values};
+
+pub(crate) const RETIRED: &str = "retired_root_keys";
+/// The setting that is 1 while SQLite's journal may still have the rows from before a conversion.
+pub(crate) const IN_JOURNAL: &str = "fast_fingerprints_in_journal";
+
+/// Returns a fingerprint in the form that all running processes can compare. `others` are existing
+/// fingerprints of this store.
+pub(crate) async fn stored_form(
+    tx: &mut Tx<'_>,
+    fingerprint: &Fingerprint,
+    others: &[String],
+) -> Result<String> {
+    Ok(match upgrade::is_finished(tx).await? {
+        true => fingerprint.slow(others),
+        false => fingerprint.fast(),
+    })
+}
+
+/// The fingerprints of former root keys. The row's lock orders processes that start at the same moment.
+pub(crate) async fn lock_retired(tx: &mut Tx<'_>) -> Result<Vec<String>> {
+    let sql = "INSERT INTO settings (name, value) VALUES ($1, '[]') \
+               ON CONFLICT (name) DO UPDATE SET value = settings.value";
+    tx.execute(sql, values![RETIRED]).await?;
+    retired(tx).await
+}
+
+async fn retired(tx: &mut Tx<'_>) -> Result<Vec<String>> {
+    let text = settings::queries::setting(tx, RETIRED).await?;
+    serde_json::from_str(text.as_deref().unwrap_or("[]"))
+        .map_err(|error| MetadataError::Corrupt(format!("the setting {RETIRED}: {error}")))
+}
+
+pub(crate) async fn write_retired(tx: &mut Tx<'_>, retired: &[String]) -> Result<()> {
+    settings::commands::put_setting(tx, RETIRED.to_owned(), json(&retired)?).await
+}
+
+/// Whether [`slow_down`] has anything to do.
+pub(crate) async fn has_fast(tx: &mut Tx<'_>) -> Result<bool> {
+    let sql = "SELECT 1 FROM access_keys WHERE root_fingerprint NOT LIKE 'argon2id:%' \
+               UNION ALL SELECT 1 FROM console_records WHERE owner LIKE '% ________________' LIMIT 1";
+    Ok(tx.exists(sql, values![]).await?
+        || !retired(tx).await?.iter().all(|it| Fingerprint::is_slow(it)))
+}
+
+/// Converts the fast fingerprints to slow ones, and removes the fingerprints from the `owner` of
+/// the console's links and jobs.
+pub(crate) async fn slow_down(tx: &mut Tx<'_>) -> Result<()> {
+    overwrite_deleted(tx, "PRAGMA secure_delete = ON").await?;
+    let mut retired = lock_retired(tx).await?;
+    for at in 0..retired.len() {
+        if !Fingerprint::is_slow(&retired[at]) {
+            retired[at] = Fingerprint::from_fast(retired[at].clone()).slow(&retired);
+        }
+    }
+    write_retired(tx, &retired).await?;
+    let sql =
+        "SELECT root_fingerprint FROM access_keys WHERE root_fingerprint NOT LIKE 'argon2id:%'";
+    for row in tx.fetch(sql, values![]).await? {
+        let fast = row.text(0)?;
+        let slow = Fingerprint::from_fast(fast.clone()).slow(&retired);
+        let sql = "UPDATE access_keys SET root_fingerprint = $2 WHERE root_fingerprint = $1";
+        tx.execute(sql, values![&fast, &slow]).await?;
+    }
+    // A job may belong to an earlier key with the same name, so it must not be resumed.
+    for sql in [
+        "DELETE FROM console_records WHERE kind = 'job' AND owner LIKE '% ________________'",
+        "UPDATE console_records SET owner = substr(owner, 1, length(owner) - 17) \
+         WHERE owner LIKE '% ________________'",
+    ] {
+        tx.execute(sql, values![]).await?;
+    }
+    settings::commands::put_setting(tx, IN_JOURNAL.to_owned(), "1".to_owned()).await?;
+    overwrite_deleted(tx, "PRAGMA secure_delete = OFF").await
+}
+
+/// Sets `secure_delete` on SQLite. Its file may be on a data drive, and by default keeps the bytes
+/// of replaced rows.
+async fn overwrite_deleted(tx: &mut Tx<'_>, pragma: &'static str) -> Result<()> {
+    if matches!(tx.dialect(), Dialect::Sqlite) {
+        tx.fetch(pragma, values![]).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,66 @@
+//! The root key of the cluster.
+
+use std::sync::Arc;
+
+use holdfast_sealing::Fingerprint;
+
+use crate::error::Result;
+use crate::identity::keys::{self, KeyRow, fingerprints};
+use crate::identity::secrets::Secrets;
+use crate::identity::writes;
+use crate::model::AccessKey;
+use crate::sql::Tx;
+
+/// Makes `root` the only root key with its description, and retires the keys that had that
+/// description. Returns false, and changes nothing, if `root` is itself retired. `may_revive`
+/// allows a retired key to become the root key again without being imported first.
+pub(crate) async fn set_root_key(
+    tx: &mut Tx<'_>,
+    root: AccessKey,
+    may_revive: bool,
+    secrets: Arc<Secrets>,
+) -> Result<bool> {
+    let own = Fingerprint::of(&root.access_key, &root.secret_key);
+    let mut retired = fingerprints::lock_retired(tx).await?;
+    writes::replace_version(tx, None).await?;
+    let rows = keys::rows(tx).await?;
+    let secret_of = |row: &KeyRow| secrets.open(&row.key.access_key, &row.secret).ok();
+    let is_valid = |row: &KeyRow| {
+        row.key.is_unlimited_root()
+            && row.key.access_key == root.access_key
+            && match row.secret.columns().2 {
+                Some(stored) => own.matches(stored),
+                None => secret_of(row).as_ref() == Some(&root.secret_key),
+            }
+    };
+    let was_retired = retired.extract_if(.., |it| own.matches(it)).count() > 0;
+    if was_retired && !may_revive && !rows.iter().any(is_valid) {
+        return Ok(false);
+    }
+    let mut exists = false;
+    for row in rows {
+        let key = &row.key;
+        // Users and other accounts choose the descriptions of their keys.
+        let was_root = key.has_root_owner() && key.description == root.description;
+        if was_root && is_valid(&row) {
+            exists = true;
+        } else if was_root || key.access_key == root.access_key {
+            match (row.secret.columns().2, secret_of(&row)) {
+                (Some(stored), _) if was_root => retired.push(stored.to_owned()),
+                (None, Some(secret)) if was_root => {
+                    let former = Fingerprint::of(&key.access_key, &secret);
+                    retired.push(fingerprints::stored_form(tx, &former, &retired).await?);
+                }
+                _ => {}
+            }
+            keys::delete(tx, &key.access_key).await?;
+        }
+    }
+    if !exists {
+        let fingerprint = fingerprints::stored_form(tx, &own, &retired).await?;
+        let secret = secrets.store_root(tx, &root, fingerprint).await?;
+        keys::insert(tx, &root, &secret).await?;
+    }
+    fingerprints::write_retired(tx, &retired).await?;
+    Ok(true)
+}

@@ -1,0 +1,117 @@
+//! The encryption of the secrets of access keys.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_sealing::Keyring;
+
+use crate::cluster::master_keys::wrapping_key::{self, confirm_shared};
+use crate::error::Result;
+use crate::handle::{Metadata, command, query};
+use crate::identity::keys::fingerprints::{self, slow_down};
+use crate::identity::secrets::resealing::{self, reseal};
+use crate::identity::{SecretsReport, keys};
+use crate::links::registry;
+use crate::model::AccessKey;
+
+/// Secrets of access keys.
+impl Metadata {
+    /// Gives this handle and all its clones the master keys of the process. Only the first call counts.
+    pub fn use_keyring(&self, keyring: Keyring) {
+        self.inner.secrets.keyring.get_or_init(|| keyring);
+    }
+
+    /// Names the root key that the process was started with. While it is the current one, it works without any
+    /// master key. Only the first call counts.
+    pub fn use_root_key(&self, root: AccessKey) {
+        self.inner.secrets.own_root.get_or_init(|| root);
+    }
+
+    /// Until [`Metadata::set_root_key`] succeeds, accepts requests with the key of [`Metadata::use_root_key`], and none with the
+    /// `recorded` keys or their sessions. For a read-only store with one process, before its first request.
+    pub fn replace_root_keys_in_memory(&self, recorded: Vec<String>) {
+        *self.inner.secrets.replaced_roots.write() = Some(recorded);
+    }
+
+    /// Assumes that stopped gateways and workers have the master key. New secrets are encrypted
+    /// from then on, and [`Metadata::reseal_secrets`] encrypts the existing ones.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn enable_secret_encryption(&self) -> Result<()> {
+        if query!(self.reader, wrapping_key::was_unshared())? {
+            command!(self, confirm_shared())?;
+        }
+        Ok(())
+    }
+
+    /// The secret of a key, even of a disabled one.
+    ///
+    /// # Errors
+    /// `Secret` if it can't be decrypted; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn key_secret(&self, access_key: &str) -> Result<Option<String>> {
+        let row = query!(self.reader(Lookup), keys::one(access_key))?;
+        let secret = row.map(|row| self.inner.secrets.open(access_key, &row.secret));
+        Ok(secret.transpose()?)
+    }
+
+    /// Encrypts a batch of secrets with the current master key: unencrypted secrets, and those
+    /// encrypted with another master key. Returns their number. Also converts the fingerprints of
+    /// older releases. Writes nothing if there is nothing to do.
+    ///
+    /// # Errors
+    /// `KeyRetired`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn reseal_secrets(&self) -> Result<u64> {
+        let secrets = Arc::clone(&self.inner.secrets);
+        if !secrets.are_fingerprints_slow.load(Ordering::Relaxed) {
+            let is_done = self.slow_down_fingerprints().await?;
+            (secrets.are_fingerprints_slow).store(is_done, Ordering::Relaxed);
+        }
+        let Ok(to) = secrets.wrapping() else {
+            return Ok(0);
+        };
+        if query!(self.reader, resealing::pending(&secrets, &to))?.is_empty()
+            && query!(self.reader, registry::not_sealed_by(&secrets, &to))?.is_empty()
+        {
+            return Ok(0);
+        }
+        command!(self, reseal(secrets, to))
+    }
+
+    /// Runs one step of removing the fast hashes of secrets that older releases stored. Returns
+    /// whether none is left.
+    async fn slow_down_fingerprints(&self) -> Result<bool> {
+        if !self.is_upgraded().await? {
+            return Ok(false);
+        }
+        if query!(self.reader, fingerprints::has_fast())? {
+            command!(self, slow_down())?;
+        }
+        if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
+            return Ok(true);
+        }
+        // Wait for an image that this process took. An earlier process may have stopped before it
+        // removed the older files.
+        let secrets = &self.inner.secrets;
+        let since_ms = *secrets.image_wanted_ms.get_or_init(|| self.now_ms());
+        if (self.journal_status()).is_some_and(|it| it.image_ms <= Some(since_ms)) {
+            self.request_journal_image();
+            return Ok(false);
+        }
+        self.put_setting(fingerprints::IN_JOURNAL, "0").await?;
+        Ok(true)
+    }
+
+    /// The secrets that are not encrypted, or that this process can't decrypt.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn secrets_report(&self) -> Result<SecretsReport> {
+        query!(self.reader, resealing::report(&self.inner.secrets))
+    }
+}

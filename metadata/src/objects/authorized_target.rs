@@ -1,0 +1,47 @@
+//! Ties commands to the bucket and the version for which a request was authorized.
+//!
+//! Commands refer to buckets and versions by names, which can be reused. Another account may create
+//! a bucket with the same name during a long upload, and every unversioned object has the id
+//! `null`.
+
+use uuid::Uuid;
+
+use crate::error::{MetadataError, Result};
+use crate::model::BucketId;
+use crate::objects::write_order::WriteOrder;
+
+/// The ids to which the names in a command must resolve. The default accepts anything.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Pin {
+    pub(crate) bucket: Option<BucketId>,
+    pub(crate) version: Option<Uuid>,
+    /// Set for a client's write, which must not change a key that a later request has changed.
+    pub(crate) place: Option<WriteOrder>,
+}
+
+impl Pin {
+    /// Returns the write's arrival time, or 0 for a change that is not ordered among the clients'
+    /// writes.
+    pub(crate) fn arrived_ms(self) -> u64 {
+        self.place.map_or(0, |it| it.arrived_ms)
+    }
+
+    pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
+        self.place
+            .is_some_and(|it| it.is_overtaken(last_arrived_ms))
+    }
+
+    pub(crate) fn check_bucket(self, found: BucketId) -> Result<()> {
+        match self.bucket {
+            Some(pinned) if pinned != found => Err(MetadataError::NoSuchBucket),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn check_version(self, found: Option<Uuid>) -> Result<()> {
+        match self.version {
+            Some(pinned) if Some(pinned) != found => Err(MetadataError::NoSuchVersion),
+            _ => Ok(()),
+        }
+    }
+}

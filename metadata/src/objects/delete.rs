@@ -1,0 +1,180 @@
+//! DeleteObject: creates a delete marker or removes a version.
+
+use async_trait::async_trait;
+
+use crate::command::{DeleteObject, DeleteOutcome};
+use crate::engine::apply::{Apply, SetKey, SetKind};
+use crate::error::{MetadataError, Result};
+use crate::model::{Attributes, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
+use crate::objects::groups::GroupWrite;
+use crate::objects::groups::staging::{Staged, Staging};
+use crate::objects::lock_key::{Keys, Open, Opened};
+use crate::objects::outcomes::Recorded;
+use crate::objects::versions::drop_bytes::Disposal;
+use crate::objects::versions::write::{self, NewVersion};
+use crate::objects::versions::{KeyChange, Kind};
+use crate::objects::{condition, heads};
+use crate::sql::{Counts, Tx, Writes};
+
+#[async_trait]
+impl Apply for DeleteObject {
+    type Outcome = DeleteOutcome;
+    const BUFFERS_WRITES: bool = true;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn set_key(&self) -> Option<SetKey> {
+        Some(SetKey::new(SetKind::Objects, &self.bucket, &self.key))
+    }
+
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome> {
+        let version = self.version.exact();
+        if version.is_some_and(|it| !it.is_null()) {
+            // No later write can reuse the id.
+            tx.pin.place = None;
+        }
+        let keys = match version {
+            Some(_) => Keys::Known,
+            // Create a `heads` row even for an unknown key, so that a stalled write can't create
+            // the key afterwards.
+            None if tx.pin.place.is_some() => Keys::All,
+            None => Keys::KnownOrVersioned,
+        };
+        let open = Open::new(&self.bucket, &self.key, keys).of_version(version);
+        let mut opened = open.run(tx).await?;
+        if opened.head.is_none() && opened.bucket.mode.is_importing() {
+            // The key's lock orders this delete and the import of the key.
+            opened = Open::new(&self.bucket, &self.key, Keys::All)
+                .of_version(version)
+                .run(tx)
+                .await?;
+        }
+        let existing = opened.existing.as_ref();
+        condition::check_delete(&self.condition, existing)?;
+        let mut writes = Writes::new();
+        let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
+        let (mut changed, outcome) = match (version, opened.bucket.versioning) {
+            (Some(version_id), _) => {
+                let outcome = DeleteOutcome {
+                    version_id: Some(version_id.clone()),
+                    delete_marker: existing.is_some_and(|existing| existing.is_marker),
+                };
+                (self.remove(tx, &opened, writes).await?, outcome)
+            }
+            (None, Versioning::Unversioned) => {
+                let outcome = DeleteOutcome {
+                    version_id: None,
+                    delete_marker: false,
+                };
+                (self.remove(tx, &opened, writes).await?, outcome)
+            }
+            (None, Versioning::Enabled | Versioning::Suspended) => {
+                self.put_marker(tx, &opened, writes).await?
+            }
+        };
+        recorded.check(&mut changed)?;
+        Ok(outcome)
+    }
+}
+
+#[async_trait]
+impl Apply for Staged<DeleteObject> {
+    type Outcome = DeleteOutcome;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.write.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome> {
+        let delete = &self.write;
+        if delete.version.exact().is_some() {
+            return Err(MetadataError::NoSuchVersion);
+        }
+        let place = (delete.bucket.as_str(), &self.group, delete.key.as_slice());
+        let staging = Staging::begin(tx, place, None).await?;
+        let write = GroupWrite {
+            condition: delete.condition.clone(),
+            ..staging.write(ChangeEvent::Delete)
+        };
+        let mut writes = Writes::new();
+        let recorded = Recorded::add(&mut writes, &delete.op, tx.now_ms());
+        let (mut changed, staged) = staging.finish(tx, write, writes).await?;
+        recorded.check(&mut changed)?;
+        Ok(DeleteOutcome {
+            delete_marker: staged.version_id.is_some(),
+            version_id: staged.version_id,
+        })
+    }
+}
+
+impl DeleteObject {
+    /// Removes the version that was found, if any.
+    async fn remove<'w>(
+        &'w self,
+        tx: &mut Tx<'_>,
+        opened: &Opened,
+        mut writes: Writes<'w>,
+    ) -> Result<Counts> {
+        let logged = self.origin.logs(match self.origin.cause {
+            ChangeCause::Lifecycle => ChangeEvent::ExpireDelete,
+            ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Delete,
+        });
+        match &opened.existing {
+            Some(existing) => {
+                let writing = opened.writing(&self.key)?;
+                let kind = Kind::Remove(existing, self.bypass, logged);
+                let change = KeyChange::new(tx, writing, kind, Disposal::Now)?;
+                change.run(tx, writes).await
+            }
+            None => {
+                let (bucket, names_null) = (
+                    &opened.bucket,
+                    self.version.exact().is_none_or(VersionId::is_null),
+                );
+                if bucket.mode.is_importing()
+                    && bucket.versioning == Versioning::Unversioned
+                    && names_null
+                {
+                    let writing = opened.writing(&self.key)?;
+                    KeyChange::apply(tx, writing, Kind::Hide(logged)).await?;
+                } else if opened.head.is_some() && tx.pin.place.is_some() {
+                    writes.push(heads::queue(bucket.id, &self.key, tx.now_ms()));
+                }
+                tx.execute_batch(&writes).await
+            }
+        }
+    }
+
+    /// Creates a delete marker. If versioning is suspended, the marker replaces the null version.
+    async fn put_marker(
+        &self,
+        tx: &mut Tx<'_>,
+        opened: &Opened,
+        writes: Writes<'_>,
+    ) -> Result<(Counts, DeleteOutcome)> {
+        let attributes = Attributes::default();
+        let logged = self.origin.logs(match self.origin.cause {
+            ChangeCause::Lifecycle => ChangeEvent::ExpireMarker,
+            ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Marker,
+        });
+        let marker = NewVersion::marker(&opened.bucket, &attributes, logged);
+        let (writing, current) = (opened.writing(&self.key)?, opened.existing.as_ref());
+        let changed = write::replace(tx, writing, current, &marker, writes).await?;
+        let outcome = DeleteOutcome {
+            version_id: Some(marker.version_id),
+            delete_marker: true,
+        };
+        Ok((changed, outcome))
+    }
+}

@@ -1,0 +1,241 @@
+//! Publishes a version with a given id, ETag and date, either as the newest version of its key or
+//! between existing versions.
+
+use async_trait::async_trait;
+
+use crate::command::Published;
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId, Origin};
+use crate::objects::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
+use crate::objects::lock_key::{BucketRead, Keys, Open, Opened};
+use crate::objects::outcomes::{self, Owner, Publishing};
+use crate::objects::publish::published;
+use crate::objects::versions::drop_bytes::Disposal;
+use crate::objects::versions::write::{self, Existing, NewVersion, Writing};
+use crate::objects::versions::{KeyChange, Kind, Position};
+use crate::objects::{heads, locks, object_lock};
+use crate::regions::copying::table::Policies;
+use crate::regions::destinations::Candidate;
+use crate::regions::{StoredBytes, Turn, copying};
+use crate::snapshots::forks::inherited_uid;
+use crate::sql::{Counts, Reads, Tx, Writes};
+use crate::{imports, links};
+
+pub(crate) struct InsertForeign {
+    pub(crate) foreign: Foreign,
+    pub(crate) write: ForeignWrite,
+}
+
+/// The position of the new version among the versions of its key.
+pub(crate) enum Slot {
+    /// Becomes the current version and gets a row in the change log, like a client's write.
+    Logged,
+    /// Becomes the current version at this sequence, without a row in the change log.
+    Current {
+        sequence: u64,
+        replaced: Option<Existing>,
+    },
+    /// Is inserted below a version dated `since_ms`, without a row in the change log.
+    Noncurrent { sequence: u64, since_ms: u64 },
+}
+
+/// The version's fields that come from the write.
+#[derive(Default)]
+pub(crate) struct Content {
+    pub(crate) size: u64,
+    pub(crate) parts: Option<u32>,
+    pub(crate) etag: String,
+    pub(crate) attributes: Attributes,
+    pub(crate) lock: LockState,
+}
+
+impl ForeignWrite {
+    fn fields(&self) -> (&OpId, &str, &[u8], &Origin, ChangeEvent) {
+        match self {
+            Self::Put(it) => (&it.op, &it.bucket, &it.key, &it.origin, ChangeEvent::Put),
+            Self::Complete(it) => (
+                &it.op,
+                &it.bucket,
+                &it.key,
+                &it.origin,
+                ChangeEvent::Complete,
+            ),
+            Self::Marker(it) => (&it.op, &it.bucket, &it.key, &it.origin, ChangeEvent::Marker),
+        }
+    }
+
+    async fn content(&self, tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Content> {
+        match self {
+            Self::Put(put) => Ok(Content {
+                size: put.size()?,
+                parts: None,
+                etag: put.etag.clone(),
+                attributes: put.attributes.clone(),
+                lock: put.lock,
+            }),
+            Self::Complete(complete) => complete.content(tx, bucket).await,
+            Self::Marker(_) => Ok(Content::default()),
+        }
+    }
+}
+
+#[async_trait]
+impl Apply for InsertForeign {
+    type Outcome = Published;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![self.write.fields().2]
+    }
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(*self.write.fields().0)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
+        let (foreign, (op, name, key, origin, event)) = (&self.foreign, self.write.fields());
+        let (blob, complete) = match &self.write {
+            ForeignWrite::Put(put) => (put.blob.as_ref(), None),
+            ForeignWrite::Complete(complete) => (None, Some(complete)),
+            ForeignWrite::Marker(_) => (None, None),
+        };
+        // The other store has already ordered its versions, so the arrival order does not apply.
+        tx.pin.place = None;
+        let mut reads = Reads::new();
+        let lock = complete
+            .map(|it| locks::upload_alone(&it.upload))
+            .or(outcomes::lock_of(blob));
+        let bucket = BucketRead::add(tx.pin, &mut reads, name, lock);
+        let open = Open::new(name, key, Keys::All).add_to(tx, &mut reads);
+        let opened = Opened::read(&mut tx.fetch_batch(&reads).await?, bucket, open)?;
+        let (bucket, mut writing) = (&opened.bucket, opened.writing(key)?);
+        copying::table::check_admitted(bucket, blob)?;
+        let (uid, is_marker) = (inherited_uid(), event == ChangeEvent::Marker);
+        let mut content = self.write.content(tx, bucket).await?;
+        content.attributes.has_foreign_etag = !is_marker && content.etag != foreign.etag;
+        let slot = match &foreign.arrival {
+            Arrival::Import(place) => {
+                content.attributes.provenance = Some(Provenance::Import);
+                let seen = imports::Seen {
+                    etag: foreign.etag.clone(),
+                    tags: content.attributes.tags.clone(),
+                    lock: place.lock,
+                };
+                imports::seen::refresh(tx, &writing, &foreign.version_id, &seen).await?;
+                content.lock =
+                    imports::place::defer_compliance(tx, &writing, &uid, place.lock).await?;
+                imports::place::find(
+                    tx,
+                    writing,
+                    &foreign.version_id,
+                    place,
+                    opened.existing.as_ref(),
+                )
+                .await?
+            }
+            Arrival::Replica { origin } => {
+                let own = links::place::own_origin(tx, bucket.id).await?;
+                // A version that returns to its origin is no replica, so later changes of its tags and lock are sent.
+                content.attributes.provenance =
+                    (*origin != own).then(|| Provenance::Replica(origin.as_str().into()));
+                if !is_marker {
+                    content.lock = object_lock::of_new(bucket, writing.head, &content.lock)?;
+                }
+                links::place::find(tx, writing, foreign, origin, &own).await?
+            }
+        };
+        if let (Arrival::Import(place), Slot::Current { .. }) = (&foreign.arrival, &slot) {
+            links::mirror::note_imported(tx, bucket, key, foreign, &content, place.lock).await?;
+        }
+        if foreign.last_modified_ms >= writing.head.last_modified_ms {
+            tx.execute_statement(&heads::advance_clock(
+                bucket.id,
+                key,
+                foreign.last_modified_ms,
+            ))
+            .await?;
+        }
+        writing.head.last_modified_ms = foreign.last_modified_ms;
+
+        let policies = Policies::fetch(tx).await?;
+        let owed = policies.owed(
+            bucket,
+            &Candidate::new(key, &content.attributes, content.size),
+        );
+        let new = NewVersion {
+            uid,
+            version_id: foreign.version_id.clone(),
+            is_marker,
+            size: content.size,
+            etag: if is_marker { "" } else { &foreign.etag },
+            of_parts: complete.map_or(0, |_| content.size),
+            parts: content.parts,
+            attributes: &content.attributes,
+            lock: content.lock,
+            is_owed: false,
+            logged: origin.logs(event),
+        };
+        let published = published(bucket, writing.head, new.version_id.clone(), new.etag);
+        let outcome = crate::engine::apply::json(&CompletedUpload {
+            version_id: published.version_id.clone(),
+            etag: published.etag.clone(),
+            checksum: content.attributes.checksum.clone(),
+            group: None,
+        })?;
+        let publishing = Publishing::new(
+            tx,
+            op,
+            blob,
+            Owner {
+                uid: &uid,
+                part_number: None,
+                len: new.size,
+            },
+        )?;
+        let parts = complete.map(|it| (it, StoredBytes::Upload(it.upload)));
+        let mut writes = Writes::new();
+        let publication = publishing.add_to(&mut writes);
+        writes.extend(
+            blob.map(|blob| owed.new_blob(blob, tx.now_ms()))
+                .unwrap_or_default(),
+        );
+        if let Some((complete, bytes)) = &parts {
+            writes.extend(owed.stored(bytes, Turn::Written, tx.now_ms()));
+            writes.extend(complete.hand_over(&uid, &outcome, tx.now_ms()));
+        }
+        let mut changed = slot
+            .fill(tx, writing, opened.existing.as_ref(), &new, writes)
+            .await?;
+        publication.check(tx, &mut changed).await?;
+        Ok(published)
+    }
+}
+
+impl Slot {
+    async fn fill(
+        &self,
+        tx: &mut Tx<'_>,
+        mut writing: Writing<'_>,
+        current: Option<&Existing>,
+        new: &NewVersion<'_>,
+        with: Writes<'_>,
+    ) -> Result<Counts> {
+        let (sequence, position) = match self {
+            Self::Logged => return write::replace(tx, writing, current, new, with).await,
+            Self::Current { sequence, replaced } => {
+                (*sequence, Position::Current(replaced.as_ref()))
+            }
+            Self::Noncurrent { sequence, since_ms } => {
+                (*sequence, Position::NoncurrentSince(*since_ms))
+            }
+        };
+        writing.head.sequence = sequence;
+        let change = KeyChange::new(tx, writing, Kind::Adopt(new, position), Disposal::Now)?;
+        change.run(tx, with).await
+    }
+}

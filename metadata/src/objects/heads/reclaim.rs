@@ -1,0 +1,75 @@
+//! Reclaims the heads of deleted keys. Each round raises the sequence floor, waits, and then
+//! processes the keys that were queued before the floor was raised.
+//!
+//! A writer reads the floor in the statement that creates the head, before it waits for the row.
+//! The wait between raising the floor and deleting outlasts every such statement, so no writer
+//! starts at a sequence below a deleted head. See `heads.rs` and ADR 22.
+
+use async_trait::async_trait;
+
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::model::Reclaimed;
+use crate::objects::heads::{self, Floor};
+use crate::sql::{Reads, Tx};
+
+/// Far longer than a statement may run (30 s), and than a clock is expected to go back.
+const WAIT_MS: u64 = 3_600_000;
+
+/// How much a round raises the floor. A key with more changes needs more rounds. At one round an hour, a sequence of
+/// 63 bits lasts for millions of years.
+const FLOOR_STEP: u64 = 1 << 24;
+
+/// Runs one step, on up to `limit` keys from the queue and up to `limit` keys from the backfill.
+pub(crate) struct ReclaimHeads {
+    pub(crate) limit: usize,
+}
+
+#[async_trait]
+impl Apply for ReclaimHeads {
+    type Outcome = Reclaimed;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
+        let backfilled = heads::backfill(tx, self.limit).await?;
+        let mut reclaimed = self.work_off_queue(tx).await?;
+        reclaimed.examined += backfilled;
+        Ok(reclaimed)
+    }
+}
+
+impl ReclaimHeads {
+    async fn work_off_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
+        let Some(oldest_ms) = heads::oldest_queued_ms(tx).await? else {
+            return Ok(Reclaimed::default());
+        };
+        let (floor, now_ms) = (heads::floor(tx).await?, tx.now_ms());
+        let is_round_over = floor.raised_ms < oldest_ms && oldest_ms <= now_ms;
+        let was_clock_ahead = floor.raised_ms > now_ms + WAIT_MS;
+        if is_round_over || was_clock_ahead {
+            heads::raise_floor(tx, FLOOR_STEP).await?;
+        } else if floor.raised_ms + WAIT_MS <= tx.trusted_ms().min(now_ms) {
+            return self.delete(tx, floor).await;
+        }
+        Ok(Reclaimed::default())
+    }
+
+    async fn delete(&self, tx: &mut Tx<'_>, floor: Floor) -> Result<Reclaimed> {
+        let keys = heads::queued(tx, floor.raised_ms, self.limit).await?;
+        if keys.is_empty() {
+            return Ok(Reclaimed::default());
+        }
+        let (mut batch, mut deletes) = (Reads::new(), Vec::new());
+        for key in &keys {
+            if let Some(sequence) = key.unused_at.filter(|it| *it <= floor.sequence) {
+                deletes.push(batch.add(key.delete_head(tx.dialect(), sequence)));
+            }
+            batch.extend([key.dequeue(), key.requeue(tx.now_ms())]);
+        }
+        let mut rows = tx.fetch_batch(&batch).await?;
+        Ok(Reclaimed {
+            examined: keys.len() as u64,
+            heads: deletes.into_iter().filter_map(|it| rows.row(it)).count() as u64,
+        })
+    }
+}

@@ -1,0 +1,234 @@
+//! The first step of a command on a key: locks the bucket and the key, and reads their current
+//! state.
+//!
+//! PostgreSQL receives all statements in one message. Each statement sees the commits that the
+//! preceding locks waited for.
+
+use crate::buckets;
+use crate::error::{MetadataError, Result};
+use crate::model::{Bucket, VersionId};
+use crate::objects::authorized_target::Pin;
+use crate::objects::heads::first_sequence;
+use crate::objects::locks::{Lock, transaction_id};
+use crate::objects::versions::write::{
+    Existing, Head, Writing, existing_columns, locked_head, locked_heads, read_head,
+};
+use crate::regions::copying::table::Policies;
+use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
+
+/// Returns the statements that PUT and DELETE begin with on PostgreSQL, for
+/// [`crate::sql::prepared`].
+pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
+    let open = |keys| Open::new("", b"", keys);
+    vec![
+        Lock::bucket("").share(),
+        buckets::commands::by_name(""),
+        open(Keys::All).head(Dialect::Postgres, 0, 0),
+        open(Keys::KnownOrVersioned).head(Dialect::Postgres, 0, 0),
+        open(Keys::All).existing(),
+        Policies::of_bucket_and_class("", ""),
+    ]
+}
+
+/// Selects which keys are locked. Any other key has no head, and none is created for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Keys {
+    /// Every key.
+    All = 0,
+    /// Keys that have a head, as every key with a version does.
+    Known = 1,
+    /// Keys that have a head, and every key in a bucket where versioning is enabled or suspended.
+    KnownOrVersioned = 2,
+}
+
+/// A request to lock a bucket and a key, and to read one version.
+pub(crate) struct Open<'o> {
+    bucket: &'o str,
+    key: &'o [u8],
+    keys: Keys,
+    version: Option<&'o VersionId>,
+}
+
+/// The state that was read under the locks.
+pub(crate) struct Opened {
+    pub(crate) bucket: Bucket,
+    /// The key's head, if the key was locked.
+    pub(crate) head: Option<Head>,
+    /// The requested version.
+    pub(crate) existing: Option<Existing>,
+}
+
+/// The row of a bucket that a batch reads under the bucket's shared lock.
+pub(crate) struct BucketRead(RowsHandle, Pin);
+
+impl BucketRead {
+    /// Adds the bucket's lock, then `locks`, then the read of its row.
+    pub(crate) fn add<'o>(
+        pin: Pin,
+        reads: &mut Reads<'o>,
+        bucket: &'o str,
+        locks: impl IntoIterator<Item = Statement<'o>>,
+    ) -> Self {
+        reads.push(Lock::bucket(bucket).share());
+        reads.extend(locks);
+        Self(reads.add(buckets::commands::by_name(bucket)), pin)
+    }
+
+    pub(crate) fn read(self, rows: &mut Fetched) -> Result<Bucket> {
+        let bucket = buckets::commands::read_for_write(
+            &rows.row(self.0).ok_or(MetadataError::NoSuchBucket)?,
+        )?;
+        self.1.check_bucket(bucket.id)?;
+        Ok(bucket)
+    }
+}
+
+/// The head of a key that a batch locks, and the version that it reads under that lock.
+pub(crate) struct KeyRead {
+    head: RowsHandle,
+    existing: RowsHandle,
+    pin: Pin,
+}
+
+impl KeyRead {
+    /// Returns no head if the key was not locked.
+    pub(crate) fn read(self, rows: &mut Fetched) -> Result<(Option<Head>, Option<Existing>)> {
+        let head = rows.row(self.head);
+        // A key that had no head may have been written since. That write is ordered after this
+        // command.
+        let existing = rows.row(self.existing).filter(|_| head.is_some());
+        Ok((
+            head.map(|row| read_head(&row, self.pin)).transpose()?,
+            existing.as_ref().map(Existing::read).transpose()?,
+        ))
+    }
+}
+
+impl Opened {
+    pub(crate) fn read(rows: &mut Fetched, bucket: BucketRead, key: KeyRead) -> Result<Self> {
+        let pin = bucket.1;
+        let bucket = bucket.read(rows)?;
+        let (head, existing) = key.read(rows)?;
+        pin.check_version(existing.as_ref().map(|it| it.uid))?;
+        Ok(Self {
+            bucket,
+            head,
+            existing,
+        })
+    }
+
+    /// Returns the locked key for writing.
+    pub(crate) fn writing<'w>(&'w self, key: &'w [u8]) -> Result<Writing<'w>> {
+        let headless = || MetadataError::Corrupt("a key without a head".to_owned());
+        Ok(Writing {
+            bucket: &self.bucket,
+            key,
+            head: self.head.ok_or_else(headless)?,
+        })
+    }
+}
+
+impl<'o> Open<'o> {
+    /// Opens a key with its current version.
+    pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: Keys) -> Self {
+        Self {
+            bucket,
+            key,
+            keys,
+            version: None,
+        }
+    }
+
+    /// Selects a specific version instead of the current one.
+    pub(crate) const fn of_version(mut self, version: Option<&'o VersionId>) -> Self {
+        self.version = version;
+        self
+    }
+
+    /// Adds the key's lock and the read of its version. A [`BucketRead`] must come before.
+    pub(crate) fn add_to(&self, tx: &Tx<'_>, reads: &mut Reads<'o>) -> KeyRead {
+        KeyRead {
+            head: reads.add(self.head(tx.dialect(), tx.now_ms(), tx.pin.arrived_ms())),
+            existing: reads.add(self.existing()),
+            pin: tx.pin,
+        }
+    }
+
+    /// Locks the bucket and the key, and reads nothing else.
+    pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<Opened> {
+        let mut reads = Reads::new();
+        let bucket = BucketRead::add(tx.pin, &mut reads, self.bucket, None);
+        let key = self.add_to(tx, &mut reads);
+        Opened::read(&mut tx.fetch_batch(&reads).await?, bucket, key)
+    }
+
+    /// Takes the key's lock.
+    fn head(&self, dialect: Dialect, now_ms: u64, arrived_ms: u64) -> Statement<'o> {
+        macro_rules! of_bucket {
+            ($transaction:expr, $which:literal) => {
+                locked_head!(concat!(
+                    "SELECT bucket_id, $2, ",
+                    first_sequence!(),
+                    ", $3, ",
+                    $transaction,
+                    ", $4 FROM buckets WHERE name = $1",
+                    $which
+                ))
+            };
+        }
+        macro_rules! both {
+            ($which:literal) => {
+                (
+                    of_bucket!("0", $which),
+                    of_bucket!(transaction_id!(), $which),
+                )
+            };
+        }
+        let (sqlite, postgres) = match self.keys {
+            Keys::All => both!(""),
+            Keys::Known => both!(
+                " AND EXISTS (SELECT 1 FROM heads AS known \
+                 WHERE known.bucket_id = buckets.bucket_id AND known.key = $2)"
+            ),
+            Keys::KnownOrVersioned => both!(
+                " AND (versioning <> 'unversioned' OR EXISTS (SELECT 1 FROM heads AS known \
+                 WHERE known.bucket_id = buckets.bucket_id AND known.key = $2))"
+            ),
+        };
+        let (bucket, key) = (self.bucket, self.key);
+        if dialect == Dialect::Sqlite {
+            return Statement::new(sqlite, values![bucket, key, now_ms, arrived_ms]);
+        }
+        // A set needs one statement for all three `Keys` modes, so that it locks its keys in one
+        // order.
+        Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
+            "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \
+             OR (($5)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \
+             WHERE known.bucket_id = buckets.bucket_id AND known.key = ($2)[member]) IS NOT NULL)"
+        ))
+    }
+
+    /// Reads the requested version.
+    pub(crate) fn existing(&self) -> Statement<'o> {
+        match self.version {
+            None => Statement::new(
+                concat!(
+                    "SELECT ",
+                    existing_columns!(),
+                    " FROM versions WHERE bucket_id = (SELECT bucket_id FROM buckets \
+                     WHERE name = $1) AND key = $2 ORDER BY sequence DESC LIMIT 1"
+                ),
+                values![self.bucket, self.key],
+            ),
+            Some(version) => Statement::new(
+                concat!(
+                    "SELECT ",
+                    existing_columns!(),
+                    " FROM versions WHERE bucket_id = (SELECT bucket_id FROM buckets \
+                     WHERE name = $1) AND key = $2 AND version_id = $3"
+                ),
+                values![self.bucket, self.key, &version.0],
+            ),
+        }
+    }
+}

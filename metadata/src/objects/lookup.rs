@@ -1,0 +1,269 @@
+//! The lookup that starts a read. One statement fetches the bucket, the version and the location of
+//! the first bytes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_types::Region;
+
+use crate::buckets;
+use crate::error::{MetadataError, Result};
+use crate::model::{Bucket, Detail, Version, VersionSelector};
+use crate::objects::lookup::slices::{PackedSlice, placed_anywhere, placed_here, slice_columns};
+use crate::regions::Replication;
+use crate::regions::replication_status::{self, status_columns};
+use crate::sql::{Row, Tx, values};
+
+/// Qualifies column names with their table, for use in a join.
+macro_rules! of_table {
+    ($table:literal, $first:literal $(, $column:literal)*) => {
+        concat!($table, ".", $first $(, ", ", $table, ".", $column)*)
+    };
+}
+
+pub(crate) mod many;
+mod methods;
+pub(crate) mod row_check;
+pub(crate) mod slices;
+pub(crate) mod versions;
+
+/// Selects the bucket named $1, the version of key $2 that `$version` chooses, and the columns
+/// `$more` of the tables `$joined`.
+macro_rules! version_and {
+    ($version:literal, $joined:expr $(, $more:expr)*) => {
+        concat!(
+            "SELECT ",
+            of_table!(
+                "buckets", "bucket_id", "name", "created_ms", "versioning", "policy", "location",
+                "encryption", "lifecycle_generation", "object_lock", "quota_bytes", "quota_objects",
+                "regions", "replication", "owner_id", "history_flags"
+            ),
+            ", ",
+            of_table!(
+                "versions", "uid", "bucket_id", "key", "sequence", "version_id", "is_current",
+                "is_marker", "size", "etag", "last_modified_ms", "parts", "attributes",
+                "lock_mode", "retain_until_ms", "legal_hold"
+            ),
+            $(", ", $more,)*
+            " FROM buckets LEFT JOIN versions ON versions.uid = (SELECT found.uid \
+             FROM versions AS found WHERE found.bucket_id = buckets.bucket_id AND found.key = $2 ",
+            $version,
+            ") ",
+            $joined,
+            "WHERE buckets.name = $1"
+        )
+    };
+}
+
+/// Extends `version_and!` with the slice that contains byte $3, counted from the end if negative.
+/// `$placed` joins the placement (see [`slices`]).
+macro_rules! found {
+    ($version:literal, $placed:expr $(, $more:expr)*) => {
+        version_and!(
+            $version,
+            concat!(
+                "LEFT JOIN slices ON slices.owner = versions.uid AND slices.start = \
+                 (SELECT MAX(first.start) FROM slices AS first \
+                 WHERE first.owner = versions.uid AND first.start <= \
+                 CASE WHEN $3 >= 0 THEN $3 WHEN versions.size + $3 > 0 THEN versions.size + $3 ELSE 0 END) \
+                 LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
+                $placed
+            ),
+            slice_columns!()
+            $(, $more)*
+        )
+    };
+}
+
+/// A column that is non-NULL if any policy may name a region. The JSON of a policy without regions
+/// has no `regions` member.
+macro_rules! names_regions {
+    () => {
+        "(SELECT name FROM policies WHERE detail LIKE '%\"regions\"%' LIMIT 1)"
+    };
+}
+
+/// Number of bucket columns.
+const BUCKET: usize = 15;
+/// Number of version columns.
+const VERSION: usize = 15;
+/// Number of slice columns.
+const SLICE: usize = 15;
+
+/// `found!` for a store with several regions. `$with_status` adds the columns that show which
+/// regions have the version.
+macro_rules! found_anywhere {
+    ($tx:ident, $with_status:ident, $version:literal) => {
+        match $with_status {
+            false => found!($version, placed_anywhere!()),
+            true => $tx.dialect().pick(
+                found!($version, placed_anywhere!(), status_columns!(sqlite)),
+                found!($version, placed_anywhere!(), status_columns!(postgres)),
+            ),
+        }
+    };
+}
+
+/// The requested version (an object or a delete marker) and its bucket.
+pub(crate) struct PackedLookup {
+    pub(crate) bucket: Bucket,
+    pub(crate) version: Version,
+    /// The slice that contains byte `at`, if a slice was requested and the version is long enough.
+    pub(crate) slice: Option<PackedSlice>,
+    /// See [`crate::model::Found::replication`].
+    pub(crate) replication: Option<Replication>,
+    /// See [`crate::model::Found::durable_in`].
+    pub(crate) durable_in: Vec<Region>,
+}
+
+/// Whether this process has seen a policy or a bucket that sends objects to regions. Until then a lookup leaves out
+/// the columns of the replication status, which cost more than the rest of it.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicationHint(AtomicBool);
+
+/// What a lookup without a slice reads beside the bucket and the version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    Nothing,
+    NamesRegions,
+    Status,
+}
+
+/// Looks up a version and the slice that contains its byte `at`.
+pub(crate) async fn with_slice(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    key: &[u8],
+    selector: &VersionSelector,
+    at: i64,
+    detail: Detail,
+    region: &Region,
+) -> Result<PackedLookup> {
+    let has_regions = tx.has_regions();
+    let with_status = has_regions && detail == Detail::WithRegions;
+    let rows = match selector {
+        VersionSelector::Current => {
+            let sql = if has_regions {
+                found_anywhere!(tx, with_status, "ORDER BY found.sequence DESC LIMIT 1")
+            } else {
+                found!("ORDER BY found.sequence DESC LIMIT 1", placed_here!())
+            };
+            let values = values![bucket, key, at, region.as_str()];
+            tx.fetch(sql, values).await?
+        }
+        VersionSelector::Exact(id) => {
+            let sql = if has_regions {
+                found_anywhere!(tx, with_status, "AND found.version_id = $5")
+            } else {
+                found!("AND found.version_id = $5", placed_here!())
+            };
+            let values = values![bucket, key, at, region.as_str(), &id.0];
+            tx.fetch(sql, values).await?
+        }
+    };
+    let (mut found, row) = PackedLookup::read(rows, selector)?;
+    if row.optional_number(0)?.is_some() {
+        found.slice = Some(slices::placed(tx, &row, &found.version.uid, region).await?);
+    }
+    if with_status {
+        found
+            .add_status(tx, &row.without(SLICE), at, detail)
+            .await?;
+    }
+    Ok(found)
+}
+
+/// Looks up a version without a slice, for HEAD. The call that first sets `hint` needs a second
+/// statement.
+pub(crate) async fn without_slice(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    key: &[u8],
+    selector: &VersionSelector,
+    detail: Detail,
+    hint: &ReplicationHint,
+) -> Result<PackedLookup> {
+    if !tx.has_regions() {
+        return Ok(fetch(tx, bucket, key, selector, Extra::Nothing).await?.0);
+    }
+    if detail == Detail::Plain && !hint.0.load(Ordering::Relaxed) {
+        let (found, row) = fetch(tx, bucket, key, selector, Extra::NamesRegions).await?;
+        if row.optional_text(0)?.is_none() && found.bucket.replication.rules.is_empty() {
+            return Ok(found);
+        }
+        hint.0.store(true, Ordering::Relaxed);
+    }
+    let (mut found, row) = fetch(tx, bucket, key, selector, Extra::Status).await?;
+    found.add_status(tx, &row, 0, detail).await?;
+    Ok(found)
+}
+
+async fn fetch(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    key: &[u8],
+    selector: &VersionSelector,
+    extra: Extra,
+) -> Result<(PackedLookup, Row)> {
+    let dialect = tx.dialect();
+    macro_rules! of_version {
+        ($version:literal) => {
+            match extra {
+                Extra::Nothing => version_and!($version, ""),
+                Extra::NamesRegions => version_and!($version, "", names_regions!()),
+                Extra::Status => dialect.pick(
+                    version_and!($version, "", status_columns!(sqlite)),
+                    version_and!($version, "", status_columns!(postgres)),
+                ),
+            }
+        };
+    }
+    let sql = match selector {
+        VersionSelector::Current => of_version!("ORDER BY found.sequence DESC LIMIT 1"),
+        VersionSelector::Exact(_) => of_version!("AND found.version_id = $4"),
+    };
+    // The status takes $3 as the first byte that is read.
+    let id = selector.exact().map(|id| id.0.as_str());
+    let rows = tx.fetch(sql, values![bucket, key, 0_u64, id]).await?;
+    PackedLookup::read(rows, selector)
+}
+
+impl PackedLookup {
+    /// Reads the bucket and the version, and returns the remaining columns.
+    fn read(mut rows: Vec<Row>, selector: &VersionSelector) -> Result<(Self, Row)> {
+        let row = rows.pop().ok_or(MetadataError::NoSuchBucket)?;
+        let bucket = buckets::commands::read(&row)?;
+        let row = row.without(BUCKET);
+        if row.optional_bytes(0)?.is_none() {
+            return Err(match selector {
+                VersionSelector::Current => MetadataError::NoSuchKey,
+                VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
+            });
+        }
+        let found = Self {
+            bucket,
+            version: versions::read(&row)?,
+            slice: None,
+            replication: None,
+            durable_in: Vec::new(),
+        };
+        Ok((found, row.without(VERSION)))
+    }
+
+    /// Reads [`status_columns!`] for a read that begins at byte `at`.
+    async fn add_status(
+        &mut self,
+        tx: &mut Tx<'_>,
+        row: &Row,
+        at: i64,
+        detail: Detail,
+    ) -> Result<()> {
+        if at <= 0 {
+            self.replication =
+                replication_status::read(tx, row, &self.bucket, &self.version).await?;
+        }
+        if detail == Detail::WithRegions {
+            self.durable_in = replication_status::durable_in(row)?;
+        }
+        Ok(())
+    }
+}

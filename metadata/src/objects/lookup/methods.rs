@@ -1,0 +1,45 @@
+//! Looking up many objects at once.
+
+use async_recursion::async_recursion as boxed;
+
+use crate::error::Result;
+use crate::handle::{Metadata, query, unpack_blob};
+use crate::model::{BucketId, LocatedSlice, Version};
+use crate::objects::lookup::many;
+
+/// Many objects at once.
+impl Metadata {
+    /// Returns the current objects of up to 1000 keys, in no particular order, using one statement.
+    /// An object comes with its slice if it has only one, and that slice is in this region and at
+    /// most `max_len` bytes long.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn find_many(
+        &self,
+        bucket: BucketId,
+        keys: &[&[u8]],
+        max_len: u64,
+    ) -> Result<Vec<(Version, Option<LocatedSlice>)>> {
+        let region = &self.inner.region;
+        let packed = query!(self.reader, many::found_many(bucket, keys, max_len, region))?;
+        let slices: Vec<Option<LocatedSlice>> = self
+            .named(|numbers| {
+                let slices = packed.iter().map(|(_, slice)| {
+                    let Some(slice) = slice else { return Ok(None) };
+                    Ok(Some(LocatedSlice {
+                        start: slice.start,
+                        len: slice.len,
+                        blob_offset: slice.blob_offset,
+                        blob: unpack_blob(numbers, &slice.blob)?,
+                        seal: slice.seal.clone(),
+                    }))
+                });
+                slices.collect()
+            })
+            .await?;
+        let versions = packed.into_iter().map(|(version, _)| version);
+        Ok(versions.zip(slices).collect())
+    }
+}

@@ -1,0 +1,67 @@
+//! Shared bytes and the protection of their owners: see [`crate::objects::protection`].
+
+use std::ops::Range;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::BlobLocation;
+use uuid::Uuid;
+
+use crate::engine::apply::json;
+use crate::error::Result;
+use crate::handle::{Metadata, query, unpack_blob};
+use crate::objects::lookup::slices;
+use crate::objects::protection::{self, Scan, Strengthen, Underprotected};
+
+impl Metadata {
+    /// The placements in all regions of the blobs that hold a range of a version. Empty if the version is gone.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn placements_of_range(
+        &self,
+        version: Uuid,
+        range: Range<u64>,
+    ) -> Result<Vec<BlobLocation>> {
+        let packed = query!(self.reader, slices::blobs_in_all_regions(&version, &range))?;
+        self.named(|numbers| packed.iter().map(|it| unpack_blob(numbers, it)).collect())
+            .await
+    }
+
+    /// Queues blobs for the worker `re-encode`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `OutcomeUnknown`. Queueing a blob twice is harmless.
+    #[boxed]
+    pub async fn strengthen(&self, command: Strengthen) -> Result<()> {
+        self.run(command).await
+    }
+
+    /// This region's underprotected blobs.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn underprotected(&self) -> Result<Underprotected> {
+        query!(self.reader, protection::underprotected(&self.inner.region))
+    }
+
+    /// This region's progress in the scan for underprotected blobs.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn protection_scan(&self) -> Result<Scan> {
+        query!(self.reader, protection::scan(&self.inner.region))
+    }
+
+    /// Saves this region's progress in the scan for underprotected blobs.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `OutcomeUnknown`.
+    #[boxed]
+    pub async fn save_protection_scan(&self, scan: &Scan) -> Result<()> {
+        let name = protection::scan_setting(&self.inner.region);
+        self.put_setting(&name, &json(scan)?).await
+    }
+}

@@ -1,0 +1,226 @@
+//! RenameObject: one transaction gives the destination key the source's blobs and deletes the source key.
+//!
+//! It has the effect of a copy and a delete, so versioning, object lock, lifecycle, region copies and the change log
+//! need no case of their own. The source's references are dropped, not reassigned: the garbage rows that this leaves
+//! protect the downloads that still read the source. Keys are locked in their order, as a group's commit does.
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use crate::buckets::quota;
+use crate::command::{ClientToken, ExpectedObject, RenameObject};
+use crate::engine::apply::Apply;
+use crate::error::{MetadataError, Result};
+use crate::model::{
+    Attributes, Bucket, Bypass, ChangeEvent, LockState, OpId, Version, VersionId, Versioning,
+};
+use crate::objects::lock_key::{BucketRead, KeyRead, Keys, Open};
+use crate::objects::lookup::versions;
+use crate::objects::outcomes::{self, Recorded};
+use crate::objects::publish::{Sharing, live_slices, read_source};
+use crate::objects::versions::dating::LifecycleSchedule;
+use crate::objects::versions::drop_bytes::Disposal;
+use crate::objects::versions::write::{Existing, Head, NewVersion, Writing};
+use crate::objects::versions::{Before, KeyChange, Kind};
+use crate::objects::{locks, object_lock};
+use crate::placement::reencode::layout_checks;
+use crate::regions::copying::table::Policies;
+use crate::regions::destinations::Candidate;
+use crate::regions::{StoredBytes, Turn};
+use crate::snapshots::undo_log::{self, AfterCut};
+use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
+
+#[async_trait]
+impl Apply for RenameObject {
+    type Outcome = ();
+    const BUFFERS_WRITES: bool = true;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.source_key, &self.key]
+    }
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let (mut reads, null) = (Reads::new(), VersionId::null());
+        let bucket = BucketRead::add(
+            tx.pin,
+            &mut reads,
+            &self.bucket,
+            [locks::share_blobs_of(&self.source)],
+        );
+        let mut lock = |key| {
+            let open = Open::new(&self.bucket, key, Keys::All);
+            let current = open.add_to(tx, &mut reads);
+            (current, reads.add(open.of_version(Some(&null)).existing()))
+        };
+        let (from, to) = if self.source_key < self.key {
+            (lock(&self.source_key), lock(&self.key))
+        } else {
+            let to = lock(&self.key);
+            (lock(&self.source_key), to)
+        };
+        let source = reads.add(versions::by_uid(&self.source));
+        let slices = reads.add(live_slices(&self.source));
+        let policies = reads.add(Policies::all_in_any_case());
+        let cut = reads.add(undo_log::newest_cut(&self.bucket));
+        let mut rows = tx.fetch_batch(&reads).await?;
+        let bucket = bucket.read(&mut rows)?;
+        let locked = [
+            LockedKey::read(&mut rows, from)?,
+            LockedKey::read(&mut rows, to)?,
+        ];
+        let (source, slices) = (rows.row(source), rows.row(slices));
+        let policies = Policies::read(Some(rows.take(policies)))?;
+        let cut = AfterCut::read(&bucket, rows.row(cut))?;
+        if self.is_repeated(tx).await? {
+            let mut writes = Writes::new();
+            let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
+            return recorded.check(&mut tx.execute_batch(&writes).await?);
+        }
+        let expected = [ExpectedObject::Version(self.source), self.destination];
+        if !locked.iter().zip(expected).all(|(key, it)| key.holds(it)) {
+            return Err(MetadataError::SourceChanged);
+        }
+        let (source, slices) = read_source(tx, &self.source, source, slices).await?;
+        self.write(tx, &bucket, &policies, &locked, (&source, slices), cut)
+            .await
+    }
+}
+
+impl RenameObject {
+    /// Records the client token. Returns true if an earlier request has already recorded it.
+    async fn is_repeated(&self, tx: &mut Tx<'_>) -> Result<bool> {
+        let Some(token) = &self.token else {
+            return Ok(false);
+        };
+        // The insertion waits for a concurrent request with the same token.
+        let mut writes = Writes::new();
+        let records = [&token.token, &token.request]
+            .map(|id| writes.expect(outcomes::record(id, tx.now_ms()), 1..=1));
+        let mut inserted = tx.execute_batch(&writes).await?;
+        is_repeated(records.map(|record| inserted.take(record) == 0))
+    }
+
+    /// Writes the destination with the source's `slices`, and deletes the source.
+    async fn write(
+        &self,
+        tx: &mut Tx<'_>,
+        bucket: &Bucket,
+        policies: &Policies,
+        [from, to]: &[LockedKey; 2],
+        (source, slices): (&Version, u64),
+        cut: AfterCut,
+    ) -> Result<()> {
+        let uid = Uuid::now_v7();
+        let object = Candidate::new(&self.key, &source.attributes, source.size);
+        let owed = match tx.has_regions() {
+            true => policies.owed(bucket, &object),
+            false => Policies::default().owed(bucket, &object),
+        };
+        let bytes = StoredBytes::Version(source.uid);
+        let renamed = NewVersion {
+            lock: object_lock::of_new(bucket, to.head, &LockState::default())?,
+            is_owed: source.size > 0 && !owed.to.is_empty(),
+            ..NewVersion::copy(bucket, uid, source, &self.origin)
+        };
+        let no_attributes = Attributes::default();
+        let logged = self.origin.logs(ChangeEvent::Marker);
+        let marker = NewVersion::marker(bucket, &no_attributes, logged);
+        let (dating, now) = (LifecycleSchedule::of(tx, bucket).await?, Disposal::Now);
+        let creation = Kind::Write(&renamed, to.before(), &dating);
+        let creation = KeyChange::new(tx, to.writing(bucket, &self.key), creation, now)?;
+        let deletion = match (&from.current, bucket.versioning) {
+            (Some(current), Versioning::Unversioned) => {
+                Kind::Remove(current, Bypass::No, self.origin.logs(ChangeEvent::Delete))
+            }
+            _ => Kind::Write(&marker, from.before(), &dating),
+        };
+        let deletion = KeyChange::new(tx, from.writing(bucket, &self.source_key), deletion, now)?;
+        quota::check(tx, bucket, creation.growth().plus(deletion.growth())).await?;
+        let mut writes = Writes::new();
+        let sharing = Sharing::add(
+            &mut writes,
+            &self.op,
+            (&self.source, slices),
+            &uid,
+            tx.now_ms(),
+        );
+        let policy = policies.storing(bucket, &source.attributes);
+        if policy.is_some_and(|policy| !policy.treats_alike(&self.source_key, &self.key)) {
+            writes.push(layout_checks::check_version(&source.uid));
+        }
+        writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
+        let mut changed = creation.after(cut).send(tx, writes).await?;
+        deletion.after(cut).send(tx, Writes::new()).await?;
+        sharing.check(&mut changed)
+    }
+}
+
+/// Whether a rename with this token and the same parameters has been committed.
+pub(crate) async fn was_done(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool> {
+    let sql = "SELECT op_id FROM outcomes WHERE op_id IN ($1, $2)";
+    let read = Statement::new(sql, values![&token.token.0, &token.request.0]);
+    let rows = tx.fetch_statement(&read).await?;
+    let found: Result<Vec<Uuid>, _> = rows.iter().map(|row| row.uuid(0)).collect();
+    let found = found?;
+    is_repeated([token.token, token.request].map(|id| found.contains(&id.0)))
+}
+
+/// Decides whether a request is a repeat, from which of its token's two digests were already
+/// recorded.
+const fn is_repeated([token, request]: [bool; 2]) -> Result<bool> {
+    if token && !request {
+        return Err(MetadataError::TokenReused);
+    }
+    Ok(request)
+}
+
+/// A key whose lock is held.
+struct LockedKey {
+    head: Head,
+    current: Option<Existing>,
+    null: Option<Existing>,
+}
+
+impl LockedKey {
+    fn read(rows: &mut Fetched, (key, null): (KeyRead, RowsHandle)) -> Result<Self> {
+        let (head, current) = key.read(rows)?;
+        Ok(Self {
+            head: head.ok_or(MetadataError::NoSuchBucket)?,
+            current,
+            null: rows.row(null).as_ref().map(Existing::read).transpose()?,
+        })
+    }
+
+    fn holds(&self, expected: ExpectedObject) -> bool {
+        let object = self.current.as_ref().filter(|it| !it.is_marker);
+        match expected {
+            ExpectedObject::Any => true,
+            ExpectedObject::Absent => object.is_none(),
+            ExpectedObject::Version(uid) => object.is_some_and(|object| object.uid == uid),
+        }
+    }
+
+    const fn writing<'w>(&self, bucket: &'w Bucket, key: &'w [u8]) -> Writing<'w> {
+        Writing {
+            bucket,
+            key,
+            head: self.head,
+        }
+    }
+
+    const fn before(&self) -> Before<'_> {
+        Before {
+            current: self.current.as_ref(),
+            null: self.null.as_ref(),
+        }
+    }
+}

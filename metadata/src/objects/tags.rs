@@ -1,0 +1,58 @@
+//! Changes a version's tags in place, under its key's lock.
+
+use async_trait::async_trait;
+
+use crate::command::PutTags;
+use crate::engine::apply::Apply;
+use crate::error::{MetadataError, Result};
+use crate::model::{ChangeEvent, VersionSelector};
+use crate::objects::lock_key::{BucketRead, Keys, Open, Opened};
+use crate::objects::lookup::versions;
+use crate::objects::versions::{Edit, KeyChange, Kind};
+use crate::regions::copying::table::Policies;
+use crate::sql::{Reads, Tx};
+
+#[async_trait]
+impl Apply for PutTags {
+    type Outcome = ();
+
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
+    fn stores(&self) -> bool {
+        !self.tags.is_empty()
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let absent = || match self.version {
+            VersionSelector::Current => MetadataError::NoSuchKey,
+            VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
+        };
+        let mut reads = Reads::new();
+        let bucket = BucketRead::add(tx.pin, &mut reads, &self.bucket, None);
+        let open = Open::new(&self.bucket, &self.key, Keys::Known);
+        let key = open.of_version(self.version.exact()).add_to(tx, &mut reads);
+        let policies = Policies::all(tx).map(|read| reads.add(read));
+        let mut rows = tx.fetch_batch(&reads).await?;
+        let opened = Opened::read(&mut rows, bucket, key)?;
+        let policies = Policies::read(policies.map(|read| rows.take(read)))?;
+        // A delete marker has no tags.
+        let existing = opened.existing.as_ref();
+        let existing = existing
+            .filter(|existing| !existing.is_marker)
+            .ok_or_else(absent)?;
+        let writing = opened.writing(&self.key)?;
+        // This read verifies the row. An altered row must not get a new checksum, which would hide
+        // the alteration.
+        let version = versions::of_uid(tx, &existing.uid).await?;
+        let version = version.ok_or_else(absent)?;
+        let event = if self.tags.is_empty() {
+            ChangeEvent::DeleteTags
+        } else {
+            ChangeEvent::PutTags
+        };
+        let edit = Edit::Tags(&self.tags, &policies, self.origin.logs(event));
+        KeyChange::apply(tx, writing, Kind::Update(&version, edit)).await
+    }
+}

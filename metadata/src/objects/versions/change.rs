@@ -1,0 +1,273 @@
+//! A change of a locked key's versions, decided before any statement is sent.
+//!
+//! A single write sends its statements at once. An atomic group first decides the changes of all its keys, and then
+//! sends many in one message.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use super::dating::LifecycleSchedule;
+use super::drop_bytes::{Disposal, Dropped};
+use super::write::{Existing, NewVersion, Writing};
+use super::{effects, rows};
+use crate::buckets::quota;
+use crate::engine::apply::json;
+use crate::error::{MetadataError, Result};
+use crate::model::{Bucket, Bypass, Logged, RemovedLock, Retention, Version, Versioning};
+use crate::objects::lookup::row_check::{self, Columns};
+use crate::objects::object_lock::{self, Unlocked};
+use crate::placement::reencode::layout_checks::ClassChange;
+use crate::regions::copying::table::{Owed, Policies};
+use crate::regions::{StoredBytes, Turn};
+use crate::snapshots::undo_log::{self, AfterCut};
+use crate::sql::{Counts, Statement, Tx, Writes};
+use crate::uploads::release::Place;
+use holdfast_identity::ObjectAccess;
+
+/// The kind of change to a key. Reading a [`Version`] verifies its checksum, so a corrupt row is
+/// never rewritten with a valid checksum.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind<'c> {
+    /// Adds the current version. Unless versioning is enabled, it replaces the null version.
+    Write(&'c NewVersion<'c>, Before<'c>, &'c LifecycleSchedule),
+    /// Removes a version, if its lock allows that. The next newest becomes current.
+    Remove(&'c Existing, Bypass, Logged<'c>),
+    /// An import removes its own outdated copy.
+    Retract(&'c Existing),
+    /// Deletes an unversioned object that so far exists only at an import's source.
+    Hide(Logged<'c>),
+    /// Adds an imported version, or a replica beneath newer versions, at the head's sequence.
+    Adopt(&'c NewVersion<'c>, Position<'c>),
+    /// A fork gets its own row for an object of its base.
+    Inherit(&'c NewVersion<'c>),
+    /// Changes a version's attributes.
+    Update(&'c Version, Edit<'c>),
+    /// A client changes a version's lock.
+    Lock(&'c Existing, LockEdit, Logged<'c>),
+    /// An import gives a version the lock that it has at the source.
+    SourceLock(&'c Uuid, LockEdit),
+    /// Moves a version up to the head's sequence, so that a replica fits beneath it.
+    Reorder(&'c Version),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Edit<'c> {
+    Tags(&'c BTreeMap<String, String>, &'c Policies, Logged<'c>),
+    /// An import applies the tags of the source.
+    SourceTags(&'c BTreeMap<String, String>, &'c Policies),
+    /// A lifecycle transition.
+    Class(&'c str, &'c Policies),
+    Acl(&'c ObjectAccess),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum LockEdit {
+    Retention(Option<Retention>),
+    LegalHold(bool),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Position<'c> {
+    /// The new version becomes current, above the given previous version.
+    Current(Option<&'c Existing>),
+    NoncurrentSince(u64),
+}
+
+/// The versions of a key that a new one affects.
+#[derive(Clone, Copy)]
+pub(crate) struct Before<'c> {
+    pub(crate) current: Option<&'c Existing>,
+    /// The null version, current or not. It is ignored where versioning is enabled.
+    pub(crate) null: Option<&'c Existing>,
+}
+
+impl<'c> Before<'c> {
+    /// Returns the version that is removed.
+    pub(super) fn replaced(self, bucket: &Bucket) -> Option<&'c Existing> {
+        self.null
+            .filter(|_| bucket.versioning != Versioning::Enabled)
+    }
+
+    /// Returns the version that becomes noncurrent.
+    pub(super) fn superseded(self, bucket: &Bucket) -> Option<&'c Existing> {
+        let replaced = self.replaced(bucket).map(|old| old.uid);
+        self.current.filter(|it| Some(it.uid) != replaced)
+    }
+}
+
+/// A validated change, with the values that its statements borrow.
+pub(crate) struct KeyChange<'c> {
+    pub(super) writing: Writing<'c>,
+    pub(super) kind: Kind<'c>,
+    pub(super) cut: AfterCut,
+    /// The new attributes with the row's checksum. Empty if the kind writes none.
+    pub(super) sealed: String,
+    /// A [`RemovedLock`] as JSON.
+    pub(super) removed_lock: Option<String>,
+    removed: Option<(Unlocked, Disposal)>,
+    classes: Option<(ClassChange, Uuid)>,
+    pub(super) copies: Option<(Owed, StoredBytes, Turn)>,
+}
+
+impl<'c> KeyChange<'c> {
+    /// Decides and runs a change that needs no other writes.
+    pub(crate) async fn apply(tx: &mut Tx<'_>, writing: Writing<'c>, kind: Kind<'c>) -> Result<()> {
+        let change = Self::new(tx, writing, kind, Disposal::Now)?;
+        change.run(tx, Writes::new()).await.map(drop)
+    }
+
+    /// Validates a change. Fails if Object Lock, the bucket's history or a later write forbids it.
+    /// `disposal` applies to a version that the change removes.
+    pub(crate) fn new(
+        tx: &Tx<'_>,
+        writing: Writing<'c>,
+        kind: Kind<'c>,
+        mut disposal: Disposal,
+    ) -> Result<Self> {
+        if writing.head.is_overtaken {
+            return Err(MetadataError::Overtaken);
+        }
+        let bucket = writing.bucket;
+        let (mut sealed, mut classes, mut copies) = (String::new(), None, None);
+        let (mut removed, mut removed_lock) = (None, None);
+        match kind {
+            Kind::Write(new, before, _) => {
+                undo_log::check_admitted(bucket, new)?;
+                if let Some(old) = before.replaced(bucket) {
+                    // A noncurrent version does not become a fallback, because the previously
+                    // current version stays.
+                    if new.is_owed && old.is_current && !old.is_marker {
+                        disposal = Disposal::Fallback;
+                    }
+                    removed = Some(object_lock::release_replaced(tx, bucket, old)?);
+                    removed_lock = RemovedLock::of(&old.lock, Bypass::No);
+                }
+                sealed = new.sealed_attributes(&writing)?;
+            }
+            Kind::Remove(old, bypass, _) => {
+                removed = Some(object_lock::release(tx, bucket, old, bypass)?);
+                removed_lock = RemovedLock::of(&old.lock, bypass);
+            }
+            Kind::Retract(old) => {
+                removed = Some(object_lock::release(tx, bucket, old, Bypass::No)?)
+            }
+            // These add nothing to the history, so its limit does not apply.
+            Kind::Adopt(new, _) | Kind::Inherit(new) => sealed = new.sealed_attributes(&writing)?,
+            Kind::Update(old, edit) => {
+                let mut new = old.attributes.clone();
+                match edit {
+                    Edit::Tags(tags, ..) | Edit::SourceTags(tags, _) => new.tags.clone_from(tags),
+                    Edit::Acl(access) => new.access = Some(access.clone()),
+                    Edit::Class(class, _) => {
+                        new.storage_class = Some(class.to_owned());
+                        classes = Some((ClassChange::between(&old.attributes, &new), old.uid));
+                    }
+                }
+                copies = effects::further_copies(bucket, old, &new, edit);
+                sealed = row_check::sealed(&Columns::from(old), &new)?;
+            }
+            Kind::Reorder(old) => {
+                let mut row = Columns::from(old);
+                row.sequence = writing.head.sequence;
+                sealed = row_check::sealed(&row, &old.attributes)?;
+            }
+            Kind::Hide(_) | Kind::Lock(..) | Kind::SourceLock(..) => {}
+        }
+        Ok(Self {
+            writing,
+            kind,
+            cut: AfterCut::Newest,
+            sealed,
+            removed_lock: removed_lock.as_ref().map(json).transpose()?,
+            removed: removed.map(|version| (version, disposal.within(bucket))),
+            classes,
+            copies,
+        })
+    }
+
+    /// Orders the change after `cut`, for a transaction that changes several keys.
+    pub(crate) fn after(self, cut: AfterCut) -> Self {
+        Self { cut, ..self }
+    }
+
+    /// Checks the quota and sends the change after the writes `with`. Returns the number of rows
+    /// that each of those changed.
+    pub(crate) async fn run(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
+        if self.is_limited_by_quota() {
+            quota::check(tx, self.writing.bucket, self.growth()).await?;
+        }
+        let changed = self.send(tx, with).await?;
+        self.update_lifecycle(tx).await?;
+        Ok(changed)
+    }
+
+    /// Like [`Self::run`], for a caller that checks the quota for several changes together. The
+    /// change must need no lifecycle read, so it must be a write, or a delete in an unversioned
+    /// bucket.
+    pub(crate) async fn send(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
+        let (Writing { bucket, key, .. }, mut writes) = (self.writing, with);
+        writes.extend(self.first_writes(tx));
+        let not_before_ms = tx.garbage_not_before_ms();
+        let dropped = self.dropped_now();
+        let dropped = dropped.map(|uid| Dropped::add(&mut writes, uid, not_before_ms));
+        writes.extend(self.writes(tx));
+        writes.extend(quota::write(bucket, self.growth()));
+        let mut changed = tx.execute_batch(&writes).await?;
+        if let Some(dropped) = dropped {
+            let place = Place::AtKey(bucket.id, key);
+            dropped.queue_rest(tx, &mut changed, place).await?;
+        }
+        let last = self.last_writes(tx);
+        tx.execute_all(&last).await?;
+        Ok(changed)
+    }
+
+    /// The statements of [`Self::send`] for [`Tx::fetch_in_turn`], without the bucket's totals.
+    pub(crate) fn in_turn(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        assert!(self.dropped_now().is_none(), "the slices must be queued");
+        [self.first_writes(tx), self.writes(tx), self.last_writes(tx)].concat()
+    }
+
+    fn dropped_now(&self) -> Option<&Uuid> {
+        let (version, disposal) = self.removed.as_ref()?;
+        (*disposal == Disposal::Now).then_some(version.uid())
+    }
+
+    /// The statements that read the old version's row or slices.
+    fn first_writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        let mut writes = Vec::from_iter(self.undo_log());
+        writes.extend(self.pending_copies(tx));
+        if let Some((version, disposal)) = &self.removed {
+            writes.extend(disposal.hand_over(version.uid(), tx.now_ms()));
+        }
+        writes
+    }
+
+    fn writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        let mut writes = Vec::new();
+        writes.extend(self.removed.as_ref().map(|(old, _)| rows::delete(old)));
+        writes.extend(self.end_fallbacks(tx));
+        self.add_rows(tx, &mut writes);
+        writes.extend(self.import_override(tx));
+        writes.extend(self.change_log());
+        if let Some((classes, uid)) = &self.classes {
+            writes.extend(classes.check_blobs_of(uid));
+        }
+        if let Some((owed, bytes, turn)) = &self.copies {
+            writes.extend(owed.stored(bytes, *turn, tx.now_ms()));
+        }
+        writes
+    }
+
+    /// The statements that must see the new version.
+    fn last_writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        let Writing { bucket, key, .. } = self.writing;
+        match self.kind {
+            Kind::Write(_, before, dating) if before.superseded(bucket).is_some() => {
+                dating.one_more_noncurrent(tx, bucket.id, key)
+            }
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Computes a version's lifecycle due time in the transaction that writes it.
+//!
+//! This does not read the tags of a version that becomes noncurrent, or current again. A rule with
+//! a tag filter is assumed to match, and the lifecycle worker checks the tags when the version is
+//! due.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::buckets::lifecycle::{LifecycleDay, LifecycleRules, Standing, Subject};
+use crate::error::Result;
+use crate::model::{Bucket, BucketId, Version};
+use crate::objects::versions::rows::{
+    advance_lifecycle_due, advance_lifecycle_due_of_nth, set_lifecycle_due,
+};
+use crate::objects::versions::write::{Existing, NewVersion};
+use crate::sql::{Statement, Tx, values};
+
+/// Returns a bucket's lifecycle rules, or `None` if it has none. They stay valid while the bucket's
+/// row is locked.
+pub(crate) async fn rules_of(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+) -> Result<Option<Arc<LifecycleRules>>> {
+    let generation = bucket.lifecycle_generation;
+    if generation == 0 {
+        return Ok(None);
+    }
+    if let Some(rules) = tx.rules().get(generation) {
+        return Ok(Some(rules));
+    }
+    let row = tx
+        .fetch_one(
+            "SELECT generation, rules FROM lifecycle_rules WHERE bucket_id = $1",
+            values![bucket.id.0],
+        )
+        .await?;
+    // Without the bucket's lock, the rules may just have been removed or changed.
+    row.map(|row| Ok(tx.rules().remember(row.number(0)?, row.json(1)?)))
+        .transpose()
+}
+
+/// Computes due times from a bucket's rules for the versions that a write affects.
+pub(crate) struct LifecycleSchedule {
+    rules: Option<Arc<LifecycleRules>>,
+    day: LifecycleDay,
+}
+
+impl LifecycleSchedule {
+    /// Loads the rules of a bucket that the transaction has locked.
+    pub(crate) async fn of(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Self> {
+        Ok(Self {
+            rules: rules_of(tx, bucket).await?,
+            day: tx.rules().day(),
+        })
+    }
+
+    /// Returns the due time of a new version. `may_be_alone` means that it may be its key's only
+    /// version.
+    pub(crate) fn of_new(
+        &self,
+        key: &[u8],
+        new: &NewVersion<'_>,
+        written_ms: u64,
+        may_be_alone: bool,
+    ) -> Option<u64> {
+        let standing = match (new.is_marker, may_be_alone) {
+            (false, _) => Standing::Current { written_ms },
+            (true, true) => Standing::LoneMarker { written_ms },
+            (true, false) => Standing::MarkerAbove,
+        };
+        self.look_at(&Subject {
+            key,
+            size: new.size,
+            tags: Some(&new.attributes.tags),
+            standing,
+        })
+    }
+
+    /// Returns the due time of the version that a write makes noncurrent.
+    pub(crate) fn of_replaced(
+        &self,
+        key: &[u8],
+        replaced: &Existing,
+        since_ms: u64,
+    ) -> Option<u64> {
+        self.look_at(&Subject {
+            key,
+            size: replaced.size,
+            tags: None,
+            standing: Standing::Noncurrent { since_ms },
+        })
+    }
+
+    /// Builds the updates for a write that made one more version noncurrent. An older version may
+    /// now exceed a rule's number of newer noncurrent versions to keep, so it becomes due.
+    pub(crate) fn one_more_noncurrent<'k>(
+        &self,
+        tx: &Tx<'_>,
+        bucket: BucketId,
+        key: &'k [u8],
+    ) -> Vec<Statement<'k>> {
+        let (mut writes, now_ms) = (Vec::new(), tx.trusted_ms());
+        for keep in self.rules.iter().flat_map(|rules| rules.kept_newer(key)) {
+            // Skip the current version and the `keep` newest noncurrent versions.
+            writes.push(advance_lifecycle_due_of_nth(
+                bucket,
+                key,
+                u64::from(keep) + 1,
+                now_ms,
+            ));
+        }
+        writes
+    }
+
+    /// Updates the due time after a version was removed. The newest remaining version may have
+    /// become current, or be a lone delete marker.
+    pub(crate) async fn one_less(
+        &self,
+        tx: &mut Tx<'_>,
+        bucket: BucketId,
+        key: &[u8],
+        removed: &Existing,
+    ) -> Result<()> {
+        if self.rules.is_none() {
+            return Ok(());
+        }
+        let rows = tx
+            .fetch(
+                "SELECT uid, is_marker, size, last_modified_ms FROM versions \
+                 WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 2",
+                values![bucket.0, key],
+            )
+            .await?;
+        let Some(newest) = rows.first() else {
+            return Ok(());
+        };
+        let written_ms = newest.number(3)?;
+        let standing = match (newest.truth(1)?, rows.len()) {
+            (false, _) if !removed.is_current => return Ok(()),
+            (false, _) => Standing::Current { written_ms },
+            (true, 1) => Standing::LoneMarker { written_ms },
+            (true, _) => Standing::MarkerAbove,
+        };
+        let subject = Subject {
+            key,
+            size: newest.number(2)?,
+            tags: None,
+            standing,
+        };
+        date(tx, &newest.uuid(0)?, self.look_at(&subject)).await
+    }
+
+    /// Updates the due time after a version's tags changed.
+    pub(crate) async fn other_tags(
+        &self,
+        tx: &mut Tx<'_>,
+        key: &[u8],
+        tagged: &Version,
+        tags: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        if !self
+            .rules
+            .as_ref()
+            .is_some_and(|rules| rules.look_at_tags())
+        {
+            return Ok(());
+        }
+        let row = tx
+            .fetch_one(
+                "SELECT noncurrent_since_ms FROM versions WHERE uid = $1",
+                values![&tagged.uid],
+            )
+            .await?;
+        let since_ms = row.map_or(Ok(None), |row| row.optional_number(0))?;
+        let standing = since_ms.map_or(
+            Standing::Current {
+                written_ms: tagged.last_modified_ms,
+            },
+            |since_ms| Standing::Noncurrent { since_ms },
+        );
+        let subject = Subject {
+            key,
+            size: tagged.size,
+            tags: Some(tags),
+            standing,
+        };
+        date(tx, &tagged.uid, self.look_at(&subject)).await
+    }
+
+    /// Returns the due time of a new upload.
+    pub(crate) fn of_upload(&self, key: &[u8], begun_ms: u64) -> Option<u64> {
+        let rules = self.rules.as_ref()?;
+        rules.abort_of(key, begun_ms, self.day).map(|due| due.0)
+    }
+
+    fn look_at(&self, subject: &Subject<'_>) -> Option<u64> {
+        self.rules.as_ref()?.look_at_ms(subject, self.day)
+    }
+}
+
+/// Sets a version's due time, or clears it if `due_ms` is `None`.
+pub(crate) async fn date(tx: &mut Tx<'_>, uid: &Uuid, due_ms: Option<u64>) -> Result<()> {
+    tx.execute_all(&[set_lifecycle_due(uid, due_ms)]).await
+}
+
+/// Sets a version's due time unless it is already earlier. This needs no lock on the key.
+pub(crate) async fn advance(tx: &mut Tx<'_>, uid: &Uuid, due_ms: u64) -> Result<()> {
+    tx.execute_all(&[advance_lifecycle_due(uid, due_ms)]).await
+}

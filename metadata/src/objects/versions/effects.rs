@@ -1,0 +1,291 @@
+//! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must be
+//! considered for each.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use super::Edit::{Acl, Class, SourceTags, Tags};
+use super::Kind::{
+    Adopt, Hide, Inherit, Lock, Remove, Reorder, Retract, SourceLock, Update, Write,
+};
+use super::dating::LifecycleSchedule;
+use super::write::Writing;
+use super::{Edit, KeyChange, Position, rows};
+use crate::buckets::quota::Growth;
+use crate::error::Result;
+use crate::imports::overrides;
+use crate::model::{Attributes, Bucket, ChangeEvent, Logged, Version, Versioning};
+use crate::objects::heads;
+use crate::regions::copying::table::Owed;
+use crate::regions::destinations::Candidate;
+use crate::regions::{StoredBytes, Turn, copying, fallbacks};
+use crate::snapshots::undo_log;
+use crate::sql::{Statement, Tx, values};
+
+macro_rules! insert_change {
+    ($notification:literal) => {
+        concat!(
+            "INSERT INTO changes (transaction_id, bucket_id, key, sequence, kind, event, version_id, size, etag, \
+             principal, source_address, request_id, at_ms, removed_lock, storage_class, notification) \
+             VALUES ($13, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $14, $15, ",
+            $notification,
+            ")"
+        )
+    };
+}
+
+impl KeyChange<'_> {
+    /// The writes to the key's head and to the versions that remain.
+    pub(super) fn add_rows<'w>(&'w self, tx: &Tx<'_>, writes: &mut Vec<Statement<'w>>) {
+        let Writing { bucket, key, head } = self.writing;
+        let (writing, sealed, at_ms) = (&self.writing, &self.sealed, head.last_modified_ms);
+        match self.kind {
+            Write(new, before, dating) => {
+                // Other stores order a key's versions by date, so no two may have the same date.
+                if bucket.mode.has_routes {
+                    writes.push(heads::advance_clock(bucket.id, key, at_ms));
+                }
+                let superseded = before.superseded(bucket);
+                if let Some(old) = superseded {
+                    let due_ms = dating.of_replaced(key, old, at_ms);
+                    writes.push(rows::make_noncurrent(&old.uid, at_ms, due_ms));
+                }
+                let due_ms = dating.of_new(key, new, at_ms, superseded.is_none());
+                writes.push(rows::insert(new, writing, sealed, due_ms));
+            }
+            Remove(old, ..) | Retract(old) if !old.is_current => {}
+            Remove(old, ..) | Retract(old) => {
+                // This may have been the key's last version, and always is without versioning.
+                writes.push(heads::queue(bucket.id, key, tx.now_ms()));
+                if bucket.versioning != Versioning::Unversioned {
+                    writes.push(rows::promote_next(bucket.id, key, &old.uid));
+                }
+            }
+            Hide(_) => writes.push(heads::queue(bucket.id, key, tx.now_ms())),
+            Adopt(new, Position::Current(old)) => {
+                writes.extend(old.map(|old| rows::make_noncurrent(&old.uid, at_ms, None)));
+                writes.push(rows::insert(new, writing, sealed, None));
+            }
+            Adopt(new, Position::NoncurrentSince(since_ms)) => {
+                writes.push(rows::insert_noncurrent(new, writing, sealed, since_ms));
+            }
+            Inherit(new) => writes.push(rows::insert(new, writing, sealed, None)),
+            Update(old, _) => writes.push(rows::set_attributes(&old.uid, sealed)),
+            Lock(old, edit, _) => writes.push(rows::set_lock(&old.uid, edit)),
+            SourceLock(uid, edit) => writes.push(rows::set_lock(uid, edit)),
+            Reorder(old) => writes.push(rows::set_sequence(&old.uid, head.sequence, sealed)),
+        }
+    }
+
+    /// Records the key's visible object for snapshots, if it changes.
+    pub(super) fn undo_log(&self) -> Option<Statement<'_>> {
+        let gains_region = self.copies.as_ref().is_some_and(|it| !it.0.to.is_empty());
+        let visible = match self.kind {
+            Write(_, before, _) => before.current.and_then(|old| old.object_uid()),
+            Remove(old, ..) if old.is_current => old.object_uid(),
+            Update(old, Tags(..) | Acl(_)) if old.is_current => Some(&old.uid),
+            // That region's safe point must wait for the object.
+            Update(old, Class(..)) if old.is_current && gains_region => Some(&old.uid),
+            // The visible object stays the same.
+            Remove(..) | Update(_, Tags(..) | Acl(_)) | Inherit(_) | Reorder(_) => return None,
+            Adopt(_, Position::NoncurrentSince(_)) => return None,
+            // Snapshots have no locks. They share the blobs that a transition re-encodes, so they show its class.
+            Lock(..) | SourceLock(..) | Update(_, Class(..)) => return None,
+            // An importing bucket has no history.
+            Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
+            Adopt(_, Position::Current(_)) => return None,
+        };
+        undo_log::record(
+            &self.writing,
+            visible,
+            self.cut,
+            self.writing.head.changed_ms,
+        )
+    }
+
+    /// Builds the change log row, which feeds notifications, change feeds and links.
+    pub(super) fn change_log(&self) -> Option<Statement<'_>> {
+        // The bucket is locked, so its notification rules can't change before this commits.
+        let mut sql =
+            insert_change!("COALESCE((SELECT notification FROM buckets WHERE bucket_id = $1), 0)");
+        let (origin, mut storage_class) = (None, None);
+        let internal = |event| Logged { event, origin };
+        let (logged, id, size, etag): (_, &str, u64, &str) = match self.kind {
+            Write(new, ..) => (new.logged, &*new.version_id.0, new.size, new.etag),
+            Remove(old, _, logged) | Lock(old, _, logged) => {
+                (logged, &*old.version_id.0, old.size, &*old.etag)
+            }
+            Hide(logged) => (logged, "null", 0, ""),
+            Update(old, Tags(.., logged)) => (logged, &*old.version_id.0, old.size, &*old.etag),
+            Update(old, Class(class, _)) => {
+                storage_class = Some(class);
+                let logged = internal(ChangeEvent::Transition);
+                (logged, &*old.version_id.0, old.size, &*old.etag)
+            }
+            // The log needs the new sequence, but clients must not be notified twice.
+            Reorder(old) => {
+                sql = insert_change!("0");
+                let logged = internal(match old.is_delete_marker {
+                    true => ChangeEvent::Marker,
+                    false => ChangeEvent::Put,
+                });
+                (logged, &*old.version_id.0, old.size, &*old.etag)
+            }
+            // The change happened in another store, and must not be sent back there.
+            Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => return None,
+            // Clients saw the inherited object before. An ACL takes no sequence, because the content is unchanged.
+            Inherit(_) | Update(_, Acl(_)) => return None,
+        };
+        let Writing { bucket, key, head } = self.writing;
+        let values = values![
+            bucket.id.0,
+            key,
+            head.sequence,
+            logged.event.kind().text(),
+            logged.event.text(),
+            id,
+            size,
+            etag,
+            logged.origin.and_then(|it| it.principal.as_deref()),
+            logged.origin.and_then(|it| it.source_address.as_deref()),
+            logged.origin.and_then(|it| it.request_id.as_deref()),
+            head.changed_ms,
+            head.transaction_id,
+            self.removed_lock.as_deref(),
+            storage_class
+        ];
+        Some(Statement::new(sql, values))
+    }
+
+    /// Keeps an import from undoing a client's change.
+    pub(super) fn import_override(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
+        let Writing { bucket, key, head } = self.writing;
+        let deleted = |id| overrides::insert(bucket.id, key, id, head.last_modified_ms);
+        if !bucket.mode.is_importing() {
+            return None;
+        }
+        match self.kind {
+            Remove(old, ..) => Some(deleted(old.version_id.0.as_str())),
+            Hide(_) => Some(deleted("null")),
+            Update(old, Tags(..) | Acl(_)) => Some(overrides::of_update(&old.uid, tx.now_ms())),
+            Lock(old, ..) => Some(overrides::of_update(&old.uid, tx.now_ms())),
+            // The new version's sequence is above those of all imported versions.
+            Write(..) => None,
+            // These are the import's own changes.
+            Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => None,
+            // An importing bucket is no fork, receives no replicas and runs no lifecycle rules.
+            Inherit(_) | Reorder(_) | Update(_, Class(..)) => None,
+        }
+    }
+
+    /// Keeps a region's lag accurate when a noncurrent version is removed before the region has it.
+    pub(super) fn pending_copies(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
+        let Writing { bucket, key, .. } = self.writing;
+        match self.kind {
+            Remove(old, ..) | Retract(old) => (!old.is_current && tx.has_regions())
+                .then(|| copying::table::pass_age_to_next_version(bucket.id, key, &old.uid)),
+            // The command that attaches the slices queues their copies: only it knows where the bytes are.
+            Write(..) | Adopt(..) | Inherit(_) => None,
+            // The bytes stay. For updates, see `further_copies`.
+            Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => None,
+        }
+    }
+
+    /// Ends the null version's fallbacks if they would bring back a deleted object or hide a newer one.
+    pub(super) fn end_fallbacks(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
+        let Writing { bucket, key, .. } = self.writing;
+        let ends = match self.kind {
+            Write(new, before, _) => before
+                .replaced(bucket)
+                .is_some_and(|old| new.is_marker || !old.is_current),
+            Remove(old, ..) | Retract(old) => old.version_id.is_null(),
+            // No version is removed.
+            Hide(_) | Adopt(..) | Inherit(_) | Reorder(_) => false,
+            Update(..) | Lock(..) | SourceLock(..) => false,
+        };
+        (ends && tx.has_regions()).then(|| fallbacks::end(bucket.id, key))
+    }
+
+    /// Returns the change's effect on the bucket's totals. Delete markers don't count.
+    pub(crate) fn growth(&self) -> Growth {
+        let (new, old) = match self.kind {
+            Write(new, before, _) => (Some(new), before.replaced(self.writing.bucket)),
+            Adopt(new, _) | Inherit(new) => (Some(new), None),
+            Remove(old, ..) | Retract(old) => (None, Some(old)),
+            Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => (None, None),
+        };
+        let added = new.filter(|it| !it.is_marker).map(|it| it.size);
+        let removed = old.filter(|it| !it.is_marker).map(|it| it.size);
+        Growth {
+            versions: i64::from(added.is_some()) - i64::from(removed.is_some()),
+            bytes: added.unwrap_or(0).cast_signed() - removed.unwrap_or(0).cast_signed(),
+            part_bytes: -new.map_or(0, |it| it.of_parts.cast_signed()),
+        }
+    }
+
+    pub(super) const fn is_limited_by_quota(&self) -> bool {
+        match self.kind {
+            Write(..) | Adopt(..) => true,
+            // Inheriting precedes every change of the key, so a refusal would block deletes too.
+            Inherit(_) => false,
+            // These add nothing.
+            Remove(..) | Retract(_) | Hide(_) | Reorder(_) => false,
+            Update(..) | Lock(..) | SourceLock(..) => false,
+        }
+    }
+
+    /// Sets the lifecycle dates that depend on the key's state after the change.
+    pub(super) async fn update_lifecycle(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let Writing { bucket, key, .. } = self.writing;
+        match self.kind {
+            Remove(old, ..) => {
+                let dating = LifecycleSchedule::of(tx, bucket).await?;
+                dating.one_less(tx, bucket.id, key, old).await
+            }
+            Update(old, Tags(tags, ..)) => {
+                let dating = LifecycleSchedule::of(tx, bucket).await?;
+                dating.other_tags(tx, key, old, tags).await
+            }
+            Adopt(new, _) if bucket.lifecycle_generation != 0 && !bucket.mode.is_importing() => {
+                let dating = LifecycleSchedule::of(tx, bucket).await?;
+                let mut due = dating.one_more_noncurrent(tx, bucket.id, key);
+                due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
+                tx.fetch_in_turn(&due).await.map(drop)
+            }
+            // The end of an import sets the due times of all versions. A fork has no rules.
+            Adopt(..) | Retract(_) | Hide(_) | Update(_, SourceTags(..)) | Inherit(_) => Ok(()),
+            // A write's own statements set the due times. The lifecycle worker sets that of a
+            // version that it transitions.
+            Write(..) | Update(_, Class(..)) => Ok(()),
+            // No rule depends on these. A version that is due but locked is checked daily.
+            Update(_, Acl(_)) | Lock(..) | SourceLock(..) | Reorder(_) => Ok(()),
+        }
+    }
+}
+
+/// Returns copies for the regions that select a version only with its `new` attributes. No region
+/// loses a stored or pending copy.
+pub(super) fn further_copies(
+    bucket: &Bucket,
+    old: &Version,
+    new: &Attributes,
+    edit: Edit<'_>,
+) -> Option<(Owed, StoredBytes, Turn)> {
+    let (policies, written_ms, turn) = match edit {
+        Tags(_, policies, _) => (policies, Some(old.last_modified_ms), Turn::Written),
+        // An imported version counts as a new write, whatever its date.
+        SourceTags(_, policies) => (policies, None, Turn::Written),
+        // Use backfill priority, because a day's transitions come at once and must not delay the
+        // copies of new writes.
+        Class(_, policies) => (policies, Some(old.last_modified_ms), Turn::Older),
+        // No filter selects by ACL.
+        Acl(_) => return None,
+    };
+    let [before, mut owed] = [&old.attributes, new].map(|attributes| {
+        let mut object = Candidate::new(&old.key, attributes, old.size);
+        object.written_ms = written_ms;
+        policies.owed(bucket, &object)
+    });
+    owed.to
+        .retain(|to| before.to.iter().all(|it| it.region != to.region));
+    Some((owed, StoredBytes::Version(old.uid), turn))
+}

@@ -1,0 +1,168 @@
+//! All writes to `versions`. A writer holds the key's lock, except for the lifecycle date.
+
+use uuid::Uuid;
+
+use crate::model::BucketId;
+use crate::objects::object_lock::Unlocked;
+use crate::objects::versions::LockEdit;
+use crate::objects::versions::write::{NewVersion, Writing};
+use crate::sql::{Statement, values};
+
+/// Inserts a current version, once no other version of its key is current. `attributes` has the row's checksum.
+pub(super) fn insert<'w>(
+    version: &'w NewVersion<'w>,
+    writing: &Writing<'w>,
+    attributes: &'w String,
+    due_ms: Option<u64>,
+) -> Statement<'w> {
+    let sql = "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, \
+         is_marker, size, etag, last_modified_ms, parts, attributes, lifecycle_due_ms, \
+         lock_mode, retain_until_ms, legal_hold) \
+         SELECT $1, $2, $3, $4, $5, 1, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true";
+    insertion(sql, version, writing, attributes, due_ms)
+}
+
+fn insertion<'w>(
+    sql: &'static str,
+    version: &'w NewVersion<'w>,
+    writing: &Writing<'w>,
+    attributes: &'w String,
+    date_ms: Option<u64>,
+) -> Statement<'w> {
+    let retention = version.lock.retention;
+    Statement::new(
+        sql,
+        values![
+            &version.uid,
+            writing.bucket.id.0,
+            writing.key,
+            writing.head.sequence,
+            &version.version_id.0,
+            version.is_marker,
+            version.size,
+            version.etag,
+            writing.head.last_modified_ms,
+            version.parts,
+            attributes,
+            date_ms,
+            retention.map(|retention| retention.mode.text()),
+            retention.map(|retention| retention.until_ms),
+            version.lock.legal_hold
+        ],
+    )
+    .after_those_before()
+}
+
+/// Inserts a foreign version beneath others.
+pub(super) fn insert_noncurrent<'w>(
+    version: &'w NewVersion<'w>,
+    writing: &Writing<'w>,
+    attributes: &'w String,
+    since_ms: u64,
+) -> Statement<'w> {
+    let sql = "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, is_marker, size, etag, \
+               last_modified_ms, parts, attributes, noncurrent_since_ms, lock_mode, retain_until_ms, legal_hold) \
+               SELECT $1, $2, $3, $4, $5, 0, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true";
+    insertion(sql, version, writing, attributes, Some(since_ms))
+}
+
+/// Changes a version's sequence. `sealed` is its attributes with the row's new checksum.
+pub(super) fn set_sequence<'w>(uid: &'w Uuid, sequence: u64, sealed: &'w str) -> Statement<'w> {
+    let sql = "UPDATE versions SET sequence = $2, attributes = $3 WHERE uid = $1";
+    Statement::new(sql, values![uid, sequence, sealed])
+}
+
+pub(super) fn delete(old: &Unlocked) -> Statement<'_> {
+    Statement::new("DELETE FROM versions WHERE uid = $1", values![old.uid()])
+        .in_sets("DELETE FROM versions WHERE uid = ANY($1)")
+}
+
+pub(super) fn make_noncurrent(uid: &Uuid, since_ms: u64, due_ms: Option<u64>) -> Statement<'_> {
+    Statement::new(
+        "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2, lifecycle_due_ms = $3 \
+         WHERE uid = $1",
+        values![uid, since_ms, due_ms],
+    )
+    .in_sets(
+        "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2[array_position($1, uid)], \
+         lifecycle_due_ms = $3[array_position($1, uid)] WHERE uid = ANY($1)",
+    )
+}
+
+/// Makes the key's newest version other than `removed` current.
+pub(super) fn promote_next<'w>(
+    bucket: BucketId,
+    key: &'w [u8],
+    removed: &'w Uuid,
+) -> Statement<'w> {
+    Statement::new(
+        "UPDATE versions SET is_current = 1, noncurrent_since_ms = NULL, \
+         lifecycle_due_ms = NULL WHERE uid = (SELECT next.uid FROM versions AS next \
+         WHERE next.bucket_id = $1 AND next.key = $2 AND next.uid <> $3 \
+         ORDER BY next.sequence DESC LIMIT 1)",
+        values![bucket.0, key, removed],
+    )
+    .in_sets(
+        "UPDATE versions SET is_current = 1, noncurrent_since_ms = NULL, lifecycle_due_ms = NULL \
+         WHERE uid = ANY(ARRAY(SELECT (SELECT next.uid FROM versions AS next \
+         WHERE next.bucket_id = $1[member] AND next.key = $2[member] AND next.uid <> $3[member] \
+         ORDER BY next.sequence DESC LIMIT 1) FROM generate_subscripts($1, 1) AS member))",
+    )
+    .after_those_before()
+}
+
+/// Replaces a version's attributes. `sealed` includes the row's checksum.
+pub(super) fn set_attributes<'w>(uid: &'w Uuid, sealed: &'w str) -> Statement<'w> {
+    let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1";
+    Statement::new(sql, values![uid, sealed])
+        .in_sets("UPDATE versions SET attributes = $2[array_position($1, uid)] WHERE uid = ANY($1)")
+}
+
+pub(super) fn set_lock(uid: &Uuid, edit: LockEdit) -> Statement<'_> {
+    match edit {
+        LockEdit::Retention(new) => Statement::new(
+            "UPDATE versions SET lock_mode = $2, retain_until_ms = $3 WHERE uid = $1",
+            values![uid, new.map(|it| it.mode.text()), new.map(|it| it.until_ms)],
+        ),
+        LockEdit::LegalHold(is_on) => Statement::new(
+            "UPDATE versions SET legal_hold = $2 WHERE uid = $1",
+            values![uid, is_on],
+        ),
+    }
+}
+
+pub(super) fn set_lifecycle_due(uid: &Uuid, due_ms: Option<u64>) -> Statement<'_> {
+    let sql = "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1";
+    Statement::new(sql, values![uid, due_ms]).in_sets(
+        "UPDATE versions SET lifecycle_due_ms = $2[array_position($1, uid)] WHERE uid = ANY($1)",
+    )
+}
+
+/// Sets the lifecycle date unless it is earlier already.
+pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
+    Statement::new(
+        "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1 \
+         AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $2)",
+        values![uid, due_ms],
+    )
+}
+
+/// Like `advance_lifecycle_due`, for the version that has `newer` newer versions. `due_ms` is the
+/// transaction's time, so it is the same for a whole set.
+pub(super) fn advance_lifecycle_due_of_nth(
+    bucket: BucketId,
+    key: &[u8],
+    newer: u64,
+    due_ms: u64,
+) -> Statement<'_> {
+    Statement::new(
+        "UPDATE versions SET lifecycle_due_ms = $4 WHERE uid = (SELECT uid FROM versions \
+         WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1 OFFSET $3) \
+         AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4)",
+        values![bucket.0, key, newer, due_ms],
+    ).in_sets(
+        "UPDATE versions SET lifecycle_due_ms = $4[1] WHERE uid = ANY(ARRAY(SELECT (SELECT uid FROM versions \
+         WHERE bucket_id = $1[member] AND key = $2[member] ORDER BY sequence DESC LIMIT 1 OFFSET $3[member]) \
+         FROM generate_subscripts($1, 1) AS member)) AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4[1])",
+    )
+}

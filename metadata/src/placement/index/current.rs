@@ -1,0 +1,89 @@
+//! The placements and debts of a list of blobs, as the tables have them now.
+
+use std::collections::HashMap;
+
+use holdfast_types::{BlobId, FragmentIndex, Generation, Region};
+
+use crate::error::Result;
+use crate::placement::drive_numbers::PackedPlacement;
+use crate::placement::{BLOB, blob_list, debts, placements};
+use crate::repair::OwedFragment;
+use crate::sql::{ListSql, Row, Tx, values};
+
+/// A placement of a live blob.
+pub(crate) struct Current {
+    pub(crate) blob: BlobId,
+    pub(crate) region: String,
+    /// `None` if its row can't be read.
+    pub(crate) placed: Option<Placed>,
+}
+
+pub(crate) struct Placed {
+    pub(crate) len: u64,
+    pub(crate) placement: PackedPlacement,
+    /// In the order of their indices, each with the number of the drive that it was meant for.
+    pub(crate) debts: Vec<(OwedFragment, u32)>,
+}
+
+type Debts = HashMap<(BlobId, String, Generation), Vec<(OwedFragment, u32)>>;
+
+static PLACEMENTS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id, region, (SELECT len FROM blobs WHERE blobs.blob_id = placements.blob_id \
+     AND blobs.state = 'live'), generation, layout, drives FROM placements WHERE blob_id {IN_LIST}",
+);
+
+static DEBTS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id, region, generation, fragment_index, drive_number, kind, created_ms FROM debts \
+     WHERE blob_id {IN_LIST} ORDER BY blob_id, region, generation, fragment_index",
+);
+
+/// The placements in all regions of those `blobs` that are live.
+pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Current>> {
+    if blobs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (dialect, blobs) = (tx.dialect(), blob_list(blobs)?);
+    let rows = tx.fetch(PLACEMENTS.text(dialect), values![&blobs]).await?;
+    let mut debts = Debts::new();
+    for row in tx.fetch(DEBTS.text(dialect), values![&blobs]).await? {
+        let debt = OwedFragment {
+            index: FragmentIndex(row.small(3)?),
+            meant: None,
+            kind: debts::kind(row.str(5)?)?,
+            created_ms: row.number(6)?,
+        };
+        let key = (row.blob(0)?, row.text(1)?, Generation(row.small(2)?));
+        debts.entry(key).or_default().push((debt, row.small(4)?));
+    }
+    let mut found = Vec::with_capacity(rows.len());
+    for row in &rows {
+        if matches!(row.optional_signed(2), Ok(None)) {
+            continue;
+        }
+        found.push(Current {
+            blob: row.blob(0)?,
+            region: row.text_as_it_is(1)?,
+            placed: read(row, &mut debts),
+        });
+    }
+    Ok(found)
+}
+
+fn read(row: &Row, debts: &mut Debts) -> Option<Placed> {
+    let region = Region::parse(row.str(1).ok()?).ok()?;
+    let placement = placements::read(row, 3, &region).ok()?;
+    let mut own = Vec::new();
+    if !debts.is_empty() {
+        let key = (row.blob(0).ok()?, row.text(1).ok()?, placement.generation);
+        own = debts.remove(&key).unwrap_or_default();
+        own.retain(|(debt, _)| debt.index.0 < placement.layout.width());
+    }
+    let len = row.number(2).ok()?;
+    placement.is_whole().then_some(Placed {
+        len,
+        placement,
+        debts: own,
+    })
+}

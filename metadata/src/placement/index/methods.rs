@@ -1,0 +1,388 @@
+//! Walks over the placement index, and its updates: see [`crate::placement::index`].
+
+use std::collections::HashMap;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::{BlobId, BlobLocation, Generation, Layout, Region};
+
+use crate::error::{MetadataError, Result};
+use crate::handle::{Metadata, query};
+use crate::placement::drive_numbers::{DriveNumbers, PackedPlacement, UnknownNumber};
+use crate::placement::index::current::{self, Current, Placed};
+use crate::placement::index::read::{self, SetRow};
+use crate::placement::index::update::UpdateIndex;
+use crate::placement::index::{MemberWalk, Members, PlacementSet, SetFilter, SetWalk, Stage};
+use crate::placement::placements::numbers;
+use crate::repair::{OwedBlob, OwedFragment};
+
+/// Rows that one query of a walk reads.
+const PAGE: usize = 2000;
+/// If the queue is longer, a walk scans the placements instead of keeping all queued ids in memory.
+const LONGEST_QUEUE: i64 = 1_000_000;
+/// Number of blobs in one update. A batch keeps SQLite's writer busy for about ten milliseconds.
+const UPDATE_SQLITE: usize = 500;
+const UPDATE_POSTGRES: usize = 4000;
+/// Number of sets that are interleaved in a walk over members.
+const SETS_AT_ONCE: usize = 16;
+
+/// A blob's sort position in a page of members: its set's rank in the page, and its index in that
+/// set.
+type Turn = (usize, usize);
+
+/// The placement index.
+impl Metadata {
+    /// Indexes the next batch of blobs that have changed or predate the index. Returns whether more
+    /// are waiting. Any process may call this at any time.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn update_placement_index(&self) -> Result<bool> {
+        let state = self.index_state().await?;
+        if state.queue.is_none() && state.backfill_after.is_none() {
+            return Ok(false);
+        }
+        let limit = match self.is_embedded() {
+            true => UPDATE_SQLITE,
+            false => UPDATE_POSTGRES,
+        };
+        let floor = self.queue_floors().changed_blobs;
+        self.run(UpdateIndex { limit, floor }).await
+    }
+
+    /// Returns the last blob that the index's backfill has added, or `None` once the backfill is
+    /// complete. Until then, walks read all placements.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn placement_index_built_up_to(&self) -> Result<Option<BlobId>> {
+        Ok(self.index_state().await?.backfill_after)
+    }
+
+    /// Returns the next sets of a walk. The result may be empty even though the walk is not [at its
+    /// end](SetWalk::is_at_end).
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`. The walk can continue afterwards.
+    #[boxed]
+    pub async fn next_sets(&self, walk: &mut SetWalk) -> Result<Vec<PlacementSet>> {
+        loop {
+            let before = walk.stage;
+            walk.stage = match before {
+                Stage::Start => self.start(walk).await?,
+                Stage::Queue { after, last } => self.read_queue(walk, after, last).await?,
+                Stage::Sets { after } => self.read_sets(walk, after).await?,
+                Stage::Scan { after } => self.scan(walk, after).await?,
+                Stage::Check => {
+                    walk.is_exact = self.index_state().await?.updates == walk.updates;
+                    Stage::End
+                }
+                Stage::End => Stage::End,
+            };
+            // A stage that continues has read a full page.
+            if std::mem::discriminant(&before) == std::mem::discriminant(&walk.stage) {
+                return Ok(std::mem::take(&mut walk.ready));
+            }
+        }
+    }
+
+    async fn index_state(&self) -> Result<read::IndexState> {
+        let floors = self.queue_floors();
+        query!(self.reader, read::state(floors))
+    }
+
+    fn region_of(&self, walk: &SetWalk) -> Region {
+        walk.region.as_ref().unwrap_or(&self.inner.region).clone()
+    }
+
+    async fn start(&self, walk: &mut SetWalk) -> Result<Stage> {
+        let state = self.index_state().await?;
+        walk.updates = state.updates;
+        Ok(match state.queue {
+            _ if state.backfill_after.is_some() => Stage::Scan { after: None },
+            Some((first, last)) if last - first > LONGEST_QUEUE => Stage::Scan { after: None },
+            Some((first, last)) => Stage::Queue {
+                after: first - 1,
+                last,
+            },
+            None => Stage::Sets { after: (-1, 0) },
+        })
+    }
+
+    /// Reads a page of the queue. The queue is read before the sets, so a blob that is indexed in
+    /// between is seen twice instead of being missed.
+    async fn read_queue(&self, walk: &mut SetWalk, after: i64, last: i64) -> Result<Stage> {
+        let queued = query!(self.reader, read::queued(after, last, PAGE))?;
+        let mut blobs: Vec<BlobId> = queued.iter().filter_map(|it| it.1).collect();
+        blobs.retain(|blob| !walk.queued.contains(blob));
+        blobs.sort_unstable();
+        blobs.dedup();
+        let memberships = query!(self.reader, read::memberships(&blobs))?;
+        self.add_singly(walk, &blobs).await?;
+        for (set, bytes) in memberships {
+            let stale = walk.stale.entry(set).or_default();
+            *stale = (stale.0 + 1, stale.1 + bytes);
+        }
+        walk.queued.extend(blobs);
+        Ok(match queued.last() {
+            Some(&(after, _)) if queued.len() == PAGE => Stage::Queue { after, last },
+            _ => Stage::Sets { after: (-1, 0) },
+        })
+    }
+
+    async fn scan(&self, walk: &mut SetWalk, after: Option<BlobId>) -> Result<Stage> {
+        let (region, only_damaged) = (&self.region_of(walk), walk.filter == SetFilter::Damaged);
+        let blobs = query!(self.reader, read::scan(region, only_damaged, after, PAGE))?;
+        self.add_singly(walk, &blobs).await?;
+        let after = blobs.last().copied();
+        Ok(match blobs.len() {
+            PAGE => Stage::Scan { after },
+            _ => Stage::End,
+        })
+    }
+
+    /// Adds each blob to the walk as a set of its own.
+    async fn add_singly(&self, walk: &mut SetWalk, blobs: &[BlobId]) -> Result<()> {
+        let (placed, unreadable) = self.read_placed(&self.region_of(walk), blobs).await?;
+        walk.unreadable += unreadable;
+        let sets = placed.into_iter().map(PlacementSet::of_one);
+        walk.ready
+            .extend(sets.filter(|set| walk.filter.admits(set)));
+        Ok(())
+    }
+
+    async fn read_sets(&self, walk: &mut SetWalk, after: (i64, i64)) -> Result<Stage> {
+        let region = &self.region_of(walk);
+        let rows = self.set_rows(region, &walk.filter, after).await?;
+        self.learn_numbers(rows.iter().map(|row| &row.drives).collect())
+            .await?;
+        walk.set_pages += 1;
+        let next = match rows.last() {
+            Some(last) if rows.len() == PAGE => Stage::Sets {
+                after: last.position,
+            },
+            _ if walk.set_pages > 1 || !walk.queued.is_empty() => Stage::Check,
+            _ => Stage::End,
+        };
+        for mut row in rows {
+            // In a set that was updated since, the queued blobs may have been subtracted already.
+            if let Some((blobs, bytes)) = walk.stale.get(&row.position.1)
+                && row.changed_in <= walk.updates
+            {
+                row.blobs = row.blobs.saturating_sub(*blobs);
+                row.bytes = row.bytes.saturating_sub(*bytes);
+            }
+            if row.blobs == 0 {
+                continue;
+            }
+            match self.unpack_set(region, &row) {
+                Some(set) if walk.filter.admits(&set) => walk.ready.push(set),
+                Some(_) => {}
+                None => walk.unreadable += row.blobs,
+            }
+        }
+        Ok(next)
+    }
+
+    async fn set_rows(
+        &self,
+        region: &Region,
+        filter: &SetFilter,
+        after: (i64, i64),
+    ) -> Result<Vec<SetRow>> {
+        let known = &self.inner.drives;
+        match filter {
+            SetFilter::All => query!(self.reader, read::all_sets(region, after.1, PAGE)),
+            SetFilter::Damaged => query!(self.reader, read::damaged_sets(region, after, PAGE)),
+            SetFilter::OnDrives(drives) => {
+                if drives.iter().any(|drive| known.number(*drive).is_none()) {
+                    self.learn_drives().await?;
+                }
+                let drives: Vec<u32> = drives.iter().filter_map(|it| known.number(*it)).collect();
+                query!(
+                    self.reader,
+                    read::sets_on_drives(region, &drives, after.1, PAGE)
+                )
+            }
+        }
+    }
+
+    fn unpack_set(&self, region: &Region, row: &SetRow) -> Option<PlacementSet> {
+        let layout: Layout = row.layout.parse().ok()?;
+        let packed = PackedPlacement {
+            region: region.clone(),
+            generation: Generation(0),
+            layout,
+            drives: row.drives.clone(),
+        };
+        let id = row.position.1;
+        let sample = BlobLocation {
+            blob: BlobId::from_bytes(i128::from(id).to_be_bytes()),
+            len: row.bytes.div_ceil(row.blobs) * u64::from(layout.k()),
+            placement: self.inner.drives.unpack(&packed).ok()?,
+        };
+        packed.is_whole().then_some(PlacementSet {
+            sample,
+            damaged: row.damaged,
+            blobs: row.blobs,
+            bytes: row.bytes,
+            oldest_ms: row.oldest_ms,
+            members: Members::Indexed(id),
+        })
+    }
+
+    /// Reloads the drive numbers if a packed placement has an unknown number, which may belong to a
+    /// new drive.
+    async fn learn_numbers(&self, packed: Vec<&Vec<u8>>) -> Result<()> {
+        let is_unknown = |drives: &&Vec<u8>| {
+            numbers(drives).any(|(_, number)| self.inner.drives.drive(number).is_err())
+        };
+        if packed.iter().any(is_unknown) {
+            self.learn_drives().await?;
+        }
+        Ok(())
+    }
+
+    /// The placements in this region of those `blobs` that are live, with their debts, by blob. Placements that can't
+    /// be read are left out.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
+        Ok(self.read_placed(&self.inner.region, blobs).await?.0)
+    }
+
+    /// Like `placed_blobs`, for all regions.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`; `Corrupt` if one of the placements can't be read.
+    #[boxed]
+    pub async fn placed_everywhere(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
+        let found = query!(self.reader, current::of_blobs(blobs))?;
+        match self.unpack_current(found).await? {
+            (placed, 0) => Ok(placed),
+            _ => Err(MetadataError::Corrupt(
+                "a placement can't be read: `holdfast admin verify` names its object".to_owned(),
+            )),
+        }
+    }
+
+    /// Returns the placements of `blobs` in `region`, and the number of unreadable ones.
+    async fn read_placed(&self, region: &Region, blobs: &[BlobId]) -> Result<(Vec<OwedBlob>, u64)> {
+        let mut found = query!(self.reader, current::of_blobs(blobs))?;
+        found.retain(|it| it.region == region.as_str());
+        self.unpack_current(found).await
+    }
+
+    async fn unpack_current(&self, mut found: Vec<Current>) -> Result<(Vec<OwedBlob>, u64)> {
+        found.sort_by_key(|it| it.blob);
+        let readable: Vec<(BlobId, &Placed)> = found
+            .iter()
+            .filter_map(|it| Some((it.blob, it.placed.as_ref()?)))
+            .collect();
+        self.learn_numbers(readable.iter().map(|it| &it.1.placement.drives).collect())
+            .await?;
+        let known = &self.inner.drives;
+        let placed: Vec<OwedBlob> = readable
+            .into_iter()
+            .filter_map(|(blob, placed)| unpack_placed(known, blob, placed).ok())
+            .collect();
+        let unreadable = found.len() - placed.len();
+        Ok((placed, unreadable as u64))
+    }
+
+    /// Returns about `limit` more members of the walk's sets, in their current state. The result
+    /// may be empty even though the walk is not [empty](MemberWalk::is_empty). A blob that changes
+    /// meanwhile may be returned twice or not at all.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`. Some members are then skipped.
+    #[boxed]
+    pub async fn next_members(&self, walk: &mut MemberWalk, limit: usize) -> Result<Vec<OwedBlob>> {
+        let Some(first) = walk.sets.front() else {
+            return Ok(Vec::new());
+        };
+        let region = first.set.sample.placement.region.clone();
+        let run = (limit / SETS_AT_ONCE).max(1);
+        let (mut page, mut small) = (Vec::new(), Vec::new());
+        let mut turns: HashMap<BlobId, Turn> = HashMap::new();
+        let (mut taken, mut ranks, mut last_rank) = (0, 0, None);
+        while taken < limit
+            && let Some(mut chosen) = walk.sets.pop_front()
+        {
+            ranks += usize::from(last_rank.replace(chosen.rank) != Some(chosen.rank));
+            match chosen.set.members {
+                Members::Sample(owed) => {
+                    let blob = chosen.set.sample;
+                    page.push(((ranks, 0), OwedBlob { blob, owed }));
+                    taken += 1;
+                }
+                Members::Indexed(id) if chosen.set.blobs <= run as u64 => {
+                    taken += chosen.set.blobs as usize;
+                    small.push((id, ranks, chosen));
+                }
+                Members::Indexed(id) => {
+                    let others = walk.sets.iter().take(SETS_AT_ONCE - 1);
+                    let others = others.take_while(|it| it.rank == chosen.rank).count();
+                    let wanted = (limit / (others + 1)).max(1);
+                    let blobs = query!(self.reader, read::members(id, chosen.after, wanted))?;
+                    taken += blobs.len().max(1);
+                    turns.extend(blobs.iter().enumerate().map(|(at, it)| (*it, (ranks, at))));
+                    if blobs.len() == wanted {
+                        chosen.after = blobs.last().copied();
+                        walk.sets.insert(others, chosen);
+                    }
+                }
+            }
+        }
+        if !small.is_empty() {
+            let ids: Vec<i64> = small.iter().map(|it| it.0).collect();
+            let most = 2 * (limit + run);
+            let members = query!(self.reader, read::members_of_several(&ids, most))?;
+            if members.len() == most {
+                // One of the small sets has grown, so each is paged separately.
+                for (_, _, mut chosen) in small.into_iter().rev() {
+                    chosen.set.blobs = u64::MAX;
+                    walk.sets.push_front(chosen);
+                }
+            } else {
+                let mut next: HashMap<i64, Turn> =
+                    small.iter().map(|it| (it.0, (it.1, 0))).collect();
+                for (set, blob) in members {
+                    let turn = next.entry(set).or_default();
+                    turns.insert(blob, *turn);
+                    turn.1 += 1;
+                }
+            }
+        }
+        let blobs: Vec<BlobId> = turns.keys().copied().collect();
+        for placed in self.read_placed(&region, &blobs).await?.0 {
+            let turn = turns.get(&placed.blob.blob).copied();
+            page.push((turn.unwrap_or_default(), placed));
+        }
+        page.sort_by_key(|(turn, _)| *turn);
+        Ok(page.into_iter().map(|(_, placed)| placed).collect())
+    }
+}
+
+fn unpack_placed(
+    known: &DriveNumbers,
+    blob: BlobId,
+    placed: &Placed,
+) -> Result<OwedBlob, UnknownNumber> {
+    let debts = placed.debts.iter().map(|(debt, meant)| OwedFragment {
+        // This is only a hint about where the fragment may be.
+        meant: known.drive(*meant).ok().flatten(),
+        ..*debt
+    });
+    Ok(OwedBlob {
+        blob: BlobLocation {
+            blob,
+            len: placed.len,
+            placement: known.unpack(&placed.placement)?,
+        },
+        owed: debts.collect(),
+    })
+}

@@ -1,0 +1,121 @@
+//! Queries for the placements of one blob, of a page of blobs, or of all blobs in a walk.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
+
+use crate::cluster::drives::PlacedOn;
+use crate::error::Result;
+use crate::handle::{MAX_ROWS, Metadata, query, unpack_blob};
+use crate::placement::index::{SetFilter, SetWalk};
+use crate::placement::placements;
+use crate::placement::walk::{PlacementPage, PlacementWalk};
+
+/// Placements.
+impl Metadata {
+    /// Returns up to `limit` further placements in a walk over this region, or `None` at the end of
+    /// the walk. At the end, it logs the number of unreadable placements that were skipped, if any.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn next_placements(
+        &self,
+        walk: &PlacementWalk,
+        limit: usize,
+    ) -> Result<Option<PlacementPage>> {
+        let page = query!(
+            self.reader,
+            placements::next_page(&self.inner.region, walk, limit.min(MAX_ROWS))
+        )?;
+        let Some(packed) = page else {
+            if walk.unreadable() > 0 {
+                tracing::error!(
+                    placements = walk.unreadable(),
+                    "placements can't be read: `holdfast admin verify` names the objects"
+                );
+            }
+            return Ok(None);
+        };
+        let numbers = &self.inner.drives;
+        let is_strange = |blob| unpack_blob(numbers, blob).is_err();
+        if packed.placed.iter().any(is_strange) {
+            // A number that is not known yet may be a new drive's.
+            self.learn_drives().await?;
+        }
+        let mut page = PlacementPage {
+            placed: Vec::with_capacity(packed.placed.len()),
+            unreadable: packed.unreadable,
+            end: packed.end,
+        };
+        for blob in &packed.placed {
+            match unpack_blob(numbers, blob) {
+                Ok(placed) => page.placed.push(placed),
+                Err(_) => page.unreadable.push(blob.0),
+            }
+        }
+        Ok(Some(page))
+    }
+
+    /// Returns a page of live blobs with their placements in this region, in id order. To walk all
+    /// blobs, use [`Metadata::next_placements`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`; `Corrupt` if a placement can't be read.
+    #[boxed]
+    pub async fn placements_page(
+        &self,
+        after: Option<BlobId>,
+        limit: usize,
+    ) -> Result<Vec<BlobLocation>> {
+        let mut walk = PlacementWalk::of_newest();
+        walk.after = after;
+        match self.next_placements(&walk, limit).await? {
+            Some(page) => page.whole(),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns the placement of one generation of a blob in this region. Returns `None` if the blob
+    /// is not live or the generation was replaced.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn placement(
+        &self,
+        blob: BlobId,
+        generation: Generation,
+    ) -> Result<Option<BlobLocation>> {
+        let found = query!(
+            self.reader,
+            placements::one(&self.inner.region, blob, generation)
+        )?;
+        self.named(|numbers| {
+            let placed = found.as_ref().map(|blob| unpack_blob(numbers, blob));
+            placed.transpose()
+        })
+        .await
+    }
+
+    /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the drive.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`; `Corrupt` if a placement can't be read: it may name the drive.
+    #[boxed]
+    pub async fn placed_on(&self, drive: DriveId) -> Result<PlacedOn> {
+        loop {
+            let mut found = PlacedOn::default();
+            let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));
+            while !walk.is_at_end() {
+                for set in self.next_sets(&mut walk).await? {
+                    found.fragments += set.blobs;
+                    found.bytes += set.bytes;
+                }
+            }
+            walk.require_readable()?;
+            if found.fragments > 0 || walk.is_complete() {
+                return Ok(found);
+            }
+        }
+    }
+}

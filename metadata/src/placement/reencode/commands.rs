@@ -1,0 +1,177 @@
+//! Re-encoding: reserves a new generation of a blob before it is written, and switches to it once
+//! it is durable.
+//!
+//! Both commands lock the blob's row, as repair, the sweep and stray handling do. Concurrent
+//! attempts get different generations. An attempt can switch only if the placement is unchanged
+//! since the attempt began. The fragments of the losing attempt remain recorded as strays.
+
+use async_trait::async_trait;
+use holdfast_types::{BlobId, FragmentId, Generation, Region};
+
+use crate::cluster::drives;
+use crate::engine::apply::Apply;
+use crate::error::{MetadataError, Result};
+use crate::model::DebtKind;
+use crate::placement::placements::{self, Newest, numbers};
+use crate::placement::reencode::{
+    BeginMove, Begun, SettleLayoutChecks, SwitchOutcome, SwitchPlacement, layout_checks,
+};
+use crate::placement::{blobs, debts, strays};
+use crate::sql::Tx;
+
+/// How long an attempt's fragments are protected from deletion, unless the attempt is abandoned
+/// earlier. This is longer than it takes to write the largest blob.
+const ATTEMPT_MS: u64 = crate::command::GARBAGE_GRACE.as_millis() as u64;
+
+#[async_trait]
+impl Apply for BeginMove {
+    type Outcome = Begun;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Begun> {
+        let Some(current) = locked_placement(tx, &self.blob, &self.region).await? else {
+            return Ok(Begun::Gone);
+        };
+        if current.generation != self.from {
+            return Ok(Begun::Gone);
+        }
+        let targets = self
+            .targets
+            .iter()
+            .map(|(_, drive)| tx.drives().stored_number(Some(*drive)))
+            .collect::<Result<Vec<u32>, _>>()?;
+        if !drives::commands::removed_of(tx, targets).await?.is_empty() {
+            return Ok(Begun::Gone);
+        }
+        // Fragments left by earlier attempts can be deleted early.
+        let hasten = strays::hasten_beyond(tx, &self.blob, &self.region, self.from);
+        tx.execute_all(&[hasten]).await?;
+        let generation = Generation(current.last_generation.max(self.from.0) + 1);
+        placements::set_last_generation(tx, &self.blob, &self.region, self.from, generation)
+            .await?;
+        let not_before_ms = tx.now_ms().saturating_add(ATTEMPT_MS);
+        for &(index, drive) in &self.targets {
+            let number = tx.drives().stored_number(Some(drive))?;
+            let fragment = FragmentId {
+                blob: self.blob,
+                region: self.region.clone(),
+                generation,
+                index,
+            };
+            strays::reserve_new(tx, number, &fragment, not_before_ms).await?;
+        }
+        Ok(Begun::Generation(generation))
+    }
+}
+
+#[async_trait]
+impl Apply for SwitchPlacement {
+    type Outcome = SwitchOutcome;
+
+    /// Refuses with the error `SourceChanged`, so that all earlier statements are rolled back.
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<SwitchOutcome> {
+        let region = &self.to.region;
+        let current = locked_placement(tx, &self.blob, region).await?;
+        let current = current.ok_or(MetadataError::SourceChanged)?;
+        if current.generation != self.from || self.to.generation <= self.from {
+            return Err(MetadataError::SourceChanged);
+        }
+        self.take_reservations(tx).await?;
+        self.leave_strays(tx, &current.drives).await?;
+        tx.execute_statement(&placements::deletion(&self.blob, region))
+            .await?;
+        let packed = tx.drives().pack(&self.to.drives)?;
+        let named = numbers(&packed).map(|(_, number)| number);
+        if !drives::commands::removed_of(tx, named).await?.is_empty() {
+            return Err(MetadataError::SourceChanged);
+        }
+        let last_generation = current.last_generation;
+        placements::insert_reencoded(tx, &self.blob, &self.to, &packed, last_generation, self.job)
+            .await?;
+        debts::forget_stale(tx, &self.blob, region).await?;
+        self.owe(tx).await?;
+        Ok(SwitchOutcome::Made)
+    }
+}
+
+impl SwitchPlacement {
+    /// Takes the reservations of the new fragments. Each must still be reserved, because a doomed
+    /// fragment is about to be deleted.
+    async fn take_reservations(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let packed = tx.drives().pack(&self.to.drives)?;
+        for (index, number) in numbers(&packed).filter(|(_, number)| *number != 0) {
+            let fragment = self.to.fragment_id(self.blob, index);
+            if !strays::take_reservation(tx, number, &fragment).await? {
+                return Err(MetadataError::SourceChanged);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the old fragments as strays, to be deleted once no running read can need them.
+    async fn leave_strays(&self, tx: &mut Tx<'_>, drives: &[u8]) -> Result<()> {
+        let old = placements::one(tx, &self.to.region, self.blob, self.from).await?;
+        let (_, blob_len, old) = old.ok_or(MetadataError::SourceChanged)?;
+        let mut left = strays::Left::new();
+        for (index, number) in numbers(drives).filter(|(_, number)| *number != 0) {
+            let fragment = FragmentId {
+                generation: self.from,
+                ..self.to.fragment_id(self.blob, index)
+            };
+            left.insert((number, fragment), old.layout.fragment_len(blob_len));
+        }
+        strays::leave_all(tx, &left).await
+    }
+
+    async fn owe(&self, tx: &mut Tx<'_>) -> Result<()> {
+        for (index, drive) in &self.debts {
+            let number = tx.drives().stored_number(*drive)?;
+            let fragment = self.to.fragment_id(self.blob, *index);
+            let debt = debts::insertion(&fragment, number, DebtKind::Unwritten, tx.now_ms());
+            tx.execute_all(&[debt]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Abandons an attempt. Its fragments can be deleted after the grace period, which lets late writes
+/// finish, instead of at the end of their reservation. Does nothing if the attempt's switch did
+/// commit.
+pub(crate) async fn abandon_move(
+    tx: &mut Tx<'_>,
+    blob: BlobId,
+    region: Region,
+    generation: Generation,
+) -> Result<()> {
+    strays::hasten(tx, &blob, &region, generation).await
+}
+
+#[async_trait]
+impl Apply for SettleLayoutChecks {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let now_ms = tx.now_ms();
+        let done = self.done.iter().map(|check| layout_checks::remove(*check));
+        let postponed = self.postponed.iter().map(|(check, delay_ms)| {
+            layout_checks::postpone(*check, now_ms.saturating_add(*delay_ms))
+        });
+        let writes: Vec<_> = done.chain(postponed).collect();
+        if !writes.is_empty() {
+            tx.fetch_in_turn(&writes).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Locks a live blob's row and returns its placement.
+async fn locked_placement(
+    tx: &mut Tx<'_>,
+    blob: &BlobId,
+    region: &Region,
+) -> Result<Option<Newest>> {
+    if !blobs::lock_live(tx, blob).await? {
+        return Ok(None);
+    }
+    placements::newest_of(tx, blob, region).await
+}

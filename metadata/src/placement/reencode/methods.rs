@@ -1,0 +1,213 @@
+//! The queries and commands of a re-encode. See [`crate::placement::reencode`] for their order.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::{BlobId, Generation};
+use uuid::Uuid;
+
+use super::queries;
+use crate::error::{MetadataError, Result};
+use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::model::BucketId;
+use crate::placement::owners;
+use crate::placement::reencode::commands::abandon_move;
+use crate::placement::reencode::jobs::{start_job, take_job, tell_job};
+use crate::placement::reencode::{
+    BeginMove, Begun, BlobOwners, Cursor, JobKind, JobState, LayoutCheck, ReencodeJob, SaveJob,
+    SettleLayoutChecks, SwitchOutcome, SwitchPlacement, VisitedBlob, layout_checks,
+};
+
+/// Re-encode.
+impl Metadata {
+    /// Returns a page of a bucket's blobs after a cursor. Each blob is found through an object, or
+    /// a part of an open upload, whose key begins with `prefix`. A blob with several references is
+    /// returned several times. An empty page marks the end.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn met_blobs(
+        &self,
+        bucket: BucketId,
+        prefix: &[u8],
+        after: Option<&Cursor>,
+        limit: usize,
+    ) -> Result<Vec<VisitedBlob>> {
+        let limit = limit.clamp(1, MAX_ROWS);
+        let (region, mut after) = (&self.inner.region, after.cloned());
+        let packed = loop {
+            let mut page = query!(
+                self.reader,
+                queries::page(region, bucket, prefix, after.as_ref(), limit)
+            )?;
+            if page.is_empty() || page.iter().any(|met| met.blob.is_some()) {
+                break page;
+            }
+            after = page.pop().map(|last| last.cursor);
+        };
+        self.named(|numbers| {
+            packed
+                .iter()
+                .filter_map(|met| Some((met, met.blob.as_ref()?)))
+                .map(|(met, blob)| {
+                    Ok(VisitedBlob {
+                        cursor: met.cursor.clone(),
+                        key: met.key.clone(),
+                        storage_class: met.storage_class.clone(),
+                        blob: unpack_blob(numbers, blob)?,
+                        made_by: met.made_by,
+                    })
+                })
+                .collect()
+        })
+        .await
+    }
+
+    /// The owners of each of these blobs, in the same order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn blob_owners(&self, blobs: &[BlobId]) -> Result<Vec<BlobOwners>> {
+        if blobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        query!(self.reader, owners::of_blobs(blobs))
+    }
+
+    /// This region's layout checks that are due.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn due_layout_checks(&self, limit: usize) -> Result<Vec<LayoutCheck>> {
+        let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
+        let due = query!(self.reader, layout_checks::due(region, limit))?;
+        self.named(|numbers| {
+            due.iter()
+                .map(|(check, packed)| {
+                    let placed = packed.as_ref().map(|blob| unpack_blob(numbers, blob));
+                    Ok(LayoutCheck {
+                        placed: placed.transpose()?,
+                        ..check.clone()
+                    })
+                })
+                .collect()
+        })
+        .await
+    }
+
+    /// How many layout checks this region has, postponed ones included. The count stops at 10,000.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn pending_layout_checks(&self) -> Result<u64> {
+        let region = &self.inner.region;
+        query!(self.reader, layout_checks::count(region, MAX_ROWS))
+    }
+
+    /// Completes or postpones layout checks.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`. The checks then stay due.
+    #[boxed]
+    pub async fn settle_layout_checks(&self, settle: SettleLayoutChecks) -> Result<()> {
+        self.run(settle).await
+    }
+
+    /// Reserves drives for a new generation of a blob, before anything is written to them.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn begin_move(&self, begin: BeginMove) -> Result<Begun> {
+        self.number_drives(begin.targets.iter().map(|target| Some(target.1)))
+            .await?;
+        self.run(begin).await
+    }
+
+    /// Makes the new generation current, provided that the old one is still current.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `OutcomeUnknown`. The switch may have been committed, so read the
+    /// placement to find out.
+    #[boxed]
+    pub async fn switch_placement(&self, switch: SwitchPlacement) -> Result<SwitchOutcome> {
+        match self.run(switch).await {
+            Err(MetadataError::SourceChanged) => Ok(SwitchOutcome::Not),
+            outcome => outcome,
+        }
+    }
+
+    /// Records that a move in this region has ended without a switch. This is harmless if the
+    /// switch did commit.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`. The written fragments then stay until their reservation expires.
+    #[boxed]
+    pub async fn abandon_move(&self, blob: BlobId, generation: Generation) -> Result<()> {
+        let region = &self.inner.region;
+        command!(self, abandon_move(blob, region, generation))
+    }
+
+    /// Begins a re-encode of a bucket's objects whose keys begin with `prefix`.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `Exists` while the bucket has an open one; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn start_reencode(
+        &self,
+        bucket: &str,
+        prefix: &[u8],
+        kind: JobKind,
+    ) -> Result<ReencodeJob> {
+        command!(self, start_job(bucket, prefix, kind))
+    }
+
+    /// Resumes, pauses or ends a bucket's open re-encode.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `NotFound` if none is open; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn tell_reencode(&self, bucket: &str, state: JobState) -> Result<ReencodeJob> {
+        command!(self, tell_job(bucket, state))
+    }
+
+    /// The newest re-encode of a bucket.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn reencode_of(&self, bucket: BucketId) -> Result<Option<ReencodeJob>> {
+        query!(self.reader, queries::job_of(bucket))
+    }
+
+    /// The newest re-encode of each bucket, newest first.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn reencodes(&self, limit: usize) -> Result<Vec<ReencodeJob>> {
+        query!(self.reader, queries::jobs(limit.min(MAX_ROWS)))
+    }
+
+    /// Leases a running job that no other worker holds, for `lease_ms`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
+        let region = self.inner.region.clone();
+        command!(self, take_job(region, holder, lease_ms))
+    }
+
+    /// Saves a job's progress and renews its lease. Returns the job's current state, or `None` if
+    /// another worker holds the lease.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn save_reencode(&self, save: SaveJob) -> Result<Option<JobState>> {
+        self.run(save).await
+    }
+}

@@ -1,0 +1,80 @@
+//! Classifies a fragment that was found on a drive where no placement expects it, and records it as
+//! a stray. The decision is made under the blob's lock, and the record starts the fragment's
+//! quarantine.
+//!
+//! A blob id that has no row is condemned by inserting it into the same table that a publish
+//! inserts into. The primary key lets exactly one of the two succeed. A recorded fragment is not
+//! deleted before its quarantine ends, and even then only after [`super::deletion::JudgeStrays`] has
+//! repeated these checks.
+
+use async_trait::async_trait;
+use holdfast_types::mutant::{self, Mutant};
+
+use crate::cleanup::horizon;
+use crate::engine::apply::Apply;
+use crate::error::{MetadataError, Result};
+use crate::placement::drive_numbers::UnknownNumber;
+use crate::placement::{blobs, placements, strays};
+use crate::repair::inventory::{FoundVerdict, NoteFound};
+use crate::sql::Tx;
+
+#[async_trait]
+impl Apply for NoteFound {
+    type Outcome = FoundVerdict;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<FoundVerdict> {
+        let found = &self.found;
+        if horizon::reconcile_pending(tx).await?.is_some() {
+            // The fragment may belong to an object that is newer than the backup, so an operator
+            // must decide first.
+            return Ok(FoundVerdict::Surplus { elsewhere: None });
+        }
+        let fragment = &found.fragment;
+        let number = tx.drives().stored_number(Some(found.drive))?;
+        let mut state = blobs::lock(tx, &fragment.blob).await?;
+        if state.is_none()
+            && !mutant::active(Mutant::SkipCondemn)
+            && !blobs::condemn_unknown(tx, &fragment.blob).await?
+        {
+            // The blob was published a moment ago.
+            state = blobs::lock(tx, &fragment.blob).await?;
+        }
+        let placed = placements::drive_of(tx, fragment).await?;
+        let (verdict, is_new) = match (state.as_deref(), placed) {
+            (_, Some(placed)) if placed == number => return Ok(FoundVerdict::Placed),
+            // A generation that a re-encode has replaced is never used again.
+            (Some("live"), None) if placements::is_past(tx, fragment).await? => {
+                (FoundVerdict::Noted, self.note(tx, number).await?)
+            }
+            // A re-encode records its fragments before it writes them. An unrecorded fragment of a
+            // later generation was therefore written after a backup that has since been restored.
+            (Some("live"), None) if placements::raise_last_generation(tx, fragment).await? => {
+                (FoundVerdict::Noted, self.note(tx, number).await?)
+            }
+            (Some("live"), placed) => {
+                let elsewhere = match placed {
+                    None | Some(0) => None,
+                    Some(other) => tx.drives().drive(other).map_err(|UnknownNumber(number)| {
+                        MetadataError::Corrupt(format!("there is no drive number {number}"))
+                    })?,
+                };
+                // A live blob's fragment is treated as a stray only if it was seen on the drive
+                // that the placement names.
+                if elsewhere.is_none() || elsewhere != self.seen_on {
+                    return Ok(FoundVerdict::Surplus { elsewhere });
+                }
+                (FoundVerdict::Noted, self.note(tx, number).await?)
+            }
+            _ => (FoundVerdict::Noted, self.note(tx, number).await?),
+        };
+        Ok(if is_new { verdict } else { FoundVerdict::Known })
+    }
+}
+
+impl NoteFound {
+    /// Records the fragment as a stray. Returns whether the record is new.
+    async fn note(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
+        let not_before_ms = tx.now_ms().saturating_add(self.quarantine_ms);
+        strays::note_found(tx, number, &self.found.fragment, not_before_ms).await
+    }
+}

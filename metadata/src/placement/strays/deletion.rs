@@ -1,0 +1,132 @@
+//! Decides which strays (fragments that no placement uses) may be deleted.
+//!
+//! A stray is marked as doomed under its blob's lock before it is deleted, so that a repair and a
+//! sweep cannot both claim it. Each command takes a batch of one drive's strays and sends the same
+//! few statements for any batch size.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use holdfast_types::mark::Mark;
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{DriveId, FragmentId};
+
+use crate::cluster::marks;
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::placement::placements::{self, number_at};
+use crate::placement::{blobs, debts, strays};
+use crate::repair::StrayVerdict;
+use crate::sql::Tx;
+
+/// Decides which of these strays may be deleted from a drive that has this mark.
+pub(crate) struct JudgeStrays {
+    pub(crate) drive: DriveId,
+    pub(crate) mark: Option<Mark>,
+    pub(crate) fragments: Vec<FragmentId>,
+    /// How long before the end of their grace period old copies may be deleted.
+    pub(crate) sooner_ms: i64,
+}
+
+#[async_trait]
+impl Apply for JudgeStrays {
+    type Outcome = Vec<StrayVerdict>;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayVerdict>> {
+        if let Some(mark) = self.mark
+            && !marks::queries::is_current(tx, self.drive, mark).await?
+        {
+            return Ok(vec![StrayVerdict::Kept; self.fragments.len()]);
+        }
+        let number = tx.drives().stored_number(Some(self.drive))?;
+        let (placed, unwanted) = self.sort(tx, number).await?;
+        for fragment in &placed {
+            strays::forget_placed(tx, number, fragment).await?;
+        }
+        let doomed = doom(tx, number, &unwanted, self.sooner_ms).await?;
+        let verdict = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
+            (true, _) => StrayVerdict::Placed,
+            (_, true) => StrayVerdict::Doomed,
+            _ => StrayVerdict::Kept,
+        };
+        Ok(self.fragments.iter().map(verdict).collect())
+    }
+}
+
+impl JudgeStrays {
+    /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that nothing needs.
+    async fn sort(
+        &self,
+        tx: &mut Tx<'_>,
+        number: u32,
+    ) -> Result<(BTreeSet<FragmentId>, Vec<FragmentId>)> {
+        let ids: Vec<_> = self.fragments.iter().map(|it| it.blob).collect();
+        let locked = placements::lock_all(tx, ids.clone()).await?;
+        let debts = debts::of_blobs(tx, &ids).await?;
+        let (mut placed, mut unwanted) = (BTreeSet::new(), Vec::new());
+        // A damaged placement does not show which fragments are needed.
+        let damaged = locked.damaged();
+        let judged = |it: &&FragmentId| !damaged.contains(&it.blob);
+        for fragment in self.fragments.iter().filter(judged) {
+            let is_live = locked.is_live(fragment.blob);
+            // An id whose row has expired is condemned again, so that it cannot be published now.
+            if is_live.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {
+                continue;
+            }
+            // No fragment of a past generation or of a blob that is not live is needed. A stray is
+            // recorded only for a blob that was published or condemned, and a dead or condemned id
+            // never becomes live.
+            let drives = locked.drives(fragment.blob, &fragment.region, fragment.generation);
+            if let Some(home) = drives.and_then(|drives| number_at(drives, fragment.index)) {
+                if home == number {
+                    placed.insert(fragment.clone());
+                    continue;
+                }
+                // While the fragment has a debt or no drive, this may be its only copy.
+                if (debts.contains(fragment) || home == 0) && !mutant::active(Mutant::IgnoreOwed) {
+                    continue;
+                }
+            }
+            // A fragment of another generation predates a re-encode, or was written after a backup
+            // that has been restored. While the current generation has a debt, that fragment may be
+            // all that is left of the blob.
+            let is_of_other_generation = |debt: &FragmentId| {
+                (debt.blob, &debt.region) == (fragment.blob, &fragment.region)
+                    && debt.generation != fragment.generation
+            };
+            if is_live != Some(true) || !debts.iter().any(is_of_other_generation) {
+                unwanted.push(fragment.clone());
+            }
+        }
+        Ok((placed, unwanted))
+    }
+}
+
+/// Marks the fragments that are due as doomed, and returns them.
+async fn doom(
+    tx: &mut Tx<'_>,
+    drive: u32,
+    fragments: &[FragmentId],
+    sooner_ms: i64,
+) -> Result<BTreeSet<FragmentId>> {
+    if fragments.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let Some(mut due) = strays::Due::read(tx, sooner_ms).await? else {
+        return Ok(BTreeSet::new());
+    };
+    if mutant::active(Mutant::IgnoreIntents) {
+        due.any_ms = u64::MAX >> 1;
+    }
+    strays::doom_all(tx, drive, fragments, due).await
+}
+
+/// Records that doomed strays were deleted from their drive.
+pub(crate) async fn forget_strays(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    fragments: Vec<FragmentId>,
+) -> Result<()> {
+    let number = tx.drives().stored_number(Some(drive))?;
+    strays::forget_deleted(tx, number, &fragments).await
+}

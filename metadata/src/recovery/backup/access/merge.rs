@@ -1,0 +1,601 @@
+//! Narrows the access in a backup to that of a newer state, and describes the access that could not
+//! be checked.
+
+use std::collections::BTreeSet;
+
+use holdfast_identity::{
+    AccessPolicy, AccountId, Acl, ObjectOwnership, PolicyKind, PublicAccessBlock, builtin,
+    without_grants_to,
+};
+use serde_json::{Value, json};
+
+use super::state::{
+    ATTACHMENTS, BUCKETS, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS, State, text,
+};
+use super::statements::{self, in_both, is_covered, is_deny, narrowed, normalized};
+use crate::identity::AUDIT_LOG_SETTING;
+use crate::identity::access::bucket::{ACL, BLOCK, OWNERSHIP, POLICY, Settings, WEBSITE};
+use crate::identity::access::object_acl::common_acl;
+use crate::identity::access::object_tags::TagTests;
+use crate::identity::rule_authors::FORMER_AUTHOR;
+use crate::recovery::image::Cell;
+
+/// Name of the inline policy that holds statements with no other place in the restored state.
+const KEPT_POLICY: &str = "kept-by-restore";
+
+/// Reduces `restored` to what both `old` and `grants` allow, and adds the Denies and disabled keys
+/// of `new`. Adds a line to `kept` for each change.
+pub(super) fn narrow(
+    restored: &mut State,
+    old: &State,
+    grants: &State,
+    new: &State,
+    kept: &mut BTreeSet<String>,
+) {
+    let mut merge = Merge {
+        restored,
+        old,
+        grants,
+        new,
+        kept,
+        tests_tags: tests_tags(old) || tests_tags(new),
+    };
+    merge.keys();
+    merge.entities();
+    merge.relations();
+    merge.documents();
+    merge.providers();
+    merge.holders();
+    merge.buckets();
+    merge.former_names();
+}
+
+struct Merge<'a> {
+    restored: &'a mut State,
+    old: &'a State,
+    grants: &'a State,
+    new: &'a State,
+    kept: &'a mut BTreeSet<String>,
+    /// Whether a policy depends on the tags of users, roles or buckets.
+    tests_tags: bool,
+}
+
+impl Merge<'_> {
+    fn note(&mut self, subject: &str, change: &str) {
+        self.kept.insert(format!("{subject} {change}"));
+    }
+
+    fn keys(&mut self) {
+        let old = self.old;
+        for (id, key) in old.rows(KEYS).iter().filter(|it| !it.1.is_root_key()) {
+            // A key that was recreated with the same id has a different secret.
+            let is_same = |it: &&Row| it.cell("created_ms") == key.cell("created_ms");
+            let later = self.new.rows(KEYS).get(id).filter(is_same);
+            let user = [key.cell("user_id")];
+            let has_user =
+                user == [Cell::Null] || self.grants.rows(ENTITIES).contains_key(&user[..]);
+            if !has_user || self.grants.rows(KEYS).get(id).filter(is_same).is_none() {
+                self.restored.rows_mut(KEYS).remove(id);
+                self.note(&key_name(old, key), "stays deleted");
+            } else if key.is_enabled_key() && later.is_some_and(|it| !it.is_enabled_key()) {
+                let mut disabled = key.clone();
+                disabled.set("status", "inactive");
+                self.restored.rows_mut(KEYS).insert(id.clone(), disabled);
+                self.note(&key_name(old, key), "stays disabled");
+            }
+        }
+    }
+
+    fn entities(&mut self) {
+        let old = self.old;
+        for (id, entity) in old.rows(ENTITIES) {
+            let name = entity_name(old, &id[0]);
+            let Some(later) = self.grants.rows(ENTITIES).get(id) else {
+                self.restored.rows_mut(ENTITIES).remove(id);
+                self.note(&name, "stays deleted");
+                continue;
+            };
+            let (mut row, mut detail) = (entity.clone(), entity.json("detail"));
+            // Later policies refer to the entity by these fields.
+            for field in ["name", "path", "tags"] {
+                let value = &later.json("detail")[field];
+                if detail[field] != *value && (field != "tags" || self.tests_tags) {
+                    detail[field] = value.clone();
+                    row.set("folded_name", later.text("folded_name"));
+                    row.set("path", later.text("path"));
+                    self.note(&name, &format!("keeps its later {field}"));
+                }
+            }
+            if entity.text("kind") == "role" {
+                let trust = |state: &State| {
+                    let detail = state.rows(ENTITIES).get(id).map(|it| it.json("detail"));
+                    statements::of(detail.unwrap_or_default()["trust"].as_str().unwrap_or(""))
+                };
+                let subject = format!("the trust policy of {name}");
+                if let Some(document) = self.document(&subject, PolicyKind::Trust, trust) {
+                    let nobody = json!({"Effect": "Deny", "Principal": "*", "Action": "sts:*"});
+                    detail["trust"] = document
+                        .unwrap_or_else(|| statements::document(&[nobody]))
+                        .into();
+                }
+            }
+            if detail != entity.json("detail") {
+                row.set("detail", detail.to_string());
+                self.restored.rows_mut(ENTITIES).insert(id.clone(), row);
+            }
+        }
+    }
+
+    /// Removes the memberships, attachments and inline policies that were removed since, or whose entity was.
+    fn relations(&mut self) {
+        let old = self.old;
+        for table in [MEMBERS, ATTACHMENTS, INLINE, DOCUMENTS] {
+            for (key, row) in old.rows(table) {
+                let has_holder = self.restored.rows(ENTITIES).contains_key(&key[..1]);
+                let is_granted = self.grants.rows(table).contains_key(key);
+                let (stays, change) = match table {
+                    MEMBERS => (
+                        is_granted && self.restored.rows(ENTITIES).contains_key(&key[1..]),
+                        format!("stays out of {}", entity_name(old, &key[1])),
+                    ),
+                    INLINE => (
+                        is_granted,
+                        format!("stays without its policy {}", row.text("name")),
+                    ),
+                    ATTACHMENTS => {
+                        let arn = row.text("policy_arn");
+                        let exists = attached(self.restored, arn).is_some();
+                        (is_granted && exists, format!("stays without {arn}"))
+                    }
+                    _ => (true, String::new()),
+                };
+                if !(stays && has_holder) {
+                    self.restored.rows_mut(table).remove(key);
+                }
+                if has_holder && !stays {
+                    self.note(&entity_name(old, &key[0]), &change);
+                }
+            }
+        }
+    }
+
+    /// Narrows the policy that `read` extracts from a state. Returns `None` if it needs no change,
+    /// and `Some(None)` if no statement is left.
+    fn document(
+        &mut self,
+        subject: &str,
+        kind: PolicyKind,
+        read: impl Fn(&State) -> Vec<Value>,
+    ) -> Option<Option<String>> {
+        let old = read(self.old);
+        let result = narrowed(&old, &read(self.grants), &read(self.new));
+        if result == old {
+            return None;
+        }
+        if !old.iter().all(|it| result.contains(it)) {
+            self.note(subject, "allows no more than it did last");
+        }
+        if result.iter().any(|it| is_deny(it) && !old.contains(it)) {
+            self.note(subject, "keeps its later Denies");
+        }
+        Some((!result.is_empty()).then(|| self.checked(subject, kind, &result)))
+    }
+
+    fn checked(&mut self, subject: &str, kind: PolicyKind, result: &[Value]) -> String {
+        let document = statements::document(result);
+        if let Err(error) = AccessPolicy::parse(&document, kind) {
+            self.note(
+                subject,
+                &format!("denies everything until you replace it: {error}"),
+            );
+        }
+        document
+    }
+
+    fn documents(&mut self) {
+        for (key, mut row) in self.restored.rows(INLINE).clone() {
+            let subject = format!(
+                "the policy {} of {}",
+                row.text("name"),
+                entity_name(self.old, &key[0])
+            );
+            let read = |state: &State| document_in(state.rows(INLINE).get(&key));
+            match self.document(&subject, PolicyKind::Identity, read) {
+                None => {}
+                Some(None) => drop(self.restored.rows_mut(INLINE).remove(&key)),
+                Some(Some(document)) => {
+                    row.set("document", document);
+                    self.restored.rows_mut(INLINE).insert(key, row);
+                }
+            }
+        }
+        for (id, policy) in self.restored.rows(ENTITIES).clone() {
+            let read = |state: &State| managed(state, &id[0]);
+            if policy.text("kind") == "policy"
+                && let Some(document) =
+                    self.document(&entity_name(self.old, &id[0]), PolicyKind::Identity, read)
+                && let Some(row) =
+                    (self.restored.rows_mut(DOCUMENTS)).get_mut(&version_key(&policy))
+            {
+                // A policy needs at least one statement, and every caller has this permission
+                // anyway.
+                let nothing =
+                    json!({"Effect": "Allow", "Action": "sts:GetCallerIdentity", "Resource": "*"});
+                row.set(
+                    "document",
+                    document.unwrap_or_else(|| statements::document(&[nothing])),
+                );
+            }
+        }
+    }
+
+    /// Gives each provider its later settings, with only the audiences and group policies that both
+    /// states have.
+    fn providers(&mut self) {
+        for (id, mut row) in self.restored.rows(ENTITIES).clone() {
+            if row.text("kind") != "oidc-provider" {
+                continue;
+            }
+            let mut detail = row.json("detail");
+            let (old, later) = (
+                &detail["settings"],
+                &self.grants.rows(ENTITIES)[&id].json("detail")["settings"],
+            );
+            let has_policy = |group: &str, arn: &Value| {
+                let arns = old["groups"][group].as_array();
+                arns.is_some_and(|it| it.contains(arn))
+                    && attached(self.restored, arn.as_str().unwrap_or("")).is_some()
+            };
+            let (mut settings, mut lacks_deny) = (later.clone(), false);
+            settings["audiences"] =
+                in_both(&old["audiences"], &later["audiences"]).unwrap_or(json!([]));
+            for (group, arns) in settings["groups"].as_object_mut().into_iter().flatten() {
+                let Some(arns) = arns.as_array_mut() else {
+                    continue;
+                };
+                for arn in arns.extract_if(.., |it| !has_policy(group, it)) {
+                    let policy = attached(self.new, arn.as_str().unwrap_or(""));
+                    lacks_deny |= policy.iter().flatten().any(is_deny);
+                }
+            }
+            // A person's permissions come only from groups, so the Deny can't be stored anywhere
+            // else.
+            if let Some(groups) = settings["groups"].as_object_mut() {
+                groups.retain(|group, arns| {
+                    !lacks_deny && (*arns != json!([]) || old["groups"][group] == *arns)
+                });
+            }
+            if settings != *old {
+                let change = match lacks_deny {
+                    true => "has no groups, because one got a policy with a Deny: map them again",
+                    false => "keeps its later settings, without later audiences and groups",
+                };
+                self.note(&entity_name(self.old, &id[0]), change);
+                detail["settings"] = settings;
+                row.set("detail", detail.to_string());
+                self.restored.rows_mut(ENTITIES).insert(id, row);
+            }
+        }
+    }
+
+    /// Gives each user, group and role the statements that it had through policies or groups which
+    /// the restored state lacks. These are its Denies, and the permissions that it has in both
+    /// states. Groups come first, because their members inherit from them.
+    fn holders(&mut self) {
+        for kind in ["group", "user", "role"] {
+            for (id, entity) in self.old.rows(ENTITIES) {
+                if entity.text("kind") != kind || !self.restored.rows(ENTITIES).contains_key(id) {
+                    continue;
+                }
+                let [old, grants, new, present] =
+                    [self.old, self.grants, self.new, &*self.restored]
+                        .map(|it| effective(it, &id[0]));
+                let mut missing: Vec<Value> = Vec::new();
+                for statement in narrowed(&old, &grants, &new) {
+                    if !is_covered(&statement, &present) && !is_covered(&statement, &missing) {
+                        missing.push(normalized(&statement).into());
+                    }
+                }
+                if missing.is_empty() {
+                    continue;
+                }
+                let (name, key) = (
+                    entity_name(self.old, &id[0]),
+                    vec![id[0].clone(), text(KEPT_POLICY)],
+                );
+                let what = if missing.iter().any(is_deny) {
+                    "Denies"
+                } else {
+                    "remaining rights"
+                };
+                self.note(
+                    &name,
+                    &format!("keeps its {what} in the inline policy {KEPT_POLICY}"),
+                );
+                missing.extend(document_in(self.restored.rows(INLINE).get(&key)));
+                let mut row = Row::default();
+                row.set("holder_id", entity.text("entity_id"));
+                row.set("folded_name", KEPT_POLICY);
+                row.set("name", KEPT_POLICY);
+                let subject = format!("the policy {KEPT_POLICY} of {name}");
+                row.set(
+                    "document",
+                    self.checked(&subject, PolicyKind::Identity, &missing),
+                );
+                self.restored.rows_mut(INLINE).insert(key, row);
+            }
+        }
+    }
+
+    fn buckets(&mut self) {
+        let old = self.old;
+        for (id, bucket) in old.rows(BUCKETS) {
+            if !has_bucket(self.new, id, bucket) {
+                continue;
+            }
+            let name = format!("bucket {}", bucket.text("name"));
+            if let Some(encryption) = later_encryption(bucket, &self.new.rows(BUCKETS)[id]) {
+                let mut row = bucket.clone();
+                row.set("encryption", encryption);
+                self.restored.rows_mut(BUCKETS).insert(id.clone(), row);
+                self.note(&name, "keeps its later default encryption");
+            }
+            let id = &id[0];
+            let read = |state: &State| {
+                statements::of(settings(state, id).0.get(POLICY).map_or("", |it| it))
+            };
+            if let Some(policy) =
+                self.document(&format!("the policy of {name}"), PolicyKind::Bucket, read)
+            {
+                self.set(id, POLICY, policy);
+            }
+            let (before, later) = (settings(old, id), settings(self.grants, id));
+            for (setting, value, change) in bucket_changes(&before, &later, self.tests_tags) {
+                self.set(id, setting, value);
+                self.note(&name, change);
+            }
+            // Keep these later settings. They stop the rules of deleted authors from sending denied
+            // keys, and protect the audit log.
+            for (setting, value) in settings(self.new, id).0 {
+                if setting.starts_with(FORMER_AUTHOR) || setting == AUDIT_LOG_SETTING {
+                    self.set(id, &setting, Some(value));
+                }
+            }
+        }
+    }
+
+    /// Revokes the grants to the names of users and roles that stay deleted or renamed. This
+    /// includes buckets that the restore brings back.
+    fn former_names(&mut self) {
+        for (id, entity) in self.old.rows(ENTITIES) {
+            let (kind, name) = (entity.text("kind"), entity.text("folded_name"));
+            let present = self.restored.rows(ENTITIES).get(id);
+            if !["user", "role"].contains(&kind)
+                || present.is_some_and(|it| it.text("folded_name") == name)
+            {
+                continue;
+            }
+            let former = format!("arn:aws:iam::{}:{kind}/{name}", entity.text("account_id"));
+            let settings = self.restored.rows_mut(SETTINGS).values_mut();
+            for row in settings.filter(|it| it.text("name") == POLICY) {
+                if let Some(edited) = without_grants_to(row.text("value"), &former) {
+                    row.set("value", edited);
+                }
+            }
+        }
+    }
+
+    fn set(&mut self, bucket: &Cell, name: &str, value: Option<String>) {
+        let (rows, key) = (
+            self.restored.rows_mut(SETTINGS),
+            vec![bucket.clone(), text(name)],
+        );
+        rows.remove(&key);
+        if let Some(value) = value {
+            let cells = [
+                ("bucket_id", bucket.clone()),
+                ("name", text(name)),
+                ("value", text(value)),
+            ];
+            rows.insert(key, Row(cells.map(|it| (it.0.to_owned(), it.1)).into()));
+        }
+    }
+}
+
+/// Returns a bucket's `later` default encryption if it is stronger or uses another KMS key. Keys
+/// are not stored in the metadata, so a restore loses none.
+fn later_encryption(old: &Row, later: &Row) -> Option<String> {
+    let (old, mut later) = (old.json("encryption"), later.json("encryption"));
+    let encrypts = |it: &Value| it["by_default"] == true || it["kms"].is_object();
+    let has_other_key = later["kms"].is_object() && later["kms"] != old["kms"];
+    let is_kept = has_other_key || encrypts(&later) && !encrypts(&old);
+    if is_kept && old["blocked"] == "CustomerKeys" {
+        later["blocked"] = old["blocked"].clone();
+    }
+    is_kept.then(|| later.to_string())
+}
+
+/// Returns the bucket settings other than the policy that were restricted since, each with its new
+/// value and a description.
+fn bucket_changes(
+    old: &Settings,
+    later: &Settings,
+    tests_tags: bool,
+) -> Vec<(&'static str, Option<String>, &'static str)> {
+    let mut changes = Vec::new();
+    let acl = |it: &Settings| serde_json::from_str::<Acl>(it.0.get(ACL)?).ok();
+    if let Some(before) = acl(old) {
+        let common = acl(later).map(|it| common_acl(&before, &it));
+        if common.as_ref() != Some(&before) {
+            changes.push((
+                ACL,
+                common.map(|it| json!(it).to_string()),
+                "keeps its narrower ACL",
+            ));
+        }
+    }
+    let has_acls = |it: &Settings| {
+        (it.ownership()).is_ok_and(|it| it.in_force != ObjectOwnership::BucketOwnerEnforced)
+    };
+    if has_acls(old) && !has_acls(later) {
+        changes.push((OWNERSHIP, None, "keeps its ACLs disabled"));
+    }
+    let [a, b] = [old, later].map(|it| it.block().map_or(PublicAccessBlock::ALL, |it| it.in_force));
+    let block = PublicAccessBlock {
+        block_public_acls: a.block_public_acls || b.block_public_acls,
+        ignore_public_acls: a.ignore_public_acls || b.ignore_public_acls,
+        block_public_policy: a.block_public_policy || b.block_public_policy,
+        restrict_public_buckets: a.restrict_public_buckets || b.restrict_public_buckets,
+    };
+    if block != a {
+        let stored = (block != PublicAccessBlock::ALL).then(|| json!(block).to_string());
+        changes.push((BLOCK, stored, "keeps its public access block"));
+    }
+    if old.0.contains_key(WEBSITE) && !later.0.contains_key(WEBSITE) {
+        changes.push((WEBSITE, None, "stays without its website"));
+    }
+    if tests_tags && old.0.get("tags") != later.0.get("tags") {
+        changes.push(("tags", later.0.get("tags").cloned(), "keeps its later tags"));
+    }
+    changes
+}
+
+/// Lists the access to the `restored` store that the `newer` state does not have. The server's root
+/// key and object ACLs are not included.
+pub(super) fn open(restored: &State, newer: Option<&State>) -> BTreeSet<String> {
+    let lacking = |table| {
+        let rows = restored.rows(table).iter();
+        rows.filter(move |it| newer.is_none_or(|newer| !newer.rows(table).contains_key(it.0)))
+    };
+    let keys = lacking(KEYS).filter(|it| it.1.is_enabled_key() && !it.1.is_root_key());
+    let mut lines = BTreeSet::from_iter(keys.map(|it| key_name(restored, it.1)));
+    for (id, entity) in lacking(ENTITIES) {
+        if ["role", "oidc-provider"].contains(&entity.text("kind")) {
+            lines.insert(entity_name(restored, &id[0]));
+        }
+    }
+    for (_, setting) in lacking(SETTINGS) {
+        let (name, value) = (
+            bucket_name(restored, setting.number("bucket_id")),
+            setting.text("value"),
+        );
+        let is_public =
+            || AccessPolicy::parse(value, PolicyKind::Bucket).is_ok_and(|it| it.is_public());
+        lines.extend(match setting.text("name") {
+            POLICY if is_public() => Some(format!("{name}, to the public by its policy")),
+            POLICY if !statements::of(value).iter().all(is_deny) => {
+                Some(format!("{name}, by its policy"))
+            }
+            ACL => Some(format!("{name}, by its ACL")),
+            _ => None,
+        });
+    }
+    lines
+}
+
+pub(super) fn has_bucket(state: &State, id: &[Cell], bucket: &Row) -> bool {
+    let found = state.rows(BUCKETS).get(id);
+    found.is_some_and(|it| it.cell("created_ms") == bucket.cell("created_ms"))
+}
+
+fn settings(state: &State, bucket: &Cell) -> Settings {
+    let rows = state.rows_of(SETTINGS, bucket).into_iter();
+    Settings(
+        rows.map(|it| (it.text("name").to_owned(), it.text("value").to_owned()))
+            .collect(),
+    )
+}
+
+fn document_in(row: Option<&Row>) -> Vec<Value> {
+    statements::of(row.map_or("", |it| it.text("document")))
+}
+
+fn version_key(policy: &Row) -> Vec<Cell> {
+    vec![policy.cell("entity_id"), policy.cell("default_version")]
+}
+
+fn managed(state: &State, id: &Cell) -> Vec<Value> {
+    let policy = state.rows_of(ENTITIES, id).pop();
+    document_in(policy.and_then(|it| state.rows(DOCUMENTS).get(&version_key(it))))
+}
+
+/// Returns the statements of a built-in or managed policy, or `None` if it does not exist.
+fn attached(state: &State, arn: &str) -> Option<Vec<Value>> {
+    if let Some(policy) = builtin::find(arn) {
+        return Some(statements::of(policy.text));
+    }
+    let id = state.policies.get(arn)?;
+    let exists = !state.rows_of(ENTITIES, id).is_empty();
+    exists.then(|| managed(state, id))
+}
+
+/// Returns all statements that apply to a user, group or role.
+fn effective(state: &State, holder: &Cell) -> Vec<Value> {
+    let rows = |table| state.rows_of(table, holder).into_iter();
+    let inline = rows(INLINE).flat_map(|it| document_in(Some(it)));
+    let policies = rows(ATTACHMENTS).filter_map(|it| attached(state, it.text("policy_arn")));
+    let groups = rows(MEMBERS).flat_map(|it| effective(state, &it.cell("group_id")));
+    inline.chain(policies.flatten()).chain(groups).collect()
+}
+
+/// Returns all stored texts that may contain an access policy.
+fn policy_texts(state: &State) -> impl Iterator<Item = &str> {
+    let columns = [
+        (INLINE, "document"),
+        (DOCUMENTS, "document"),
+        (ENTITIES, "detail"),
+        (KEYS, "key_limit"),
+        (KEYS, "policy"),
+        (SETTINGS, "value"),
+    ];
+    (columns.into_iter())
+        .flat_map(move |(table, column)| state.rows(table).values().map(move |it| it.text(column)))
+}
+
+fn tests_tags(state: &State) -> bool {
+    let mut texts = policy_texts(state).map(str::to_ascii_lowercase);
+    texts.any(|text| {
+        ["principaltag", "resourcetag", "buckettag"]
+            .iter()
+            .any(|it| text.contains(it))
+    })
+}
+
+pub(super) fn object_tag_tests(states: [&State; 2]) -> TagTests {
+    let mut tests = TagTests::default();
+    for text in states.into_iter().flat_map(policy_texts) {
+        tests.add(text);
+    }
+    tests
+}
+
+fn entity_name(state: &State, id: &Cell) -> String {
+    let entity = state
+        .rows_of(ENTITIES, id)
+        .pop()
+        .cloned()
+        .unwrap_or_default();
+    let detail = entity.json("detail");
+    let name = detail["name"].as_str().unwrap_or("?");
+    format!("{} {name}{}", entity.text("kind"), of_account(&entity))
+}
+
+fn key_name(state: &State, key: &Row) -> String {
+    let name = key.text("access_key");
+    match key.cell("user_id") {
+        Cell::Null => format!("root key {name}{}", of_account(key)),
+        user => format!("key {name} of {}", entity_name(state, &user)),
+    }
+}
+
+fn of_account(row: &Row) -> String {
+    match row.text("account_id") {
+        account if account.is_empty() || account == AccountId::FIRST.to_string() => String::new(),
+        account => format!(" in account {account}"),
+    }
+}
+
+pub(super) fn bucket_name(state: &State, id: i64) -> String {
+    let bucket = state.rows_of(BUCKETS, &Cell::Integer(id)).pop();
+    format!("bucket {}", bucket.map_or("?", |it| it.text("name")))
+}

@@ -1,0 +1,174 @@
+//! Writes the kept revocations into the database that is being restored.
+
+use futures::TryStreamExt as _;
+use sqlx::{AssertSqlSafe, Row as _};
+use uuid::Uuid;
+
+use super::objects::{Changes, Protection};
+use super::state::{BUCKETS, CHANGED, Row, State, text};
+use crate::model::{Attributes, BucketId, VersionId};
+use crate::objects::lookup::row_check::{self, Columns};
+use crate::recovery::backup::RestoreError;
+use crate::recovery::image::{Cell, Target, arguments, of_postgres, of_sqlite, quoted_names};
+
+/// The changes to a backup's rows that preserve later revocations. The default is no change.
+#[derive(Debug, Default)]
+pub struct Revocations {
+    statements: Vec<(String, Vec<Cell>)>,
+    objects: Option<Changes>,
+}
+
+impl Revocations {
+    pub(super) fn between(old: &State, restored: &State, objects: Option<Changes>) -> Self {
+        let (mut deletes, mut inserts) = (Vec::new(), Vec::new());
+        for (table, key_columns) in CHANGED {
+            let (before, after) = (old.rows(table), restored.rows(table));
+            let conditions = (1..).zip(key_columns).map(|(n, it)| format!("{it} = ${n}"));
+            let condition = Vec::from_iter(conditions).join(" AND ");
+            for (key, _) in before.iter().filter(|it| after.get(it.0) != Some(it.1)) {
+                deletes.push((
+                    format!("DELETE FROM {table} WHERE {condition}"),
+                    key.clone(),
+                ));
+            }
+            for (_, Row(row)) in after.iter().filter(|it| before.get(it.0) != Some(it.1)) {
+                let columns = quoted_names(&Vec::from_iter(row.keys().cloned()));
+                let places = Vec::from_iter((1..=row.len()).map(|n| format!("${n}"))).join(", ");
+                let sql = format!("INSERT INTO {table} ({columns}) VALUES ({places})");
+                inserts.push((sql, row.values().cloned().collect()));
+            }
+        }
+        // Deletes come first, because two entities may have swapped their names.
+        let mut statements = [deletes, inserts].concat();
+        if !statements.is_empty() {
+            let sql = "UPDATE meta SET value = $1 WHERE name = 'iam_version'";
+            statements.push((
+                sql.to_owned(),
+                vec![text(Uuid::new_v4().simple().to_string())],
+            ));
+        }
+        for (id, bucket) in restored.rows(BUCKETS) {
+            if old.rows(BUCKETS).get(id) != Some(bucket) {
+                let sql = "UPDATE buckets SET encryption = $2 WHERE bucket_id = $1";
+                statements.push((
+                    sql.to_owned(),
+                    vec![id[0].clone(), bucket.cell("encryption")],
+                ));
+            }
+        }
+        Self {
+            statements,
+            objects,
+        }
+    }
+
+    /// Applies the changes to a database that has the backup's rows and the newest schema.
+    pub(in crate::recovery::backup) async fn apply(
+        &self,
+        mut database: Target<'_>,
+    ) -> Result<(), RestoreError> {
+        for (sql, cells) in &self.statements {
+            each_row(&mut database, sql.clone(), cells, &mut drop).await?;
+        }
+        while let Some(changes) = &self.objects
+            && let page = changes.take_page()?
+            && !page.is_empty()
+        {
+            for (uid, protection) in page {
+                protect(&mut database, Cell::Bytes(uid), &protection).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn protect(
+    database: &mut Target<'_>,
+    uid: Cell,
+    protection: &Protection,
+) -> sqlx::Result<()> {
+    let sql = format!("SELECT {} FROM versions WHERE uid = $1", CHECKED.join(", "));
+    let mut sealed = None;
+    let seal = &mut |cells| sealed = with_protection(&Row::of_columns(&CHECKED, cells), protection);
+    each_row(database, sql, std::slice::from_ref(&uid), seal).await?;
+    if let Some(sealed) = sealed {
+        let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1".to_owned();
+        each_row(database, sql, &[uid, text(sealed)], &mut drop).await?;
+    }
+    Ok(())
+}
+
+/// The columns that the checksum of a version's row covers.
+const CHECKED: [&str; 10] = [
+    "uid",
+    "bucket_id",
+    "key",
+    "sequence",
+    "version_id",
+    "size",
+    "etag",
+    "last_modified_ms",
+    "parts",
+    "attributes",
+];
+
+/// Returns the stored attributes with the ACL and tags replaced. Returns `None` for a damaged row,
+/// which must stay unreadable.
+fn with_protection(row: &Row, protection: &Protection) -> Option<String> {
+    let number = |column| row.number(column).cast_unsigned();
+    let columns = Columns {
+        uid: &Uuid::from_slice(row.bytes("uid")).ok()?,
+        bucket: BucketId(row.number("bucket_id")),
+        key: row.bytes("key"),
+        sequence: number("sequence"),
+        version_id: &VersionId(row.text("version_id").to_owned()),
+        is_marker: false,
+        size: number("size"),
+        etag: row.text("etag"),
+        last_modified_ms: number("last_modified_ms"),
+        parts: (row.cell("parts") != Cell::Null).then(|| number("parts") as u32),
+    };
+    let stored = Some(row.text("attributes")).filter(|it| columns.agree_with(it))?;
+    let attributes = Attributes {
+        access: protection.access.clone(),
+        tags: protection.tags.clone(),
+        ..serde_json::from_str(stored).ok()?
+    };
+    row_check::sealed(&columns, &attributes).ok()
+}
+
+/// Runs a statement, and passes each row to `take` as it arrives.
+pub(super) async fn each_row(
+    database: &mut Target<'_>,
+    sql: String,
+    values: &[Cell],
+    take: &mut (dyn FnMut(Vec<Cell>) + Send),
+) -> sqlx::Result<()> {
+    let sql = AssertSqlSafe(sql);
+    match database {
+        Target::Sqlite(connection) => {
+            let mut rows = sqlx::query_with(sql, arguments(values)?).fetch(&mut **connection);
+            while let Some(row) = rows.try_next().await? {
+                let cells = (0..row.len()).map(|at| of_sqlite(&row, at));
+                take(cells.collect::<Result<_, _>>()?);
+            }
+        }
+        Target::Postgres(connection) => {
+            let mut query = sqlx::query(sql);
+            for value in values {
+                query = match value {
+                    Cell::Null => query.bind(None::<i64>),
+                    Cell::Integer(number) => query.bind(*number),
+                    Cell::Text(text) => query.bind(text.clone()),
+                    Cell::Bytes(bytes) => query.bind(bytes.clone()),
+                };
+            }
+            let mut rows = query.fetch(&mut **connection);
+            while let Some(row) = rows.try_next().await? {
+                let cells = (0..row.len()).map(|at| of_postgres(&row, at));
+                take(cells.collect::<Result<_, _>>()?);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! The requests for drills and their results: see [`crate::recovery::drill`].
+
+use std::collections::BTreeMap;
+
+use async_recursion::async_recursion as boxed;
+use uuid::Uuid;
+
+use crate::engine::apply::json;
+use crate::engine::{Engine, Snapshot};
+use crate::error::Result;
+use crate::handle::{Metadata, query};
+use crate::recovery::drill::{DrillPass, DrillRecord};
+use crate::sql::{Row, Tx, values};
+
+impl Metadata {
+    /// The results of the drills, by region.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn drills(&self) -> Result<BTreeMap<String, DrillRecord>> {
+        query!(self.reader, records())
+    }
+
+    /// The results in this region.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn drill_record(&self) -> Result<DrillRecord> {
+        Ok(self
+            .drills()
+            .await?
+            .remove(self.region().as_str())
+            .unwrap_or_default())
+    }
+
+    /// Requests a drill in this region, from whichever worker has the lease.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn request_drill(&self) -> Result<()> {
+        self.put_setting(&self.request_setting(), &Uuid::new_v4().to_string())
+            .await
+    }
+
+    /// The id of this region's open request.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn drill_request(&self) -> Result<Option<String>> {
+        Ok(self
+            .setting(&self.request_setting())
+            .await?
+            .filter(|it| !it.is_empty()))
+    }
+
+    /// Records a pass or the cause of a failure, and closes the `request` that was open when the drill began.
+    ///
+    /// After a failure PostgreSQL's journal begins a new chain beside the old one. SQLite's is left as it is, because a
+    /// new image would replace the only other copy of a database that may be the damaged side.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn finish_drill(
+        &self,
+        result: std::result::Result<DrillPass, String>,
+        request: Option<String>,
+    ) -> Result<()> {
+        let mut record = self.drill_record().await?;
+        record.add(result, self.now_ms());
+        self.put_setting(&format!("drill/{}", self.region()), &json(&record)?)
+            .await?;
+        if record.failure.is_some() && !self.is_embedded() {
+            self.end_chain().await?;
+        }
+        if let Some(request) = request {
+            self.swap_setting(&self.request_setting(), &request, "")
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn request_setting(&self) -> String {
+        format!("drill-request/{}", self.region())
+    }
+
+    pub(crate) async fn image_snapshot(&self) -> Result<Snapshot> {
+        self.inner.engine.image_snapshot().await
+    }
+
+    /// Makes SQLite's journal begin with a new image.
+    pub(crate) fn request_journal_image(&self) {
+        if let Engine::Sqlite(engine) = &self.inner.engine
+            && let Some(board) = engine.journal_board()
+        {
+            board.lock().wants_image = true;
+        }
+    }
+}
+
+/// An unreadable record counts as none, so the next drill replaces it.
+async fn records(tx: &mut Tx<'_>) -> Result<BTreeMap<String, DrillRecord>> {
+    let sql = "SELECT substr(name, 7), value FROM settings WHERE name LIKE 'drill/%'";
+    let read = |row: &Row| Ok((row.text(0)?, row.json(1).unwrap_or_default()));
+    tx.fetch(sql, values![]).await?.iter().map(read).collect()
+}

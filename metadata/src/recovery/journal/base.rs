@@ -1,0 +1,170 @@
+//! Writes an image to several drives at once, in the background.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use holdfast_types::{DriveId, FileStore, FileWriter};
+use tokio::sync::mpsc;
+
+use super::Position;
+use super::names::Name;
+use crate::engine::Snapshot;
+use crate::error::Result;
+use crate::recovery::image::{About, dump};
+
+/// A source of snapshots of the journaled database.
+pub(crate) type Snapshots = Arc<dyn Fn() -> BoxFuture<'static, Result<Snapshot>> + Send + Sync>;
+
+/// Number of chunks that are buffered for the slowest drive.
+const CHUNKS: usize = 4;
+/// Bytes written between syncs. A larger sync would delay the syncs of journal records.
+const SYNC_BYTES: u64 = 8 << 20;
+/// The timeout for one operation on a drive.
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+/// The longest throttling pause after one chunk.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+/// How fast an image is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// At full speed, because commits are waiting for the image.
+    Full,
+    /// Half of the time, leaving the other half of the drives' time to requests.
+    Half,
+}
+
+/// An image that was written to some drives.
+pub(super) struct Done {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    pub(super) on: Vec<DriveId>,
+}
+
+/// Runs blocking disk I/O on the blocking pool, with a timeout.
+pub(super) async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    match tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(work)).await {
+        Ok(Ok(done)) => done,
+        Ok(Err(error)) => Err(io::Error::other(error)),
+        Err(_) => Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("the drive did not respond within {PATIENCE:?}"),
+        )),
+    }
+}
+
+/// A drive that the image is being written to.
+struct Target {
+    shelf: Arc<dyn FileStore>,
+    file: Box<dyn FileWriter>,
+    unsynced: u64,
+}
+
+impl Target {
+    async fn begin(shelf: Arc<dyn FileStore>) -> Option<Self> {
+        let maker = Arc::clone(&shelf);
+        match on_disk(move || maker.create()).await {
+            Ok(file) => Some(Self {
+                shelf,
+                file,
+                unsynced: 0,
+            }),
+            Err(error) => {
+                dropped(&*shelf, &error);
+                None
+            }
+        }
+    }
+
+    async fn append(self, chunk: Bytes) -> Option<Self> {
+        let shelf = Arc::clone(&self.shelf);
+        let appended = on_disk(move || {
+            let mut target = self;
+            target.file.append(&chunk)?;
+            target.unsynced += chunk.len() as u64;
+            if target.unsynced >= SYNC_BYTES {
+                target.file.sync()?;
+                target.unsynced = 0;
+            }
+            Ok(target)
+        })
+        .await;
+        appended.inspect_err(|error| dropped(&*shelf, error)).ok()
+    }
+
+    async fn publish(self, name: String) -> Option<DriveId> {
+        let shelf = Arc::clone(&self.shelf);
+        let published = on_disk(move || {
+            let mut target = self;
+            match target.file.publish(&name) {
+                // An image of the same position in the same history already exists.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+                other => other,
+            }
+        })
+        .await;
+        match published {
+            Ok(()) => Some(shelf.drive()),
+            Err(error) => {
+                dropped(&*shelf, &error);
+                None
+            }
+        }
+    }
+}
+
+fn dropped(shelf: &dyn FileStore, error: &io::Error) {
+    tracing::warn!(drive = %shelf.drive(), %error, "can't write a metadata image");
+}
+
+/// Writes an image of the current database to all `shelves`, skipping the drives that fail.
+pub(super) async fn write(
+    snapshots: Snapshots,
+    about: About,
+    shelves: Vec<Arc<dyn FileStore>>,
+    pace: Pace,
+) -> io::Result<Done> {
+    let targets = join_all(shelves.into_iter().map(Target::begin)).await;
+    let mut targets: Vec<Target> = targets.into_iter().flatten().collect();
+    let mut snapshot = snapshots().await.map_err(io::Error::other)?;
+    let (sender, mut chunks) = mpsc::channel(CHUNKS);
+    let term = about.term;
+    let dumping = tokio::spawn(async move { dump(&mut snapshot, &about, &sender).await });
+    let mut bytes = 0;
+    while let Some(chunk) = chunks.recv().await {
+        let began = Instant::now();
+        bytes += chunk.len() as u64;
+        let appends = targets
+            .into_iter()
+            .map(|target| target.append(chunk.clone()));
+        targets = join_all(appends).await.into_iter().flatten().collect();
+        if targets.is_empty() {
+            return Err(io::Error::other("no drive accepts a metadata image"));
+        }
+        if pace == Pace::Half {
+            tokio::time::sleep(began.elapsed().min(MAX_PAUSE)).await;
+        }
+    }
+    let header = dumping
+        .await
+        .map_err(io::Error::other)?
+        .map_err(io::Error::other)?;
+    let position = Position {
+        epoch: header.epoch,
+        group: header.group,
+        mark: header.mark,
+    };
+    let name = Name::base(term, &position).to_string();
+    let published = targets
+        .into_iter()
+        .map(|target| target.publish(name.clone()));
+    let on: Vec<DriveId> = join_all(published).await.into_iter().flatten().collect();
+    if on.is_empty() {
+        return Err(io::Error::other("no drive stored the metadata image"));
+    }
+    Ok(Done { name, bytes, on })
+}

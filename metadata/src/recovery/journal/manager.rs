@@ -1,0 +1,557 @@
+//! Keeps the journal on enough drives. It appends each group's record before the group is
+//! committed, replaces drives that fail, and writes a new image when the records outgrow the old
+//! one.
+//!
+//! A drive *counts* as a holder once it has an image and every record after it. Each change of the
+//! holders starts a new *term*. The term is announced to every drive that accepts writes, and must
+//! reach enough drives before a group relies on it.
+//!
+//! Within a term, every group is on all holders, and a failing holder ends the term. A recovery
+//! therefore learns from any one holder what was acknowledged, and from the notices on the other
+//! drives whether that was the last term.
+//!
+//! All of this runs in the writer's task, between groups. Only images are written in a separate
+//! task.
+
+mod hand_over;
+mod images;
+mod resize;
+mod start;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use holdfast_runtime::{Backoff, Cooldowns};
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{Clock, DriveId, FileStore};
+use parking_lot::Mutex;
+
+use self::hand_over::SlowHolders;
+use self::images::Imaging;
+use self::start::Postponed;
+use super::base::{Pace, Snapshots, on_disk};
+use super::holder_checks::HolderChecks;
+use super::names::Name;
+use super::notice::{Notice, post};
+use super::quorum::Quorums;
+use super::record::Record;
+use super::segment::{About, SegmentWriter};
+use super::status::{JournalState, JournalStatus, SharedJournalState};
+use super::{JournalConfig, Position};
+use crate::recovery::image::Schema;
+
+/// The backoff for a failed drive. Each retry of a hung drive delays all writes by a full timeout.
+const FAILED_DRIVE: Backoff = Backoff::from_millis(60_000, 3_600_000);
+/// The shorter pause before retrying a failed drive without which no group can be committed.
+const NEEDED_DRIVE_PAUSE: Duration = Duration::from_secs(3);
+/// How long a group waits for new holders to join. This is shorter than its callers' timeout.
+const RESCUE: Duration = Duration::from_secs(15);
+/// How long after a failed repair the next one begins.
+const REPAIR_RETRY: Duration = Duration::from_secs(60);
+/// How long the deliberately broken build delays a record after it has acknowledged the group.
+const MUTANT_DELAY: Duration = Duration::from_millis(300);
+
+/// A drive that gets every record.
+struct Seat {
+    segment: Arc<Mutex<SegmentWriter>>,
+    name: String,
+    /// Whether the drive also has an image, and so counts as a holder.
+    counts: bool,
+    /// Whether a record was appended to the segment.
+    used: bool,
+}
+
+/// The manager of the journal's holders, terms and images.
+pub(crate) struct JournalManager {
+    config: JournalConfig,
+    /// The file store of each drive.
+    shelves: Vec<Arc<dyn FileStore>>,
+    /// The drives that existed when the term began.
+    drives: BTreeSet<DriveId>,
+    quorums: Quorums,
+    /// Members that were removed, or that the operator has declared lost.
+    lost: BTreeSet<DriveId>,
+    /// Set until the first term of this process begins.
+    postponed: Option<Postponed>,
+    clock: Arc<dyn Clock>,
+    snapshots: Snapshots,
+    schema: Schema,
+    position: Position,
+    term: u64,
+    seats: BTreeMap<DriveId, Seat>,
+    /// Drives that have this term's notice.
+    noticed: BTreeSet<DriveId>,
+    failed: Cooldowns<DriveId>,
+    slow: SlowHolders,
+    imaging: Option<Imaging>,
+    checks: HolderChecks,
+    /// The earliest time for the next repair image, so that a failing repair is not retried every
+    /// second.
+    next_repair: Instant,
+    record_bytes: u64,
+    image_bytes: u64,
+    image_ms: Option<u64>,
+    last_complaint: String,
+    board: Arc<Mutex<SharedJournalState>>,
+    /// The mutant's last append. The next append waits for it, because records out of order would
+    /// be a different fault.
+    late_append: Option<std::thread::JoinHandle<()>>,
+}
+
+impl JournalManager {
+    /// Returns the shared board on which [`JournalStatus`] is kept up to date.
+    pub(crate) fn status(&self) -> Arc<Mutex<SharedJournalState>> {
+        Arc::clone(&self.board)
+    }
+
+    /// The term that records belong to now.
+    pub(crate) const fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// The last group that the journal and the database both have.
+    pub(crate) const fn position(&self) -> Position {
+        self.position
+    }
+
+    fn holders(&self) -> Vec<DriveId> {
+        let counting = self.seats.iter().filter(|(_, seat)| seat.counts);
+        counting.map(|(drive, _)| *drive).collect()
+    }
+
+    fn shelf(&self, drive: DriveId) -> Option<Arc<dyn FileStore>> {
+        let mut shelves = self.shelves.iter();
+        shelves.find(|shelf| shelf.drive() == drive).cloned()
+    }
+
+    /// Whether a group may be committed.
+    pub(crate) fn check_ready(&self) -> Result<(), String> {
+        if let Some(postponed) = &self.postponed {
+            return Err(postponed.reason.clone());
+        }
+        self.check_quorum(&self.noticed).map_err(|reason| {
+            // The error of an offline drive is reported in that drive's own state.
+            match self.writable().is_subset(&self.noticed) {
+                true => reason,
+                false => reason + &self.because(),
+            }
+        })?;
+        let (holders, needed) = (self.holders().len(), self.holders_needed());
+        if holders < needed {
+            return Err(format!(
+                "the metadata journal is on {holders} drives, but needs at least {needed}{}",
+                self.because()
+            ));
+        }
+        Ok(())
+    }
+
+    fn because(&self) -> String {
+        match self.last_complaint.as_str() {
+            "" => String::new(),
+            complaint => format!(" ({complaint})"),
+        }
+    }
+
+    /// Makes `record` durable on every holder. After an error the group must not be committed,
+    /// although some drive may have its record.
+    pub(crate) async fn append(&mut self, record: &Record) -> Result<(), String> {
+        if mutant::active(Mutant::AckBeforeJournal) {
+            self.append_later(record.clone());
+            self.position = record.position;
+            return Ok(());
+        }
+        let record = Arc::new(record.clone());
+        let (began, mut times) = (Instant::now(), Vec::new());
+        let appends = self.seats.iter_mut().map(|(drive, seat)| {
+            seat.used = true;
+            let (drive, segment, record) = (*drive, Arc::clone(&seat.segment), Arc::clone(&record));
+            async move {
+                let appended = on_disk(move || {
+                    let mut segment = segment.lock();
+                    segment.append(&record)
+                });
+                (drive, appended.await, began.elapsed())
+            }
+        });
+        let mut lost_holder = false;
+        let mut bytes = 0;
+        for (drive, appended, took) in join_all(appends).await {
+            times.push((took, drive));
+            match appended {
+                Ok(appended) => bytes = appended,
+                Err(error) => lost_holder |= self.fail(drive, &error),
+            }
+        }
+        self.slow.record(&mut times);
+        self.record_bytes += bytes;
+        if lost_holder {
+            self.new_term().await;
+        }
+        if self.check_ready().is_err() {
+            self.rescue(&record).await;
+        }
+        let done = self.check_ready();
+        match &done {
+            Ok(()) => self.position = record.position,
+            // Some drive may have the record. The next group reuses its number, so it needs a newer
+            // term to supersede this record.
+            Err(_) if self.term == record.term => self.new_term().await,
+            Err(_) => {}
+        }
+        self.tell();
+        done
+    }
+
+    /// Adds holders because too few drives have `record`. The new holders get the record too, while
+    /// its group waits.
+    async fn rescue(&mut self, record: &Arc<Record>) {
+        self.failed
+            .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
+        // Drives that are already joining have the record.
+        let mut changed = self.finish_imaging(RESCUE).await;
+        while self.imaging.is_none() && self.holders().len() < self.holders_needed() {
+            // The image lacks the record, so it must not appear to be newer than the record.
+            if !self.join(Pace::Full, record.term).await {
+                break;
+            }
+            let new: Vec<_> = self
+                .seats
+                .iter_mut()
+                .filter(|(_, seat)| !seat.counts)
+                .map(|(drive, seat)| {
+                    seat.used = true;
+                    (*drive, Arc::clone(&seat.segment))
+                })
+                .collect();
+            for (drive, segment) in new {
+                let record = Arc::clone(record);
+                let appended = on_disk(move || {
+                    let mut segment = segment.lock();
+                    segment.append(&record)
+                });
+                if let Err(error) = appended.await {
+                    self.fail(drive, &error);
+                }
+            }
+            changed |= self.finish_imaging(RESCUE).await;
+        }
+        if changed {
+            self.new_term().await;
+        }
+    }
+
+    /// Tries to restore enough holders at once, so that a group may be committed.
+    pub(crate) async fn make_ready(&mut self) -> Result<(), String> {
+        if self.check_ready().is_ok() {
+            return Ok(());
+        }
+        self.failed
+            .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
+        self.tend().await;
+        if self.check_ready().is_err() && self.finish_imaging(RESCUE).await {
+            self.new_term().await;
+        }
+        self.tell();
+        self.check_ready()
+    }
+
+    fn append_later(&mut self, record: Record) {
+        let segments: Vec<_> = self
+            .seats
+            .values()
+            .map(|seat| Arc::clone(&seat.segment))
+            .collect();
+        let previous = self.late_append.take();
+        self.late_append = Some(std::thread::spawn(move || {
+            std::thread::sleep(MUTANT_DELAY);
+            let _ended = previous.map(std::thread::JoinHandle::join);
+            for segment in segments {
+                let mut segment = segment.lock();
+                let _broken_on_purpose = segment.append(&record);
+            }
+        }));
+    }
+
+    /// Removes a failed drive from the journal. Returns whether it counted as a holder.
+    fn fail(&mut self, drive: DriveId, error: &io::Error) -> bool {
+        tracing::error!(%drive, %error, "a drive no longer holds the metadata journal");
+        let (name, error) = (format!("drive {drive}"), error.to_string());
+        self.last_complaint = match error.starts_with(&name) {
+            true => error,
+            false => format!("{name}: {error}"),
+        };
+        self.failed
+            .record_failure(drive, FAILED_DRIVE, Instant::now());
+        self.noticed.remove(&drive);
+        self.seats.remove(&drive).is_some_and(|seat| seat.counts)
+    }
+
+    /// Runs the journal's maintenance. Call this between groups, about once a second.
+    pub(crate) async fn tend(&mut self) {
+        self.refresh_shelves();
+        if self.postponed.is_some() {
+            return self.tell();
+        }
+        let ill: Vec<DriveId> = self
+            .seats
+            .keys()
+            .filter(|drive| self.shelf(**drive).is_none_or(|shelf| !shelf.is_writable()))
+            .copied()
+            .collect();
+        let mut changed = self.registered() != self.drives;
+        for drive in ill {
+            changed |= self.fail(drive, &io::Error::other("it does not accept writes"));
+        }
+        for shelf in self.shelves.iter().filter(|shelf| !shelf.is_writable()) {
+            self.failed.forget(shelf.drive());
+            self.noticed.remove(&shelf.drive());
+        }
+        self.check_holders().await;
+        changed |= self.repair().await;
+        if self
+            .imaging
+            .as_ref()
+            .is_some_and(|imaging| imaging.task.is_finished())
+        {
+            changed |= self.finish_imaging(RESCUE).await;
+        }
+        changed |= self.imaging.is_none() && self.release_surplus();
+        if changed || self.noticed.is_empty() || self.notify().await {
+            self.new_term().await;
+        }
+        if self.imaging.is_none() {
+            let wants_image = std::mem::take(&mut self.board.lock().wants_image);
+            if self.seats.len() < self.holders_wanted() {
+                self.join(Pace::Half, self.term).await;
+            } else if wants_image
+                || self.record_bytes > self.config.rebase_bytes.max(self.image_bytes)
+            {
+                self.rebase().await;
+            } else {
+                self.begin_hand_over().await;
+            }
+        }
+        self.tell();
+        self.confirm_departure();
+    }
+
+    /// Checks the holders' files in the background, one holder at a time.
+    async fn check_holders(&mut self) {
+        if let Some((drive, damage)) = self.checks.result().await {
+            self.board
+                .lock()
+                .note_damage(drive, damage, self.clock.now_ms());
+        }
+        // Start no check while an image is being written, because that already loads the drives.
+        if self.imaging.is_none()
+            && let Some(drive) = self.checks.next(&self.holders())
+            && let Some(shelf) = self.shelf(drive)
+        {
+            self.checks.begin(shelf);
+        }
+    }
+
+    /// Replaces damaged files. Their drive stops being a holder if enough intact holders remain.
+    /// Otherwise all holders get a new image. Returns whether a new term is needed.
+    async fn repair(&mut self) -> bool {
+        let (holders, damaged) = (self.holders(), self.board.lock().damaged.clone());
+        let (on_holders, on_others): (Vec<_>, Vec<_>) =
+            damaged.into_iter().partition(|it| holders.contains(&it.0));
+        // A new term replaces the notice on such a drive, and removes its old images and segments.
+        for (drive, _) in &on_others {
+            self.board.lock().damaged.remove(drive);
+            self.failed.forget(*drive);
+        }
+        let changed = !on_others.is_empty();
+        if on_holders.is_empty() || self.imaging.is_some() {
+            return changed;
+        }
+        if holders.len() - on_holders.len() >= self.holders_needed() {
+            for (drive, damage) in on_holders {
+                self.board.lock().damaged.remove(&drive);
+                let damage = format!("the metadata journal is damaged: {damage}");
+                self.fail(drive, &io::Error::other(damage));
+            }
+            return true;
+        }
+        // The damaged holders still accept records. Without them, nothing could be committed until
+        // other drives have an image.
+        if Instant::now() < self.next_repair {
+            return changed;
+        }
+        self.next_repair = Instant::now() + REPAIR_RETRY;
+        for (drive, damage) in &on_holders {
+            tracing::error!(%drive, damage, "a drive's journal is damaged: writing a new image to the journal drives");
+        }
+        // A new term gives the new files different names.
+        self.new_term().await;
+        self.seats.values_mut().for_each(|seat| seat.used = true);
+        self.rebase().await;
+        if let Some(imaging) = &mut self.imaging {
+            imaging.repairs = on_holders.into_iter().map(|it| it.0).collect();
+        }
+        false
+    }
+
+    /// Begins a new term with the current holders.
+    async fn new_term(&mut self) {
+        loop {
+            self.term += 1;
+            self.noticed.clear();
+            self.drives = self.registered();
+            if !self.notify().await {
+                break;
+            }
+        }
+        tracing::info!(
+            term = self.term,
+            holders = self.holders().len(),
+            wanted = self.holders_wanted(),
+            "the metadata journal started a new term"
+        );
+    }
+
+    /// Writes the term's notice to every writable drive that lacks it. Returns whether a holder
+    /// failed in the process, which makes the notice outdated.
+    async fn notify(&mut self) -> bool {
+        let notice = Notice {
+            cluster: self.config.cluster,
+            epoch: self.position.epoch,
+            term: self.term,
+            may_lose: self.config.size.may_lose,
+            needed: self.quorums.current.notices,
+            drives: self.quorums.current.drives.iter().copied().collect(),
+            holders: self.holders(),
+        };
+        let whole = notice.holders.len() >= self.holders_wanted();
+        let now = Instant::now();
+        let told = self.shelves.iter().filter_map(|shelf| {
+            let drive = shelf.drive();
+            let ask = !self.noticed.contains(&drive)
+                && !self.failed.is_blocked(drive, now)
+                && shelf.is_writable();
+            // A drive's files from earlier terms are needed until enough other drives have newer
+            // ones.
+            let stale = whole && !self.seats.contains_key(&drive);
+            let (shelf, notice) = (Arc::clone(shelf), notice.clone());
+            let tell = async move { (drive, on_disk(move || post(&*shelf, &notice, stale)).await) };
+            ask.then_some(tell)
+        });
+        let mut lost_holder = false;
+        for (drive, told) in join_all(told).await {
+            match told {
+                Ok(()) => {
+                    self.noticed.insert(drive);
+                }
+                Err(error) => lost_holder |= self.fail(drive, &error),
+            }
+        }
+        lost_holder
+    }
+
+    /// Creates a segment on each drive, to which every record is appended from now on.
+    async fn open_segments(&mut self, drives: &[DriveId]) {
+        let name = Name::segment(self.term, &self.position).to_string();
+        let opened = drives.iter().filter_map(|drive| {
+            let shelf = self.shelf(*drive)?;
+            let about = About {
+                cluster: self.config.cluster,
+                drive: *drive,
+                epoch: self.position.epoch,
+                term: self.term,
+                schema: self.schema.clone(),
+            };
+            let (drive, name) = (*drive, name.clone());
+            Some(async move {
+                let opened =
+                    on_disk(move || SegmentWriter::create(shelf.create()?, &name, &about)).await;
+                (drive, opened)
+            })
+        });
+        for (drive, opened) in join_all(opened).await {
+            match opened {
+                Ok(segment) => {
+                    let segment = Arc::new(Mutex::new(segment));
+                    let before = self.seats.remove(&drive);
+                    let seat = Seat {
+                        segment,
+                        name: name.clone(),
+                        counts: before.is_some_and(|seat| seat.counts),
+                        used: false,
+                    };
+                    self.seats.insert(drive, seat);
+                }
+                Err(error) => {
+                    self.fail(drive, &error);
+                }
+            }
+        }
+    }
+
+    /// Updates the status, and logs each change of the journal's state.
+    fn tell(&self) {
+        let postponed = self.postponed.as_ref();
+        let holders = postponed.map_or_else(|| self.holders(), |it| it.holders.clone());
+        let wanted = self.holders_wanted();
+        let mut board = self.board.lock();
+        let (state, reason) = match self.check_ready() {
+            Err(reason) => (JournalState::Stopped, reason),
+            Ok(()) if holders.len() < wanted => (
+                JournalState::Degraded,
+                format!(
+                    "the metadata journal is on {} drives, but should be on {wanted}{}",
+                    holders.len(),
+                    self.because()
+                ),
+            ),
+            Ok(()) if !self.survives_restart() => (
+                JournalState::Degraded,
+                "the metadata journal can write to only half of its drives, so the store will be read-only after a restart"
+                    .to_owned(),
+            ),
+            Ok(()) => match board.damage_on(&holders) {
+                Some(reason) => (JournalState::Degraded, reason),
+                None => (JournalState::Whole, String::new()),
+            },
+        };
+        let status = &mut board.status;
+        if status.state != state {
+            match state {
+                JournalState::Whole => {
+                    tracing::info!(wanted, "the metadata journal is fully redundant")
+                }
+                JournalState::Degraded => tracing::error!(reason, "journal degraded"),
+                JournalState::Stopped => {
+                    tracing::error!(reason, "journal stopped: writes are refused")
+                }
+            }
+        }
+        *status = JournalStatus {
+            state,
+            reason,
+            is_outdated: postponed.is_some_and(|it| it.is_outdated),
+            holders,
+            holders_wanted: wanted,
+            may_lose: self.config.size.may_lose,
+            missing: self.missing(),
+            indispensable: self.indispensable(),
+            term: self.term,
+            position: self.position,
+            record_bytes: self.record_bytes,
+            image_bytes: self.image_bytes,
+            image_ms: self.image_ms,
+            not_whole_since_ms: match state {
+                JournalState::Whole => None,
+                _ => Some(
+                    status
+                        .not_whole_since_ms
+                        .unwrap_or_else(|| self.clock.now_ms()),
+                ),
+            },
+        };
+    }
+}

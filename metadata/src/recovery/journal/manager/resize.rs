@@ -1,0 +1,224 @@
+//! Adjusts the journal's number of holders and its quorum to the drives and the layouts. See
+//! [`crate::recovery::journal::quorum`].
+//!
+//! A quorum changes only while the old quorum is met, and only to a quorum that is also met. A
+//! member that is merely offline stays in it. Below the quorum, only the operator can help, by
+//! declaring members lost. Lost members do not count, and the next quorum leaves them out.
+
+use std::collections::BTreeSet;
+
+use holdfast_types::DriveId;
+
+use super::JournalManager;
+use crate::recovery::journal::quorum::{JournalSize, Quorum, Quorums};
+
+impl JournalManager {
+    pub(crate) fn resize(&mut self, size: JournalSize) {
+        self.config.size = size;
+    }
+
+    /// Records the operator's declaration that `drive` will not return. This is needed only below
+    /// the quorum.
+    pub(crate) fn declare_lost(&mut self, drive: DriveId) {
+        if self.check_ready().is_err() {
+            self.lost.insert(drive);
+        }
+    }
+
+    /// Reloads the list of drives. Members that are missing from the list were removed.
+    pub(super) fn refresh_shelves(&mut self) {
+        self.shelves = (self.config.shelves)();
+        let (registered, mut working) = (self.registered(), self.writable());
+        // A full or hung drive appears writable, but fails to store the term's notice.
+        working.retain(|it| self.postponed.is_some() || self.noticed.contains(it));
+        let members = self.quorums.all().flat_map(|it| &it.drives);
+        let removed = members.filter(|it| !registered.contains(it));
+        self.lost.extend(removed);
+        self.lost.retain(|it| !working.contains(it));
+    }
+
+    pub(super) fn registered(&self) -> BTreeSet<DriveId> {
+        self.shelves.iter().map(|shelf| shelf.drive()).collect()
+    }
+
+    pub(super) fn writable(&self) -> BTreeSet<DriveId> {
+        let writable = self.shelves.iter().filter(|shelf| shelf.is_writable());
+        writable.map(|shelf| shelf.drive()).collect()
+    }
+
+    /// See [`crate::recovery::journal::JournalStatus::missing`].
+    pub(super) fn missing(&self) -> Vec<DriveId> {
+        let unknown = self
+            .shelves
+            .iter()
+            .filter(|it| !self.noticed.contains(&it.drive()));
+        let failed = unknown
+            .filter(|it| self.postponed.is_none() || !it.is_writable())
+            .map(|it| it.drive());
+        failed
+            .filter(|it| self.quorums.has(*it) && !self.lost.contains(it))
+            .collect()
+    }
+
+    /// Whether `drive` may be a member and a holder.
+    pub(super) fn is_eligible(&self, drive: DriveId) -> bool {
+        let size = &self.config.size;
+        let is_expelled = size.draining.contains(&drive) && !self.quorums.has(drive);
+        !is_expelled && !size.removed.contains(&drive) && !self.lost.contains(&drive)
+    }
+
+    /// Returns the number of holders in a healthy journal.
+    pub(super) fn holders_wanted(&self) -> usize {
+        let eligible = self
+            .shelves
+            .iter()
+            .filter(|it| self.is_eligible(it.drive()));
+        eligible.count().clamp(1, self.config.size.may_lose + 1)
+    }
+
+    /// Returns the minimum number of holders for a commit.
+    pub(super) fn holders_needed(&self) -> usize {
+        let needed = self.quorums.all().map(|it| it.holders).max().unwrap_or(1);
+        let needed = needed.min(self.holders_wanted());
+        if self.lost.is_empty() {
+            return needed;
+        }
+        // A replacement drive gets its image before the first commit. If there is no replacement,
+        // the remaining drives must suffice.
+        let mut usable = self.writable();
+        usable.retain(|it| self.is_eligible(*it));
+        needed.min(usable.len()).max(1)
+    }
+
+    /// Checks whether a term may commit when the `notified` drives have its notice.
+    pub(super) fn check_quorum(&self, notified: &BTreeSet<DriveId>) -> Result<(), String> {
+        self.check_quorums(notified, &self.lost, false)
+    }
+
+    /// Whether a process may begin its first term on the `writable` drives. Half of the members are enough only if the
+    /// operator has chosen that half, by declaring another member lost.
+    pub(super) fn check_start_quorum(&self, writable: &BTreeSet<DriveId>) -> Result<(), String> {
+        let is_chosen = self.lost.iter().any(|it| self.quorums.has(*it));
+        self.check_quorums(writable, &self.lost, !is_chosen)
+    }
+
+    /// See [`crate::recovery::journal::JournalStatus::indispensable`].
+    pub(super) fn indispensable(&self) -> Vec<DriveId> {
+        let online = &self.noticed & &self.writable();
+        // This runs at each commit, so the common case is decided first.
+        if online.len() * 2 > self.shelves.len() + 1 {
+            return Vec::new();
+        }
+        let is_needed = |drive: &DriveId| {
+            let removed = BTreeSet::from([*drive]);
+            let (notified, lost) = (&online - &removed, &self.lost | &removed);
+            self.quorums.has(*drive) && self.check_quorums(&notified, &lost, true).is_err()
+        };
+        online.iter().copied().filter(is_needed).collect()
+    }
+
+    /// Returns whether a new process could begin a term on the drives that have the current term's
+    /// notice.
+    pub(super) fn survives_restart(&self) -> bool {
+        self.check_start_quorum(&self.noticed).is_ok()
+    }
+
+    fn check_quorums(
+        &self,
+        notified: &BTreeSet<DriveId>,
+        lost: &BTreeSet<DriveId>,
+        needs_majority: bool,
+    ) -> Result<(), String> {
+        let mut notified = notified.clone();
+        notified.retain(|it| self.quorums.has(*it) || self.is_eligible(*it));
+        (self.quorums.all()).try_for_each(|it| it.check(&notified, lost, needs_majority))
+    }
+
+    /// Releases holders that are not eligible or not needed. Returns whether there were any.
+    pub(super) fn release_surplus(&mut self) -> bool {
+        let mut kept: Vec<DriveId> = self.seats.keys().copied().collect();
+        kept.retain(|it| self.is_eligible(*it));
+        kept.sort_by_key(|it| self.config.size.draining.contains(it));
+        kept.truncate(self.holders_wanted());
+        let has_surplus = !kept.is_empty() && kept.len() < self.seats.len();
+        if has_surplus {
+            self.seats.retain(|drive, _| kept.contains(drive));
+        }
+        has_surplus
+    }
+
+    /// The next step towards the quorum that the store should have. The caller commits it, and then calls [`JournalManager::adopt`].
+    pub(crate) fn next_quorums(&self) -> Option<Quorums> {
+        self.check_ready().ok()?;
+        let Quorums {
+            epoch,
+            current,
+            previous,
+        } = self.quorums.clone();
+        let (current, previous) = match previous {
+            Some(_) => (current, None),
+            None => (
+                self.reachable_quorum().filter(|it| *it != current)?,
+                Some(current),
+            ),
+        };
+        Some(Quorums {
+            epoch,
+            current,
+            previous,
+        })
+    }
+
+    /// The wanted quorum, as far as the online drives meet it.
+    fn reachable_quorum(&self) -> Option<Quorum> {
+        let stays = |it: &DriveId| self.quorums.has(*it) && !self.config.size.draining.contains(it);
+        // The change begins a new term, whose notice only these drives will get.
+        let online = &self.noticed & &self.writable();
+        let mut members = self.registered();
+        members.retain(|it| self.is_eligible(*it) && (online.contains(it) || stays(it)));
+        // A drained drive may be unplugged before it is removed, so it leaves the quorum as soon as
+        // the others can start without it.
+        let mut lasting = members.clone();
+        lasting.retain(|it| !self.config.size.draining.contains(it) || self.seats.contains_key(it));
+        if lasting.intersection(&online).count() * 2 > lasting.len() {
+            members = lasting;
+        }
+        let notified = members.intersection(&online).count();
+        let wanted = self.config.size.quorum(members);
+        (notified > 0 && notified * 2 >= wanted.drives.len()).then(|| Quorum {
+            notices: wanted.notices.min(notified),
+            holders: wanted.holders.min(self.holders().len()),
+            drives: wanted.drives,
+        })
+    }
+
+    /// Uses quorums that the database has recorded.
+    pub(crate) async fn adopt(&mut self, quorums: Quorums) {
+        let is_new = quorums.current != self.quorums.current;
+        self.lost.retain(|it| quorums.has(*it));
+        self.quorums = quorums;
+        if is_new {
+            let Quorum {
+                drives, notices, ..
+            } = &self.quorums.current;
+            tracing::info!(
+                drives = drives.len(),
+                needed = notices,
+                "changed the quorum of the metadata journal"
+            );
+            self.new_term().await;
+        }
+        self.tell();
+    }
+
+    /// `Ok(false)` while drives are still joining, and `Err` if nothing can be committed.
+    pub(crate) fn is_resized(&self) -> Result<bool, String> {
+        if self.seats.values().any(|seat| !seat.counts) {
+            return Ok(false);
+        }
+        self.check_ready()?;
+        let can_grow =
+            self.seats.len() < self.holders_wanted() && self.candidates().next().is_some();
+        Ok(!can_grow && self.next_quorums().is_none())
+    }
+}

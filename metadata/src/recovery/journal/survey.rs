@@ -1,0 +1,548 @@
+//! Combines the journal files of all available drives. It finds the newest history on them, and
+//! determines whether a missing drive could have a newer one.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
+use std::{io, iter};
+
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{ClusterId, DriveId, FileReader, FileStore};
+use uuid::Uuid;
+
+use super::Position;
+use super::check::CheckPace;
+use super::names::Name;
+use super::notice::{MAX_LEN, Notice};
+use super::record::Record;
+use super::segment::{Place, Segment};
+use super::terms::start_of;
+use crate::recovery::image::{ImageError, ImageReader, Schema};
+
+/// An image on a drive.
+#[derive(Clone)]
+pub(super) struct Base {
+    pub(super) shelf: Arc<dyn FileStore>,
+    pub(super) name: String,
+    pub(super) position: Position,
+    pub(super) term: u64,
+    /// When the image was begun.
+    pub(super) taken_ms: u64,
+}
+
+/// A record on a drive.
+struct RecordLocation {
+    /// The segment is shared, because there may be a million records and each segment carries its
+    /// schema.
+    segment: Arc<Segment>,
+    place: Place,
+}
+
+/// The journal files found on the available drives.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) cluster: Option<ClusterId>,
+    /// Drives that were read and have a notice. A drive without a notice proves nothing.
+    pub(super) present: BTreeSet<DriveId>,
+    /// Drives whose files could not be listed.
+    pub(super) unlisted: BTreeSet<DriveId>,
+    /// The newest notice on each drive.
+    notices: BTreeMap<DriveId, Notice>,
+    /// The epochs and terms that appear in file names, whatever the files contain.
+    named: BTreeSet<(u64, u64)>,
+    bases: Vec<Base>,
+    /// Every copy of every record, by its mark.
+    records: HashMap<Uuid, Vec<RecordLocation>>,
+    /// The marks of the records on each drive.
+    on_drive: BTreeMap<DriveId, BTreeSet<Uuid>>,
+    /// Unreadable segments, by drive and file name.
+    unread: Vec<(DriveId, Name)>,
+    /// The newest readable segment on each drive.
+    newest_read: BTreeMap<DriveId, Name>,
+    /// Messages about the drives and files that could not be read.
+    pub(super) complaints: Vec<String>,
+}
+
+/// Why the state that was found may not be the newest.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// These drives are missing, and may have a newer state.
+    Missing(Vec<DriveId>),
+    /// The newest changes may be in unreadable files, of which other drives had copies.
+    Unread {
+        /// The unreadable files, each with its drive.
+        files: Vec<String>,
+        /// Drives that had copies of those files.
+        others: Vec<DriveId>,
+    },
+}
+
+impl Doubt {
+    /// Returns the drives whose return could resolve the doubt.
+    pub(super) fn drives(self) -> Vec<DriveId> {
+        match self {
+            Self::Missing(drives) | Self::Unread { others: drives, .. } => drives,
+        }
+    }
+}
+
+/// The sort key of a position: epoch, term and group.
+type Newness = (u64, u64, u64);
+
+/// The images and records that lead to the end of the history.
+pub(super) struct Chain {
+    /// The images on the chain, newest first, each with the number of records after it. If one is
+    /// damaged, the next gives the same result and only takes longer.
+    pub(super) bases: Vec<(Base, usize)>,
+    /// The marks of the records after the oldest image, in order.
+    marks: Vec<Uuid>,
+    /// The position at which the chain ends.
+    pub(super) end: Position,
+}
+
+impl Chain {
+    /// Marks of the last `count` records, in order.
+    pub(super) fn last(&self, count: usize) -> &[Uuid] {
+        &self.marks[self.marks.len() - count..]
+    }
+}
+
+impl Survey {
+    /// When the newest image of an epoch was begun.
+    pub(super) fn newest_image_ms(&self, epoch: u64) -> Option<u64> {
+        let bases = self.bases.iter();
+        bases
+            .filter(|base| base.position.epoch == epoch)
+            .map(|base| base.taken_ms)
+            .max()
+    }
+
+    /// Reads the journal files in `shelves`. Blocks on the disks. An unreadable drive is recorded
+    /// in `complaints`.
+    pub(super) fn take(shelves: &[Arc<dyn FileStore>]) -> Self {
+        let mut survey = Self::default();
+        for shelf in shelves {
+            if let Err(error) = survey.read(shelf) {
+                survey.unlisted.insert(shelf.drive());
+                survey
+                    .complaints
+                    .push(format!("drive {} can't be read: {error}", shelf.drive()));
+            }
+        }
+        survey
+    }
+
+    fn read(&mut self, shelf: &Arc<dyn FileStore>) -> io::Result<()> {
+        let names = shelf.list()?;
+        for name in names {
+            let parsed = Name::parse(&name);
+            self.named.extend(parsed.map(Name::begun_in));
+            let read = match parsed {
+                None => continue,
+                Some(Name::Notice { .. }) => self.read_notice(shelf, &name),
+                Some(Name::Base { term, .. }) => self.read_base(shelf, &name, term),
+                Some(segment @ Name::Segment { .. }) => self.read_segment(shelf, &name).map(|()| {
+                    let newest = self.newest_read.entry(shelf.drive()).or_insert(segment);
+                    *newest = segment.max(*newest);
+                }),
+            };
+            if let Err(what) = read {
+                let drive = shelf.drive();
+                let records = parsed.filter(|name| matches!(name, Name::Segment { .. }));
+                self.unread.extend(records.map(|name| (drive, name)));
+                self.complaints
+                    .push(format!("{name} on drive {drive} is unusable: {what}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_cluster(&mut self, cluster: ClusterId) -> Result<(), String> {
+        match self.cluster {
+            Some(known) if known != cluster => Err(format!("it belongs to cluster {cluster}")),
+            _ => {
+                self.cluster = Some(cluster);
+                Ok(())
+            }
+        }
+    }
+
+    fn read_notice(&mut self, shelf: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
+        let notice = read_notice(&**shelf, name)?;
+        self.check_cluster(notice.cluster)?;
+        self.present.insert(shelf.drive());
+        let newest = self.notices.entry(shelf.drive());
+        newest
+            .and_modify(|known| {
+                if (known.epoch, known.term) < (notice.epoch, notice.term) {
+                    known.clone_from(&notice);
+                }
+            })
+            .or_insert(notice);
+        Ok(())
+    }
+
+    fn read_base(
+        &mut self,
+        shelf: &Arc<dyn FileStore>,
+        name: &str,
+        term: u64,
+    ) -> Result<(), String> {
+        let image = open_image(&**shelf, name).map_err(|error| error.to_string())?;
+        let header = image.header();
+        let position = Position {
+            epoch: header.epoch,
+            group: header.group,
+            mark: header.mark,
+        };
+        let cluster = header.cluster.ok_or("it has no cluster id")?;
+        self.check_cluster(cluster)?;
+        self.bases.push(Base {
+            shelf: Arc::clone(shelf),
+            name: name.to_owned(),
+            position,
+            term,
+            taken_ms: header.taken_ms,
+        });
+        Ok(())
+    }
+
+    fn read_segment(&mut self, shelf: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
+        let file = shelf.open(name).map_err(|error| error.to_string())?;
+        let segment = Segment::open(file)?;
+        if segment.about.drive != shelf.drive() {
+            return Err(format!("it belongs to drive {}", segment.about.drive));
+        }
+        self.check_cluster(segment.about.cluster)?;
+        let (places, damaged) = segment.scan().map_err(|error| error.to_string())?;
+        if damaged > 0 {
+            let drive = shelf.drive();
+            self.complaints.push(format!(
+                "{name} on drive {drive} has {damaged} damaged pages"
+            ));
+        }
+        let segment = Arc::new(segment);
+        let marks = self.on_drive.entry(shelf.drive()).or_default();
+        for place in places {
+            let mark = place.head.position.mark;
+            marks.insert(mark);
+            self.records.entry(mark).or_default().push(RecordLocation {
+                segment: Arc::clone(&segment),
+                place,
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns whether no notice, image or record was found.
+    pub(super) fn is_empty(&self) -> bool {
+        self.notices.is_empty() && self.bases.is_empty() && self.records.is_empty()
+    }
+
+    /// Returns the epoch in which the journal ended, if the end is the newest event that the drives
+    /// record.
+    pub(super) fn ended(&self) -> Option<u64> {
+        let newest = self.newest_notice()?;
+        (newest.is_end() && newest.epoch == self.newest().0).then_some(newest.epoch)
+    }
+
+    pub(super) fn newest_notice(&self) -> Option<&Notice> {
+        let notices = self.notices.values();
+        notices.max_by_key(|notice| (notice.epoch, notice.term))
+    }
+
+    /// Returns the newest epoch and term of any notice, image or record.
+    pub(super) fn newest(&self) -> (u64, u64) {
+        let notices = self.notices.values();
+        let notices = notices.map(|notice| (notice.epoch, notice.term));
+        let bases = self
+            .bases
+            .iter()
+            .map(|base| (base.position.epoch, base.term));
+        let records = self.records.values().flatten().map(|found| {
+            let head = &found.place.head;
+            (head.position.epoch, head.term)
+        });
+        notices
+            .chain(bases)
+            .chain(records)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Returns the newest term of `epoch` in which any file was created. An empty file counts too,
+    /// because its name must not be reused.
+    pub(super) fn newest_term(&self, epoch: u64) -> u64 {
+        let named = self.named.range((epoch, 0)..=(epoch, u64::MAX));
+        let (_, told) = self.newest();
+        named.map(|(_, term)| *term).max().unwrap_or(0).max(told)
+    }
+
+    /// Returns the newest position of any image or record.
+    fn newest_end(&self) -> Option<(Newness, Position)> {
+        let ends = self.ends();
+        let newest = ends.iter().max_by_key(|(newness, _)| *newness);
+        newest.map(|newest| *further(&ends, newest).unwrap_or(newest))
+    }
+
+    /// Returns whether the newest term has older groups than an earlier term. See [`further`].
+    fn went_back(&self) -> bool {
+        let ends = self.ends();
+        let newest = ends.iter().max_by_key(|(newness, _)| *newness);
+        newest.is_some_and(|newest| further(&ends, newest).is_some())
+    }
+
+    /// Returns the positions of all images and records.
+    pub(super) fn ends(&self) -> Vec<(Newness, Position)> {
+        let of = |position: Position, term| ((position.epoch, term, position.group), position);
+        let bases = self.bases.iter().map(|base| of(base.position, base.term));
+        let records = self.records.values().flatten().map(|found| {
+            let head = &found.place.head;
+            of(head.position, head.term)
+        });
+        bases.chain(records).collect()
+    }
+
+    /// Returns the chain from the nearest image to the newest position.
+    pub(super) fn chain(&self) -> Result<Chain, String> {
+        let Some((_, end)) = self.newest_end() else {
+            return Err("the drives hold no copy of the metadata".to_owned());
+        };
+        self.chain_to(end)
+    }
+
+    /// Returns the chain to the newest position that has a complete chain.
+    pub(super) fn best_chain(&self) -> Option<Chain> {
+        let mut ends = self.ends();
+        ends.sort_by_key(|(newness, _)| std::cmp::Reverse(*newness));
+        ends.into_iter()
+            .find_map(|(_, end)| self.chain_to(end).ok())
+    }
+
+    pub(super) fn chain_to(&self, end: Position) -> Result<Chain, String> {
+        let (mut bases, mut marks) = (Vec::new(), Vec::new());
+        let mut mark = end.mark;
+        loop {
+            let here = self.bases.iter().filter(|base| base.position.mark == mark);
+            bases.extend(here.map(|base| (base.clone(), marks.len())));
+            let Some(found) = self.records.get(&mark).and_then(|found| found.first()) else {
+                break;
+            };
+            marks.push(mark);
+            mark = found.place.head.before;
+        }
+        let Some((_, longest)) = bases.last() else {
+            return Err(format!(
+                "their newest commit group is {} of epoch {}, but the image or records before it \
+                 are missing",
+                end.group, end.epoch
+            ));
+        };
+        marks.truncate(*longest);
+        marks.reverse();
+        Ok(Chain { bases, marks, end })
+    }
+
+    /// Returns the marks of all records, each with the mark of the previous group.
+    pub(super) fn links(&self) -> impl Iterator<Item = (Uuid, Uuid)> {
+        let records = self.records.iter();
+        records.filter_map(|(mark, found)| Some((*mark, found.first()?.place.head.before)))
+    }
+
+    /// Returns the mark of the group before `mark`, if the record of `mark` was found.
+    pub(super) fn before(&self, mark: Uuid) -> Option<Uuid> {
+        let found = self.records.get(&mark)?.first()?;
+        Some(found.place.head.before)
+    }
+
+    /// Returns the newest position.
+    pub(super) fn end(&self) -> Option<Position> {
+        self.newest_end().map(|(_, end)| end)
+    }
+
+    /// Reads a record from any drive on which it is readable.
+    pub(super) fn record(&self, mark: Uuid) -> Result<(Record, Schema), String> {
+        for found in self.records.get(&mark).into_iter().flatten() {
+            if let Ok(Some(record)) = found.segment.read(&found.place) {
+                return Ok((record, found.segment.about.schema.clone()));
+            }
+        }
+        Err(format!("the record {} can't be read", mark.simple()))
+    }
+
+    /// Whether `drive` alone has everything that leads to the group of this mark.
+    pub(super) fn has_all(&self, drive: DriveId, mut mark: Uuid) -> bool {
+        let none = BTreeSet::new();
+        let marks = self.on_drive.get(&drive).unwrap_or(&none);
+        loop {
+            let is_base = |base: &Base| base.shelf.drive() == drive && base.position.mark == mark;
+            if self.bases.iter().any(is_base) {
+                return true;
+            }
+            if !marks.contains(&mark) {
+                return false;
+            }
+            match self.records.get(&mark).and_then(|found| found.first()) {
+                Some(found) => mark = found.place.head.before,
+                None => return false,
+            }
+        }
+    }
+
+    /// Checks that no newer state can exist on other drives.
+    pub(super) fn prove_newest(&self) -> Result<(), Doubt> {
+        let Some(newest) = self.newest_notice() else {
+            return Ok(());
+        };
+        let missing: Vec<DriveId> = newest
+            .drives
+            .iter()
+            .filter(|drive| !self.present.contains(drive))
+            .copied()
+            .collect();
+        // The operator may have declared the present drives lost and continued on the others. That
+        // is possible if the present drives are not a majority, or are no more than the store can
+        // lose.
+        let present = newest.drives.len() - missing.len();
+        if !missing.is_empty() && present <= missing.len().max(newest.may_lose) {
+            return Err(Doubt::Missing(missing));
+        }
+        let end = self.end();
+        // A group that is only on drives that were still joining was never acknowledged. A drive
+        // that has everything before that group is therefore complete.
+        let has_all = |drive: &DriveId| {
+            end.is_some_and(|end| {
+                let mut marks = iter::once(end.mark).chain(self.before(end.mark));
+                marks.any(|mark| self.has_all(*drive, mark))
+            })
+        };
+        // If the terms went back, the newest notice names the wrong holders. If all holders failed,
+        // it names none. In both cases the newest state may be on any drive, so all drives must be
+        // present.
+        if self.went_back() || newest.holders.is_empty() {
+            let whole = |drive: &DriveId| has_all(drive) && self.unread_on(*drive).is_empty();
+            let is_read = |drive: &DriveId| self.unread_on(*drive).is_empty();
+            let all_are_read = !newest.holders.is_empty() || self.present.iter().all(is_read);
+            if missing.is_empty() && all_are_read && self.present.iter().any(whole) {
+                return Ok(());
+            }
+            return Err(Doubt::Missing(missing_or(missing, newest)));
+        }
+        // A later change of holders would be recorded on `needed` drives, so at least one of them
+        // must be present. One of the known holders must also be present with all its records.
+        let here: Vec<&DriveId> = newest.holders.iter().filter(|d| has_all(d)).collect();
+        let is_whole = here.iter().any(|drive| self.unread_on(**drive).is_empty());
+        if missing.len() < newest.needed && is_whole {
+            return Ok(());
+        }
+        let unread = newest.holders.iter().flat_map(|d| self.unread_on(*d));
+        let files: Vec<String> = unread.collect();
+        if missing.len() < newest.needed && !files.is_empty() {
+            let others = newest.holders.iter();
+            let others = others.filter(|drive| self.unread_on(**drive).is_empty());
+            return Err(Doubt::Unread {
+                files,
+                others: others.copied().collect(),
+            });
+        }
+        Err(Doubt::Missing(missing_or(missing, newest)))
+    }
+
+    /// Returns the unreadable files on `drive` that may hold its newest records, because no later
+    /// segment is readable.
+    fn unread_on(&self, drive: DriveId) -> Vec<String> {
+        if mutant::active(Mutant::IgnoreUnread) {
+            return Vec::new();
+        }
+        let newest = self.newest_read.get(&drive);
+        let unread = self.unread.iter().filter(|(on, _)| *on == drive);
+        unread
+            .filter(|(_, name)| newest.is_none_or(|newest| name > newest))
+            .map(|(_, name)| format!("{name} on drive {drive}"))
+            .collect()
+    }
+}
+
+/// Returns the missing drives or, if none is missing, the drives that should have the newest state
+/// but lack it.
+fn missing_or(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
+    match (missing.is_empty(), newest.holders.is_empty()) {
+        (false, _) => missing,
+        (true, false) => newest.holders.clone(),
+        (true, true) => newest.drives.clone(),
+    }
+}
+
+/// Returns the position that is really the newest, although its term is older than that of
+/// `newest`.
+///
+/// A term begins where the previous term ended, or one group earlier if that group was refused. In
+/// terms that began before starts were counted (see `terms`), drives that had been offline could
+/// get a higher term than the drives that had continued without them. In that case the history with
+/// more groups is the newer one.
+fn further<'a>(
+    ends: &'a [(Newness, Position)],
+    newest: &(Newness, Position),
+) -> Option<&'a (Newness, Position)> {
+    let ((epoch, term, group), _) = newest;
+    if start_of(*term) > 0 {
+        return None;
+    }
+    ends.iter()
+        .filter(|(_, end)| end.epoch == *epoch && end.group > group + 1)
+        .max_by_key(|((_, term, group), _)| (*group, *term))
+}
+
+/// Reads a notice.
+pub(super) fn read_notice(shelf: &dyn FileStore, name: &str) -> Result<Notice, String> {
+    let failed = |error: io::Error| error.to_string();
+    let file = shelf.open(name).map_err(failed)?;
+    let mut bytes = vec![0; MAX_LEN + 1];
+    let read = file.read_at(&mut bytes, 0).map_err(failed)?;
+    if read > MAX_LEN {
+        return Err("it is too long".to_owned());
+    }
+    bytes.truncate(read);
+    Notice::decode(&bytes)
+}
+
+/// Opens an image on a drive.
+pub(super) fn open_image(shelf: &dyn FileStore, name: &str) -> Result<ImageReader, ImageError> {
+    open_image_with(shelf, name, &CheckPace::default())
+}
+
+/// Opens an image on a drive, with reads throttled by `pace`.
+pub(super) fn open_image_with(
+    shelf: &dyn FileStore,
+    name: &str,
+    pace: &CheckPace,
+) -> Result<ImageReader, ImageError> {
+    let file = shelf.open(name)?;
+    ImageReader::new(Box::new(io::BufReader::with_capacity(
+        READ_BYTES,
+        Sequential {
+            file,
+            at: 0,
+            pace: pace.clone(),
+        },
+    )))
+}
+
+const READ_BYTES: usize = 1 << 20;
+
+/// A sequential reader of a journal file.
+struct Sequential {
+    file: Box<dyn FileReader>,
+    at: u64,
+    pace: CheckPace,
+}
+
+impl io::Read for Sequential {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let began = Instant::now();
+        let count = self.file.read_at(buffer, self.at)?;
+        self.pace.rest(began)?;
+        self.at += count as u64;
+        Ok(count)
+    }
+}

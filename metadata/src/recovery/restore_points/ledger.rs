@@ -1,0 +1,271 @@
+//! The rules that create, update and expire restore points. They do not access the database.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Cause, RestorePoint, Truncation, newest_records};
+use crate::error::{MetadataError, Result};
+use crate::recovery::row_journal::{SegmentId, Survey, rfc3339};
+
+pub(super) const DAY_MS: u64 = 24 * 3_600_000;
+/// How long a point is kept after the operator's choice. If a weekly job finds its data missing, a
+/// day is left to recover it.
+const KEPT_MS: u64 = 8 * DAY_MS;
+/// An ended point is remembered this long, so that an older record on a returning drive does not revive it.
+const REMEMBERED_MS: u64 = 90 * DAY_MS;
+/// Maximum lag of a standby. A database that is further behind counts as an old database.
+const MAX_LAG_MS: u64 = 5 * 60_000;
+/// The regions' journals end within this time of each other.
+const SAME_STATE_MS: u64 = 5000;
+
+/// The database's record of all points.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Ledger {
+    /// The points, oldest first, including those that have ended.
+    pub(crate) points: Vec<RestorePoint>,
+    pub(super) last_break: Option<Break>,
+    /// Each region whose drives can't recover a kept point, with that point's name.
+    pub(crate) incomplete: BTreeSet<(String, String)>,
+    /// Whether the database waits for `reconcile --confirm`.
+    #[serde(skip)]
+    pub(super) is_pending: bool,
+    /// The trusted time, against which points expire.
+    #[serde(skip)]
+    pub(super) now_ms: u64,
+    /// How far the clock is ahead of `now_ms`. After loading an old dump, the trusted time may
+    /// stand still for days.
+    #[serde(skip)]
+    pub(super) lead_ms: u64,
+}
+
+/// The start of an epoch. It is compared with the drives repeatedly, because those with the lost state may be offline at first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Break {
+    /// The id of the epoch that claimed the drives.
+    pub(super) claimant: Uuid,
+    pub(super) seconds: u64,
+    pub(super) new_epoch: u64,
+    pub(super) is_rollback: bool,
+    /// The time of the database's state.
+    pub(super) state_ms: u64,
+    /// The last segments that the database had confirmed.
+    pub(super) heads: Vec<SegmentId>,
+}
+
+/// The information on restore points that was found on some drives.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Evidence {
+    pub(super) points: Vec<RestorePoint>,
+    /// The point of the last break, if the drives have a state that the database lacks.
+    lost: Option<RestorePoint>,
+}
+
+impl Ledger {
+    pub(crate) fn evidence(&self, survey: &Survey) -> Evidence {
+        let lost = self.last_break.as_ref().and_then(|at| {
+            let (last, taken_ms) = survey.lost_state(at.new_epoch, at.state_ms, &at.heads)?;
+            let cause = match at.is_rollback {
+                true if taken_ms - at.state_ms > MAX_LAG_MS => Cause::OldDatabase,
+                true => Cause::Rollback,
+                false => Cause::Replaced,
+            };
+            Some(self.new_point(at.seconds, cause, last, taken_ms))
+        });
+        Evidence {
+            points: survey.restore_points(),
+            lost,
+        }
+    }
+
+    /// Merges the evidence from the drives and updates the points for the current time.
+    pub(crate) fn update(&mut self, evidence: &Evidence) {
+        let now_ms = self.now_ms;
+        self.points = newest_records(self.points.iter().chain(&evidence.points).copied());
+        if let Some(lost) = evidence.lost {
+            match self
+                .points
+                .iter_mut()
+                .find(|it| it.break_seconds == lost.break_seconds)
+            {
+                None => self.points.push(lost),
+                Some(known) if known.last < lost.last && known.is_kept(now_ms) => {
+                    (known.last, known.taken_ms, known.cause) =
+                        (lost.last, lost.taken_ms, lost.cause);
+                    known.keep_until(known.expires_ms, now_ms);
+                }
+                Some(_) => {}
+            }
+        }
+        for point in self.points.iter_mut().filter(|it| it.is_open) {
+            if !self.is_pending
+                || self
+                    .last_break
+                    .as_ref()
+                    .is_some_and(|it| it.restores(point))
+            {
+                point.is_open = false;
+                point.keep_until(
+                    point.expires_ms.max(now_ms + self.lead_ms + KEPT_MS),
+                    now_ms,
+                );
+            }
+        }
+        self.points
+            .retain(|it| it.is_kept(now_ms.saturating_sub(REMEMBERED_MS)));
+        self.last_break
+            .take_if(|it| !self.is_pending && it.seconds * 1000 + KEPT_MS < now_ms);
+    }
+
+    /// Adds a point for a truncation, and returns whether it is new. Every region reports the same
+    /// truncation.
+    pub(super) fn add_truncation(&mut self, truncation: &Truncation) -> bool {
+        let (seconds, last) = (truncation.began_ms / 1000, truncation.last);
+        let is_new = self.points.iter().all(|it| it.break_seconds != seconds);
+        if is_new {
+            self.points
+                .push(self.new_point(seconds, Cause::Truncated, last, last.stamp));
+        }
+        is_new
+    }
+
+    /// Adds a point that keeps the chain up to `head`. Returns false if an earlier drill's point is
+    /// still open.
+    pub(super) fn add_drill(&mut self, head: SegmentId) -> bool {
+        let is_new = !self
+            .points
+            .iter()
+            .any(|it| it.is_open && it.cause == Cause::Drill);
+        if is_new {
+            self.points.push(self.new_point(
+                self.next_break_seconds(),
+                Cause::Drill,
+                head,
+                head.stamp,
+            ));
+        }
+        is_new
+    }
+
+    /// Returns the current time, raised if necessary so that it identifies no existing point.
+    pub(super) fn next_break_seconds(&self) -> u64 {
+        let taken = self.points.iter().map(|it| it.break_seconds + 1);
+        taken.fold((self.now_ms + self.lead_ms) / 1000, u64::max)
+    }
+
+    /// Confirms the database's state over the open points, and returns those points.
+    pub(super) fn confirm(&mut self, named: &[String]) -> Result<Vec<RestorePoint>> {
+        let open = Vec::from_iter(self.points.iter().copied().filter(|it| it.is_open));
+        if let Some(unknown) = named
+            .iter()
+            .find(|name| self.points.iter().all(|it| it.name() != **name))
+        {
+            return Err(MetadataError::conflict(format!(
+                "there is no restore point {unknown}: `holdfast admin metadata restore-point list` shows their names"
+            )));
+        }
+        if let Some(point) = open
+            .iter()
+            .find(|it| it.cause.needs_naming() && !named.contains(&it.name()))
+        {
+            return Err(MetadataError::conflict(format!(
+                "{}, and a confirmation discards the objects and changes that only the state of {} has. `holdfast admin \
+                 metadata recover-backup --point {name} --to FILE` recovers that state. To continue without it, add \
+                 `--discard {name}`",
+                point.cause.text(),
+                rfc3339(point.taken_ms),
+                name = point.name()
+            )));
+        }
+        self.is_pending = false;
+        self.update(&Evidence::default());
+        Ok(open)
+    }
+
+    /// Extends a point's lifetime. Never shortens it.
+    pub(super) fn extend(&mut self, name: &str, keep_ms: u64) -> Result<RestorePoint> {
+        let (now_ms, point) = (self.now_ms + self.lead_ms, self.kept_point(name)?);
+        point.keep_until(point.expires_ms.max(now_ms.saturating_add(keep_ms)), now_ms);
+        Ok(*point)
+    }
+
+    pub(super) fn release(&mut self, name: &str) -> Result<RestorePoint> {
+        let (now_ms, point) = (self.now_ms, self.kept_point(name)?);
+        if point.is_open {
+            return Err(MetadataError::conflict(format!(
+                "restore point {name} is kept until you restore it or confirm the database: `holdfast admin status` shows both ways"
+            )));
+        }
+        // A day back is in the past on every machine's clock.
+        point.keep_until(now_ms.saturating_sub(DAY_MS), now_ms);
+        Ok(*point)
+    }
+
+    pub(crate) fn kept(&self) -> Vec<RestorePoint> {
+        self.points
+            .iter()
+            .copied()
+            .filter(|it| it.is_kept(self.now_ms))
+            .collect()
+    }
+
+    /// Whether writes must be refused. Only the last break counts, because a later `restore` or
+    /// `take-over` is also the operator's choice.
+    pub(super) fn holds_writes(&self) -> bool {
+        let is_unchosen = self.last_break.as_ref().is_some_and(|it| it.is_rollback);
+        is_unchosen
+            && self
+                .points
+                .iter()
+                .any(|it| it.is_open && it.cause == Cause::OldDatabase)
+    }
+
+    fn kept_point(&mut self, name: &str) -> Result<&mut RestorePoint> {
+        let now_ms = self.now_ms;
+        let found = self
+            .points
+            .iter_mut()
+            .find(|it| it.is_kept(now_ms) && it.name() == name);
+        found.ok_or(MetadataError::NotFound("restore point"))
+    }
+
+    const fn new_point(
+        &self,
+        break_seconds: u64,
+        cause: Cause,
+        last: SegmentId,
+        taken_ms: u64,
+    ) -> RestorePoint {
+        RestorePoint {
+            break_seconds,
+            cause,
+            last,
+            taken_ms,
+            is_open: true,
+            expires_ms: self.now_ms + self.lead_ms + KEPT_MS,
+            changed_ms: self.now_ms,
+        }
+    }
+}
+
+impl Break {
+    /// Whether the operator has returned to this earlier point.
+    const fn restores(&self, point: &RestorePoint) -> bool {
+        // See `RestorePoint::end`.
+        let is_before_break =
+            point.cause.ends_epoch() && self.state_ms / 1000 < point.break_seconds;
+        !self.is_rollback
+            && point.break_seconds < self.seconds
+            && (self.state_ms <= point.taken_ms || is_before_break)
+            && point.taken_ms.saturating_sub(self.state_ms) < SAME_STATE_MS
+    }
+}
+
+impl RestorePoint {
+    fn keep_until(&mut self, expires_ms: u64, now_ms: u64) {
+        self.expires_ms = expires_ms;
+        self.changed_ms = now_ms.max(self.changed_ms.saturating_add(1));
+    }
+}

@@ -1,0 +1,229 @@
+//! Resolves violations of unique indexes among replayed rows: the row that was journalled last stays.
+//!
+//! A journal that lacks a deletion has both the deleted row and its successor, and a restore would fail on them.
+
+use std::collections::HashSet;
+
+use rusqlite::Connection;
+
+use super::JournalError;
+use super::file::{decode_cells, encode_cells};
+use crate::recovery::image::{Cell, Header, Table, checksum};
+
+/// A unique index: its table, its columns and, for a partial index, the column values of its
+/// condition.
+struct Unique(
+    &'static str,
+    &'static [&'static str],
+    &'static [(&'static str, i64)],
+);
+
+/// All unique indexes that don't include their table's primary key.
+#[rustfmt::skip]
+const UNIQUE: &[Unique] = &[
+    Unique("accounts", &["canonical_id"], &[]),
+    Unique("accounts", &["folded_name"], &[]),
+    Unique("buckets", &["name"], &[]),
+    Unique("drives", &["drive_id"], &[]),
+    Unique("group_writes", &["group_id", "key"], &[]),
+    Unique("iam_entities", &["account_id", "kind", "folded_name"], &[]),
+    Unique("iam_entities", &["arn"], &[]),
+    Unique("parts", &["uid"], &[]),
+    Unique("reencode_jobs", &["bucket_id"], &[("is_open", 1)]),
+    Unique("versions", &["bucket_id", "is_current", "is_marker", "key"], &[("is_current", 1), ("is_marker", 0)]),
+    Unique("versions", &["bucket_id", "key", "sequence"], &[]),
+    Unique("versions", &["bucket_id", "key", "version_id"], &[]),
+    Unique("webhooks", &["name"], &[]),
+];
+
+/// Hashes are sorted in batches of 32 MiB, so that they are inserted in the order of the file.
+const BATCH: usize = 4 << 20;
+/// Further conflicts are only counted.
+const MAX_NAMED: usize = 100;
+
+/// Resolves all conflicts, and returns messages about the rows that were removed or changed.
+pub(super) fn resolve(staging: &Connection, header: &Header) -> Result<Vec<String>, JournalError> {
+    let mut messages = Vec::new();
+    for (place, table) in (0_u32..).zip(&header.schema.tables) {
+        if UNIQUE.iter().any(|it| it.0 == table.name) {
+            let rows = StagedTable {
+                staging,
+                place,
+                table,
+            };
+            rows.resolve(header.taken_ms, &mut messages)?;
+        }
+    }
+    if messages.len() > MAX_NAMED {
+        let more = messages.split_off(MAX_NAMED).len();
+        messages.push(format!("and {more} more conflicting rows"));
+    }
+    Ok(messages)
+}
+
+struct StagedTable<'a> {
+    staging: &'a Connection,
+    place: u32,
+    table: &'a Table,
+}
+
+/// The stamp, number, key and cells of an entry.
+type Staged = (i64, i64, Vec<u8>, Vec<Cell>);
+
+impl StagedTable<'_> {
+    fn resolve(&self, taken_ms: u64, messages: &mut Vec<String>) -> Result<(), JournalError> {
+        let mut taken: HashSet<Vec<u8>> = HashSet::new();
+        for (_, _, key, row) in self.suspects()?.into_iter().rev() {
+            let fits = |row: &Vec<Cell>| !self.index_keys(row).iter().any(|it| taken.contains(it));
+            if fits(&row) {
+                taken.extend(self.index_keys(&row));
+                continue;
+            }
+            let kept = self.as_noncurrent(&row, taken_ms).filter(fits);
+            taken.extend(kept.iter().flat_map(|it| self.index_keys(it)));
+            let sql = "UPDATE entries SET cells = ?3 WHERE place = ?1 AND key = ?2";
+            self.staging
+                .execute(sql, (self.place, key, kept.as_deref().map(encode_cells)))?;
+            let outcome = if kept.is_some() {
+                "made noncurrent"
+            } else {
+                "left out"
+            };
+            messages.push(format!(
+                "a row of table {}{} conflicts with a newer one, and was {outcome}",
+                self.table.name,
+                self.label(&row)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the rows that share the hash of an index key with another row, oldest first.
+    fn suspects(&self) -> Result<Vec<Staged>, JournalError> {
+        let hashes = |row: &Staged| {
+            self.index_keys(&row.3)
+                .into_iter()
+                .map(|it| checksum(&[&it]).cast_signed())
+        };
+        self.staging
+            .execute_batch("CREATE TABLE IF NOT EXISTS hashes (hash INTEGER PRIMARY KEY)")?;
+        let mut insert = self
+            .staging
+            .prepare("INSERT OR IGNORE INTO hashes VALUES (?1)")?;
+        let (mut batch, mut repeated, mut suspects) = (Vec::new(), HashSet::new(), Vec::new());
+        let mut flush = |batch: &mut Vec<i64>| {
+            batch.sort_unstable();
+            for hash in batch.drain(..) {
+                if insert.execute([hash])? == 0 {
+                    repeated.insert(hash);
+                }
+            }
+            Ok(())
+        };
+        self.scan(&mut |row| {
+            batch.extend(hashes(&row));
+            if batch.len() < BATCH {
+                Ok(())
+            } else {
+                flush(&mut batch)
+            }
+        })?;
+        flush(&mut batch)?;
+        if !repeated.is_empty() {
+            self.scan(&mut |row| {
+                if hashes(&row).any(|it| repeated.contains(&it)) {
+                    suspects.push(row);
+                }
+                Ok(())
+            })?;
+        }
+        suspects.sort_unstable();
+        Ok(suspects)
+    }
+
+    fn scan(
+        &self,
+        visit: &mut dyn FnMut(Staged) -> rusqlite::Result<()>,
+    ) -> Result<(), JournalError> {
+        let sql =
+            "SELECT stamp, number, key, cells FROM entries WHERE place = ?1 AND cells IS NOT NULL";
+        let mut select = self.staging.prepare(sql)?;
+        let mut rows = select.query([self.place])?;
+        while let Some(row) = rows.next()? {
+            let (stamp, number, key, cells): (i64, i64, Vec<u8>, Vec<u8>) = row.try_into()?;
+            visit((stamp, number, key, decode_cells(&cells)?))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the row's key in each index that covers it, followed by the number of that index. A
+    /// key with a NULL is omitted, because it can't conflict.
+    fn index_keys(&self, row: &[Cell]) -> Vec<Vec<u8>> {
+        let cell = |column: &str| {
+            row.get(self.table.place(column)?)
+                .filter(|it| **it != Cell::Null)
+                .cloned()
+        };
+        let key = |(number, Unique(table, columns, condition)): (u8, &Unique)| {
+            if *table != self.table.name
+                || condition
+                    .iter()
+                    .any(|it| cell(it.0) != Some(Cell::Integer(it.1)))
+            {
+                return None;
+            }
+            let cells: Option<Vec<Cell>> = columns.iter().map(|it| cell(it)).collect();
+            let mut key = encode_cells(&cells?);
+            key.push(number);
+            Some(key)
+        };
+        (0..).zip(UNIQUE).filter_map(key).collect()
+    }
+
+    /// Converts a version's row to a noncurrent version, because a versioned bucket keeps replaced
+    /// versions.
+    fn as_noncurrent(&self, row: &[Cell], since_ms: u64) -> Option<Vec<Cell>> {
+        let mut row = row.to_vec();
+        row[self.table.place("is_current")?] = Cell::Integer(0);
+        row[self.table.place("noncurrent_since_ms")?] = Cell::Integer(since_ms.cast_signed());
+        Some(row)
+    }
+
+    fn label(&self, row: &[Cell]) -> String {
+        let place = self.table.place("key").or(self.table.place("name"));
+        match place.map(|it| &row[it]) {
+            Some(Cell::Text(name)) => format!(" for {name:?}"),
+            Some(Cell::Bytes(key)) => format!(" for {:?}", String::from_utf8_lossy(key)),
+            _ => String::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sqlx::Connection as _;
+
+    use super::*;
+    use crate::schema::{NEWEST, migrate_sqlite_to, own_tables};
+
+    #[tokio::test]
+    async fn the_list_has_every_unique_index() {
+        let mut connection = sqlx::SqliteConnection::connect("sqlite::memory:")
+            .await
+            .unwrap();
+        migrate_sqlite_to(&mut connection, NEWEST).await.unwrap();
+        let sql = "SELECT t.name, (SELECT group_concat(name) FROM pragma_index_info(i.name)), i.partial \
+            FROM sqlite_master t, pragma_index_list(t.name) i WHERE t.type = 'table' AND i.\"unique\" AND EXISTS \
+            (SELECT name FROM pragma_table_info(t.name) WHERE pk EXCEPT SELECT name FROM pragma_index_info(i.name)) \
+            ORDER BY 1, 2";
+        let mut found: Vec<(String, String, bool)> = sqlx::query_as(sql)
+            .fetch_all(&mut connection)
+            .await
+            .unwrap();
+        found.retain(|it| !own_tables::DERIVED.contains(&it.0.as_str()));
+        let listed = UNIQUE
+            .iter()
+            .map(|it| (it.0.to_owned(), it.1.join(","), !it.2.is_empty()));
+        assert_eq!(found, Vec::from_iter(listed));
+    }
+}

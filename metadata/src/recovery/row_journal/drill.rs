@@ -1,0 +1,164 @@
+//! Gives a [drill](crate::recovery::drill) access to PostgreSQL and to one region's journal chain.
+
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_types::{DriveId, JournalStore};
+
+use super::catalog::{Catalog, decode_record, table_of};
+use super::file::{Trailer, WALKED};
+use super::replay::ChainReader;
+use super::segment::ask;
+use super::staging::{Change, blocking};
+use super::{JournalError, RegionJournal, Survey};
+use crate::Metadata;
+use crate::recovery::drill::{Cursor, DrillError, Replayed, Source};
+use crate::recovery::image::{Cell, Schema};
+
+pub(crate) struct PostgresSource {
+    metadata: Metadata,
+    store: Arc<dyn JournalStore>,
+    drives: Vec<DriveId>,
+    catalog: Catalog,
+    /// The chain before the first page was read.
+    start: RegionJournal,
+    /// The chain's stamps seen since the last page was read.
+    later_stamps: Vec<u64>,
+    replay: Option<(Survey, ChainReader, Arc<Trailer>)>,
+}
+
+impl PostgresSource {
+    pub(crate) async fn new(
+        metadata: Metadata,
+        store: Arc<dyn JournalStore>,
+        drives: Vec<DriveId>,
+    ) -> Result<Self, DrillError> {
+        let start = complete_journal(&metadata).await?;
+        let mut reader = metadata.journal_snapshot().await?;
+        let catalog = ask(&mut reader, (), |it, ()| Box::pin(Catalog::read(it))).await?;
+        Ok(Self {
+            metadata,
+            store,
+            drives,
+            catalog,
+            start,
+            later_stamps: Vec::new(),
+            replay: None,
+        })
+    }
+
+    /// Returns the chain's current state. Fails if a recovery would now begin at a different walk.
+    async fn same_journal(&self) -> Result<RegionJournal, DrillError> {
+        let journal = complete_journal(&self.metadata).await?;
+        match journal.base == self.start.base {
+            true => Ok(journal),
+            false => Err(DrillError::Interrupted(
+                "the journal got a new copy of all tables during the drill",
+            )),
+        }
+    }
+
+    /// Builds the error for a missing file. The drill fails only if the file is still needed and
+    /// can't be on an offline drive.
+    async fn unreadable(&self, file: String) -> DrillError {
+        if let Err(error) = self.same_journal().await {
+            return error;
+        }
+        let survey = Survey::take(&*self.store, self.drives.clone()).await;
+        match survey.failures.first() {
+            Some((drive, error)) => {
+                io::Error::other(format!("{file} may be on drive {drive}: {error}")).into()
+            }
+            None => DrillError::Failed(format!("no drive has an intact copy of {file}")),
+        }
+    }
+}
+
+async fn complete_journal(metadata: &Metadata) -> Result<RegionJournal, DrillError> {
+    let mut all = metadata.region_journals().await?.into_iter();
+    all.find(|it| it.region == *metadata.region() && it.recovery_point().age_ms.is_some())
+        .ok_or(DrillError::NotReady(
+            "waiting for the journal to have all tables",
+        ))
+}
+
+#[async_trait]
+impl Source for PostgresSource {
+    fn schema(&self) -> &Schema {
+        &self.catalog.schema
+    }
+
+    async fn page(
+        &mut self,
+        after: &Cursor,
+        limit: usize,
+    ) -> Result<Vec<(usize, Vec<Cell>)>, DrillError> {
+        let mut reader = self.metadata.journal_snapshot().await?;
+        let page = ask(
+            &mut reader,
+            (&self.catalog, after, limit),
+            |it, (catalog, after, limit)| {
+                Box::pin(catalog.page(it, &after.table, &after.key, *limit))
+            },
+        );
+        let rows = page.await?.into_iter().map(|(table, record)| {
+            Ok((
+                table_of(self.schema(), table.as_bytes())?.0,
+                decode_record(&record)?,
+            ))
+        });
+        Ok(rows.collect::<Result<_, JournalError>>()?)
+    }
+
+    async fn catch_up(&mut self) -> Result<bool, DrillError> {
+        let journal = self.same_journal().await?;
+        self.later_stamps.push(journal.stamp);
+        self.later_stamps.dedup();
+        // The next segment's snapshot may be older than the last page. The snapshot of the one after it can't be.
+        if journal.has_changes() && self.later_stamps.len() < 3 {
+            return Ok(false);
+        }
+        let survey = Survey::take(&*self.store, self.drives.clone()).await;
+        let mut names = survey.chain(journal.head().unwrap_or_default());
+        if names
+            .last()
+            .is_none_or(|it| it.segment.stamp > journal.base)
+        {
+            return Err(self.unreadable("a journal file".to_owned()).await);
+        }
+        names.retain(|it| it.segment.stamp >= journal.base);
+        let Some(file) = survey.read(&*self.store, names[0]).await else {
+            return Err(self
+                .unreadable(format!("the journal file {}", names[0]))
+                .await);
+        };
+        let trailer = blocking(move || Trailer::read(&file)).await?;
+        if trailer.header.schema != self.catalog.schema {
+            return Err(DrillError::Interrupted(
+                "the journal has another schema than the database",
+            ));
+        }
+        self.replay = Some((survey, ChainReader::new(names), Arc::new(trailer)));
+        Ok(true)
+    }
+
+    async fn replay(&mut self) -> Result<Option<Vec<Replayed>>, DrillError> {
+        let (survey, reader, trailer) = self.replay.as_mut().expect("it has caught up");
+        let trailer = Arc::clone(trailer);
+        let Some((name, file)) = reader.next(&*self.store, survey).await else {
+            return Ok(None);
+        };
+        let Some(file) = file else {
+            return Err(self.unreadable(format!("the journal file {name}")).await);
+        };
+        // If an undecodable entry matters, it shows up as a difference.
+        let (changes, _) = blocking(move || trailer.changes(&name, &file)).await?;
+        let replayed = |change: Change| Replayed {
+            is_recent: change.stamp > self.start.stamp && change.number != WALKED,
+            must_exist: None,
+            change,
+        };
+        Ok(Some(changes.into_iter().map(replayed).collect()))
+    }
+}

@@ -1,0 +1,79 @@
+//! The journal of PostgreSQL: see [`crate::recovery::row_journal`].
+
+use async_recursion::async_recursion as boxed;
+
+use crate::engine::{Extent, Reader};
+use crate::error::Result;
+use crate::handle::{Metadata, command, query};
+use crate::recovery::row_journal::state::{self, BeginChain, end_chain, record_gap, trim_queue};
+use crate::recovery::row_journal::{Confirmation, RecoveryPoint, RegionJournal};
+
+impl Metadata {
+    /// The chains of all regions that have begun one. SQLite has none.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn region_journals(&self) -> Result<Vec<RegionJournal>> {
+        if self.is_embedded() {
+            return Ok(Vec::new());
+        }
+        query!(self.reader, state::all())
+    }
+
+    /// Returns the recovery point of each region that has a journal.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn recovery_points(&self) -> Result<Vec<RecoveryPoint>> {
+        let journals = self.region_journals().await?;
+        Ok(journals.iter().map(RegionJournal::recovery_point).collect())
+    }
+
+    /// Makes a stored segment the last of its chain. `false` if the chain or the leader has changed since it was read.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn confirm_segment(&self, segment: Confirmation) -> Result<bool> {
+        self.run(segment).await
+    }
+
+    /// Deletes queued changes that all regions have stored. Returns whether more may be left.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn trim_journal_queue(&self) -> Result<bool> {
+        let floor = self.queue_floors().journal_queue;
+        command!(self, trim_queue(floor))
+    }
+
+    /// Sets [`RegionJournal::gap`] of this region. A gap starts a walk.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn record_journal_gap(&self, gap: u64) -> Result<()> {
+        let region = self.region();
+        command!(self, record_gap(region, gap))
+    }
+
+    /// Ends this region's chain, so that all tables are copied again.
+    pub(crate) async fn end_chain(&self) -> Result<()> {
+        let region = self.region();
+        command!(self, end_chain(region))
+    }
+
+    pub(crate) async fn begin_chain(&self, begin: BeginChain) -> Result<()> {
+        self.run(begin).await
+    }
+
+    pub(crate) async fn journal_snapshot(&self) -> Result<Reader> {
+        self.inner
+            .engine
+            .snapshot(Extent::Any, &self.requester)
+            .await
+    }
+}

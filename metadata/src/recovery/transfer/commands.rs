@@ -1,0 +1,48 @@
+//! The final steps of a metadata migration, which run in the destination database.
+
+use holdfast_types::Drive;
+
+use crate::cluster::StorageNode;
+use crate::cluster::commands::put_node;
+use crate::cluster::drives::registration::upsert_drives;
+use crate::cluster::settings::commands::put_setting;
+use crate::error::Result;
+use crate::recovery::transfer::COPY;
+use crate::sql::{Tx, values};
+
+/// Commits a no-op update, which becomes durable only after all the copied data. Returns whether
+/// the database is marked as a copy.
+pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
+    let found = tx
+        .execute(
+            "UPDATE meta SET value = value WHERE name = $1",
+            values![COPY],
+        )
+        .await?;
+    Ok(found > 0)
+}
+
+/// Turns a copy into the store's own database. Returns whether it was still marked as a copy.
+pub(crate) async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
+    let found = tx
+        .execute("DELETE FROM meta WHERE name = $1", values![COPY])
+        .await?;
+    Ok(found > 0)
+}
+
+/// Assigns all drives of a store to a storage node, which turns the store into a cluster.
+/// `settings` are the store's fixed settings that change with this step.
+pub(crate) async fn hand_to_node(
+    tx: &mut Tx<'_>,
+    node: StorageNode,
+    drives: Vec<Drive>,
+    settings: Vec<(&'static str, String)>,
+) -> Result<()> {
+    for (name, value) in &settings {
+        let (name, value) = (*name, value.clone());
+        let name = name.to_owned();
+        put_setting(tx, name, value).await?;
+    }
+    put_node(tx, node).await?;
+    upsert_drives(tx, drives).await
+}

@@ -1,0 +1,207 @@
+//! Backfill scans: each scans one bucket for objects that a region needs but that were not queued
+//! for it when they were written.
+//!
+//! A change that may add a destination restarts the scans in the same transaction. Earlier
+//! transactions may still write under the old settings, so a scan waits until they have ended. Such
+//! a transaction may have read the old settings without having a transaction id yet. A scan
+//! therefore gets its starting transaction id only in a second check, seconds after the first.
+
+use std::collections::BTreeSet;
+
+use holdfast_types::Region;
+
+use crate::error::Result;
+use crate::model::{Attributes, Bucket, BucketId};
+use crate::objects::locks::transaction_id;
+use crate::objects::lookup::versions::stored_after;
+use crate::regions::copying::table::Policies;
+use crate::regions::demand::table::has_full_copy;
+use crate::regions::destinations::{Candidate, may_copy_to};
+use crate::regions::{StoredBytes, Turn, classes, copying};
+use crate::sql::{Row, Tx, values};
+
+/// Restarts the scans of all buckets.
+pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<()> {
+    tx.execute("DELETE FROM region_searches", values![]).await?;
+    Ok(())
+}
+
+/// Restarts the scan of each bucket and region that has no safe point.
+pub(crate) async fn begin_anew_without_points(tx: &mut Tx<'_>) -> Result<()> {
+    let sql = "DELETE FROM region_searches WHERE NOT EXISTS (SELECT 1 FROM safe_points \
+               WHERE safe_points.bucket_id = region_searches.bucket_id AND safe_points.region = region_searches.region)";
+    tx.execute(sql, values![]).await.map(drop)
+}
+
+/// Restarts the scans of one bucket.
+pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<()> {
+    tx.execute(
+        "DELETE FROM region_searches WHERE bucket_id IN \
+         (SELECT bucket_id FROM buckets WHERE name = $1)",
+        values![bucket],
+    )
+    .await?;
+    Ok(())
+}
+
+/// Creates a scan for each bucket that has none for the region. Also gives the scans from an
+/// earlier call the transaction id that they wait for.
+pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
+    // SQLite has a single writer, so no other transaction is running.
+    let number = tx.dialect().pick(
+        "UPDATE region_searches SET begins_after = 0 \
+         WHERE region = $1 AND (begins_after IS NULL OR begins_after > 0)",
+        // An id above all current ids is from another server, from which the metadata was moved.
+        concat!(
+            "UPDATE region_searches SET begins_after = now.next FROM (SELECT ",
+            transaction_id!(),
+            " AS next) AS now WHERE region = $1 AND (begins_after IS NULL OR begins_after > now.next)"
+        ),
+    );
+    tx.execute(number, values![region.as_str()]).await?;
+    macro_rules! new {
+        ($begins_after:literal) => {
+            concat!(
+                "INSERT INTO region_searches (region, bucket_id, begins_after, after_key, \
+                 after_sequence, versions, is_done) SELECT $1, buckets.bucket_id, ",
+                $begins_after,
+                ", $2, 0, 0, 0 FROM buckets WHERE NOT EXISTS (SELECT 1 FROM region_searches AS old \
+                 WHERE old.region = $1 AND old.bucket_id = buckets.bucket_id) \
+                 ON CONFLICT (region, bucket_id) DO NOTHING"
+            )
+        };
+    }
+    let new = tx.dialect().pick(new!("0"), new!("CAST(NULL AS BIGINT)"));
+    let nothing: &[u8] = &[];
+    tx.execute(new, values![region.as_str(), nothing]).await?;
+    Ok(())
+}
+
+/// A backfill scan that is ready to continue.
+pub(crate) struct Search {
+    pub(crate) bucket: BucketId,
+    begins_after: u64,
+    after: (Vec<u8>, u64),
+    versions: u64,
+}
+
+/// Returns a region's next scan whose earlier transactions have all ended. `oldest` is the oldest
+/// running transaction.
+pub(crate) async fn next(tx: &mut Tx<'_>, region: &Region, oldest: u64) -> Result<Option<Search>> {
+    let row = tx
+        .fetch_one(
+            "SELECT bucket_id, begins_after, after_key, after_sequence, versions \
+             FROM region_searches WHERE region = $1 AND is_done = 0 AND begins_after <= $2 \
+             ORDER BY bucket_id LIMIT 1",
+            values![region.as_str(), oldest],
+        )
+        .await?;
+    row.map(|row| {
+        Ok(Search {
+            bucket: BucketId(row.number(0)?.cast_signed()),
+            begins_after: row.number(1)?,
+            after: (row.bytes(2)?, row.number(3)?),
+            versions: row.number(4)?,
+        })
+    })
+    .transpose()
+}
+
+/// Scans the next `limit` versions and queues the copies that the region lacks. `bucket` is the
+/// scan's bucket, or `None` if it was deleted.
+pub(crate) async fn go_on(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    search: &Search,
+    bucket: Option<&Bucket>,
+    limit: usize,
+) -> Result<()> {
+    let policies = Policies::fetch(tx).await?;
+    // Any policy can be an object's storage class.
+    let may_be_owed = |bucket: &&Bucket| may_copy_to(policies.naming(region), bucket, region);
+    let (mut page, mut found_bytes) = (Vec::new(), 0);
+    if let Some(bucket) = bucket.filter(may_be_owed) {
+        page = next_versions(tx, region, search, limit).await?;
+        found_bytes = owe(tx, region, bucket, &policies, &page).await?;
+    }
+    let (last_key, last_sequence) = match page.last() {
+        Some(row) => (row.bytes(0)?, row.number(1)?),
+        None => search.after.clone(),
+    };
+    let found_ms = (found_bytes > 0).then_some(tx.now_ms());
+    // If the scan was restarted in the meantime, this matches no row.
+    tx.execute(
+        "UPDATE region_searches SET after_key = $5, after_sequence = $6, versions = $7, is_done = $8, \
+         found_bytes = COALESCE(found_bytes, 0) + $9, began_ms = COALESCE(began_ms, $10) \
+         WHERE region = $1 AND bucket_id = $2 AND begins_after = $3 AND versions = $4",
+        values![
+            region.as_str(),
+            search.bucket.0,
+            search.begins_after,
+            search.versions,
+            &last_key,
+            last_sequence,
+            search.versions + page.len() as u64,
+            i64::from(page.len() < limit),
+            found_bytes,
+            found_ms
+        ],
+    )
+    .await?;
+    Ok(())
+}
+
+/// Reads the next page of versions. The last column is the number of the version's bytes that the
+/// region lacks.
+async fn next_versions(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    search: &Search,
+    limit: usize,
+) -> Result<Vec<Row>> {
+    let (key, sequence) = &search.after;
+    tx.fetch(
+        concat!(
+            "SELECT key, sequence, uid, size, last_modified_ms, attributes, \
+         (SELECT CAST(COALESCE(SUM(slices.len), 0) AS BIGINT) FROM slices \
+         WHERE slices.owner = versions.uid AND NOT ",
+            has_full_copy!("slices.blob_id", "$5"),
+            ") FROM ",
+            stored_after!("$1", "$2", "$3", "$4"),
+            " AS versions ORDER BY key, sequence DESC"
+        ),
+        values![search.bucket.0, key, *sequence, limit, region.as_str()],
+    )
+    .await
+}
+
+/// Queues copies of the versions in `page` that the region needs, and returns the number of missing
+/// bytes.
+async fn owe(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    bucket: &Bucket,
+    policies: &Policies,
+    page: &[Row],
+) -> Result<u64> {
+    let (mut debts, mut found_classes, mut found_bytes) = (Vec::new(), BTreeSet::new(), 0);
+    for row in page {
+        let (key, lacking_bytes) = (row.bytes(0)?, row.number(6)?);
+        // One corrupt row must not stop the scan. `verify` reports it.
+        let attributes: Attributes = row.json(5).unwrap_or_default();
+        let object = Candidate::new(&key, &attributes, row.number(3)?).written_at(row.number(4)?);
+        let mut owed = policies.owed(bucket, &object);
+        found_classes.extend(owed.class.take());
+        owed.to.retain(|to| to.region == *region);
+        if lacking_bytes > 0 && !owed.to.is_empty() {
+            found_bytes += lacking_bytes;
+            debts.push((owed, StoredBytes::Version(row.uuid(2)?)));
+        }
+    }
+    for class in &found_classes {
+        tx.execute_statement(&classes::record(bucket.id, class))
+            .await?;
+    }
+    copying::table::owe_all(tx, &debts, Turn::Older).await?;
+    Ok(found_bytes)
+}

@@ -1,0 +1,136 @@
+//! Replication rules of buckets, and regions that are declared down.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::Region;
+
+use crate::buckets;
+use crate::buckets::settings::SetBucketSetting;
+use crate::error::{MetadataError, Result};
+use crate::handle::{Metadata, command, query};
+use crate::model::{Bucket, BucketId};
+use crate::regions::bucket_replication::{SetRegionState, SetReplicationRules, set_outage};
+use crate::regions::destinations::ReplicationRule;
+use crate::regions::{self, Outage, RegionState};
+use crate::snapshots::copies::is_any_pending_in;
+
+/// The bucket setting that keeps the rules as their client wrote them.
+const DOCUMENT: &str = "replication";
+
+/// All of these methods fail with `Unavailable` or `Database` if the database cannot be queried.
+impl Metadata {
+    /// Replaces a bucket's replication rules, and the document that they were read from.
+    ///
+    /// # Errors
+    /// See above; `NoSuchBucket`.
+    #[boxed]
+    pub async fn set_replication_rules(
+        &self,
+        bucket: &str,
+        rules: Vec<ReplicationRule>,
+        routes: Vec<crate::links::RoutePlan>,
+        document: Option<String>,
+    ) -> Result<()> {
+        let document = SetBucketSetting {
+            bucket: bucket.to_owned(),
+            name: DOCUMENT.to_owned(),
+            value: document,
+        };
+        self.run(SetReplicationRules {
+            document,
+            rules,
+            routes,
+        })
+        .await
+    }
+
+    /// The document that a bucket's replication rules were read from.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn replication_document(&self, bucket: BucketId) -> Result<Option<String>> {
+        self.bucket_setting(bucket, DOCUMENT).await
+    }
+
+    /// Returns the buckets that have replication rules or accept writes without some region, in
+    /// name order.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn buckets_with_replication(&self) -> Result<Vec<Bucket>> {
+        query!(self.reader, buckets::queries::with_replication())
+    }
+
+    /// Whether any policy, replication rule or pending snapshot names this region.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn is_destination(&self) -> Result<bool> {
+        if self
+            .policies()
+            .await?
+            .iter()
+            .any(|it| it.names(self.region()))
+        {
+            return Ok(true);
+        }
+        let buckets = self.buckets_with_replication().await?;
+        Ok(buckets.iter().any(|it| it.replication.names(self.region()))
+            || query!(self.reader, is_any_pending_in(self.region()))?)
+    }
+
+    /// The regions that are declared down, and since when.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn regions_down(&self) -> Result<Vec<(Region, u64)>> {
+        query!(self.reader, regions::queries::down())
+    }
+
+    /// Declares a region down, so that buckets can be set to accept writes without it.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn region_down(&self, region: &Region) -> Result<()> {
+        self.run(SetRegionState(region.clone(), RegionState::Down))
+            .await
+    }
+
+    /// Sets how a bucket's writes behave while a region is down.
+    ///
+    /// # Errors
+    /// See above; `NoSuchBucket`; `SourceChanged` if the region is up.
+    #[boxed]
+    pub async fn set_outage(&self, bucket: &str, region: &Region, outage: Outage) -> Result<()> {
+        let (bucket, region) = (bucket.to_owned(), region.clone());
+        let is_waived = !matches!(outage, Outage::Stop);
+        command!(self, set_outage(bucket, region, outage))?;
+        if is_waived {
+            // A PUT with an earlier context would still wait for the region, and fail.
+            self.outlast_cached_contexts().await;
+        }
+        Ok(())
+    }
+
+    /// Declares a region up, so that the writes of all buckets wait for it again.
+    ///
+    /// # Errors
+    /// See above. After `SourceChanged` the region is still down, and the call may be repeated.
+    #[boxed]
+    pub async fn region_up(&self, region: &Region) -> Result<()> {
+        for bucket in self.buckets_with_replication().await? {
+            if bucket.replication.waived.contains(region) {
+                match self.set_outage(&bucket.name, region, Outage::Stop).await {
+                    Ok(()) | Err(MetadataError::NoSuchBucket) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        self.run(SetRegionState(region.clone(), RegionState::Up))
+            .await
+    }
+}

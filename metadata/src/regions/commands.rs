@@ -1,0 +1,144 @@
+//! Commands that add and remove regions, and that queue and cancel their pending copies. See
+//! [`crate::regions`].
+
+use async_trait::async_trait;
+use holdfast_types::{BlobId, Region};
+
+use super::backfill;
+use crate::buckets;
+use crate::cluster::drives::queries as duty_queries;
+use crate::cluster::settings;
+use crate::engine::apply::Apply;
+use crate::error::{MetadataError, Result};
+use crate::model::BucketId;
+use crate::objects::locks;
+use crate::placement::{blob_list, blobs};
+use crate::regions::copying::table::Owed;
+use crate::regions::copying::{self, attempts};
+use crate::regions::{StoredBytes, Turn, demand};
+use crate::snapshots::safe_points;
+use crate::sql::{Tx, values};
+
+pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+    let now_ms = tx.now_ms();
+    let added = tx
+        .execute(
+            "INSERT INTO regions (name, added_ms) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
+            values![region.as_str(), now_ms],
+        )
+        .await?;
+    if added == 0 {
+        return Err(MetadataError::Exists("region"));
+    }
+    Ok(())
+}
+
+/// Removes a region and returns whether it existed. The caller must ensure that it stores no data.
+pub(crate) async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
+    let name = region.as_str();
+    for sql in [
+        "DELETE FROM owed_copies WHERE region = $1",
+        "DELETE FROM region_searches WHERE region = $1",
+        "DELETE FROM missed_objectives WHERE region = $1",
+        "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
+    ]
+    .into_iter()
+    .chain(demand::table::FORGET_REGION)
+    .chain(safe_points::FORGET_REGION)
+    {
+        tx.execute(sql, values![name]).await?;
+    }
+    let removed = tx
+        .execute("DELETE FROM regions WHERE name = $1", values![name])
+        .await?;
+    Ok(removed > 0)
+}
+
+/// Queues copies that a request is waiting for, before the bytes are committed as a version.
+pub(crate) struct QueueAwaitedCopies(pub(crate) Vec<(Owed, StoredBytes)>);
+
+#[async_trait]
+impl Apply for QueueAwaitedCopies {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        copying::table::owe_all(tx, &self.0, Turn::Awaited).await
+    }
+}
+
+/// Cancels a pending copy of a blob if the region no longer needs it. A stored copy on demand is
+/// promoted if a bucket needs it, and a pending one is cancelled.
+pub(crate) async fn forget_owed(tx: &mut Tx<'_>, blob: BlobId, region: Region) -> Result<()> {
+    let (blob, region) = (&blob, &region);
+    let listed = blob_list(&[*blob])?;
+    let mut statements = vec![locks::blob_alone(blob), blobs::locked_state(blob)];
+    statements.push(attempts::promote(tx, &listed, region));
+    statements.extend(demand::table::cancel(blob, region));
+    tx.fetch_in_turn(&statements).await?;
+    copying::table::forget_needless(tx, blob, region).await
+}
+
+/// Cancels one page of pending copies to a region that the policy no longer names. Returns the
+/// cursor for the next page.
+pub(crate) struct ForgetUnwanted {
+    pub(crate) policy: String,
+    pub(crate) region: Region,
+    pub(crate) after: Option<BlobId>,
+}
+
+#[async_trait]
+impl Apply for ForgetUnwanted {
+    type Outcome = Option<BlobId>;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>> {
+        tx.fetch_in_turn(&[locks::Lock::policy(&self.policy).share()])
+            .await?;
+        copying::table::forget_unwanted(tx, &self.region, self.after, AT_ONCE).await
+    }
+}
+
+/// Number of rows that one transaction examines.
+const AT_ONCE: usize = 500;
+
+/// Records which buckets need a backfill scan for a region.
+pub(crate) async fn note_searches(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+    search_again_after_upgrade(tx).await?;
+    backfill::note(tx, &region).await
+}
+
+async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
+    // Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's policy.
+    if is_due_once(tx, "searched_for_classes").await? {
+        backfill::begin_anew(tx).await?;
+    }
+    // Up to 0.22.0 a bucket's storage classes were not recorded.
+    if is_due_once(tx, "searched_for_copied_classes").await? {
+        backfill::begin_anew_without_points(tx).await?;
+    }
+    Ok(())
+}
+
+/// Returns true in exactly one transaction, which records `setting`.
+async fn is_due_once(tx: &mut Tx<'_>, setting: &str) -> Result<bool> {
+    if settings::queries::setting(tx, setting).await?.is_some() {
+        return Ok(false);
+    }
+    let sql = "INSERT INTO settings (name, value) VALUES ($1, 'yes') ON CONFLICT (name) DO NOTHING";
+    Ok(tx.execute(sql, values![setting]).await? > 0)
+}
+
+/// Advances a region's backfill scan by up to `limit` versions. Returns the scanned bucket, if a
+/// scan was pending.
+pub(crate) async fn search_on(
+    tx: &mut Tx<'_>,
+    region: Region,
+    limit: usize,
+) -> Result<Option<BucketId>> {
+    let oldest = duty_queries::running(tx).await?.oldest;
+    let Some(search) = backfill::next(tx, &region, oldest).await? else {
+        return Ok(None);
+    };
+    let bucket = buckets::queries::of_id(tx, search.bucket).await?;
+    backfill::go_on(tx, &region, &search, bucket.as_ref(), limit).await?;
+    Ok(Some(search.bucket))
+}

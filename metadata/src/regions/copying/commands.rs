@@ -1,0 +1,226 @@
+//! Begins and settles (commits) batches of copies to a region. A batch is one transaction: one
+//! round trip locks and reads, and a second writes. Each statement covers the whole batch.
+//!
+//! Both steps lock the blob's row, as repair, sweep and re-encode do. Two attempts never share a
+//! generation, and only one can create the region's placement. The other attempt's fragments remain
+//! recorded as strays. A rejected copy does not affect the rest of its batch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_trait::async_trait;
+use holdfast_types::{BlobId, FragmentId, Generation, Region};
+
+use crate::command::GARBAGE_GRACE;
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::model::DebtKind;
+use crate::placement::placements::numbers;
+use crate::placement::reencode::{Begun, SwitchOutcome};
+use crate::placement::strays::{self, Reservation};
+use crate::placement::{blob_list, blobs, debts};
+use crate::regions::copying::attempts::{self, Batch, NotedStray};
+use crate::regions::{BeginCopy, SettleCopy};
+use crate::sql::{Statement, Tx, list, values};
+
+/// Base duration of an attempt's reservation. The time to transfer the blob at 100 kB/s is added.
+/// An attempt can renew its reservation or end it early.
+const ATTEMPT_MS: u64 = GARBAGE_GRACE.as_millis() as u64;
+const SLOWEST_BYTES_PER_MS: u64 = 100;
+
+/// Gives each copy a generation and reserves its drives.
+pub(crate) struct BeginCopies(pub(crate) Vec<BeginCopy>);
+
+#[async_trait]
+impl Apply for BeginCopies {
+    type Outcome = Vec<Begun>;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Begun>> {
+        let mut outcomes = vec![Begun::Gone; self.0.len()];
+        for (region, blobs) in by_region(self.0.iter().map(|it| (&it.region, it.blob))) {
+            let batch = Batch::lock(tx, region, blobs).await?;
+            self.begin(tx, &batch, &mut outcomes).await?;
+        }
+        Ok(outcomes)
+    }
+}
+
+impl BeginCopies {
+    async fn begin(
+        &self,
+        tx: &mut Tx<'_>,
+        batch: &Batch<'_>,
+        outcomes: &mut [Begun],
+    ) -> Result<()> {
+        let (mut needless, mut retried, mut reserved) = (Vec::new(), Vec::new(), Vec::new());
+        let mut by_generation = BTreeMap::<u32, Vec<BlobId>>::new();
+        for (blob, found) in &batch.blobs {
+            if !found.is_missing {
+                needless.push(*blob);
+                continue;
+            }
+            let (copy, mut targets) = (&self.0[found.at], BTreeSet::new());
+            for (index, drive) in &copy.targets {
+                targets.insert((index.0, tx.drives().stored_number(Some(*drive))?));
+            }
+            if !found.is_pending
+                || targets
+                    .iter()
+                    .any(|it| batch.removed_drives.contains(&it.1))
+            {
+                continue;
+            }
+            retried.extend((!found.strays.is_empty()).then_some(blob));
+            let generation = found.highest_generation + 1;
+            let until_ms = tx
+                .now_ms()
+                .saturating_add(ATTEMPT_MS + copy.len / SLOWEST_BYTES_PER_MS);
+            for (index, drive) in targets {
+                reserved.push((
+                    drive,
+                    hex::encode(blob.as_bytes()),
+                    generation,
+                    index,
+                    until_ms,
+                ));
+            }
+            by_generation.entry(generation).or_default().push(*blob);
+            outcomes[found.at] = Begun::Generation(Generation(generation));
+        }
+        let region = batch.region.as_str();
+        let (ended, reserved) = (blob_list(&needless)?, list(reserved)?);
+        let begun = by_generation
+            .iter()
+            .map(|(generation, blobs)| Ok((*generation, blob_list(blobs)?)));
+        let begun = begun.collect::<Result<Vec<_>>>()?;
+        let mut writes = batch.end_pending(tx, &needless, &ended);
+        for blob in retried {
+            // The fragments of earlier attempts need not wait until their reservations expire.
+            writes.push(strays::hasten_beyond(tx, blob, batch.region, Generation(0)));
+        }
+        for (generation, blobs) in &begun {
+            writes.push(attempts::SET_GENERATION.with(tx, values![blobs, region, *generation]));
+        }
+        writes.push(attempts::RESERVE.with(tx, values![&reserved, region]));
+        write(tx, &writes).await
+    }
+}
+
+/// Keeps the drives of a slow copy reserved.
+pub(crate) struct RenewCopy {
+    pub(crate) blob: BlobId,
+    pub(crate) region: Region,
+    pub(crate) generation: Generation,
+}
+
+#[async_trait]
+impl Apply for RenewCopy {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let reservation = Reservation {
+            blob: &self.blob,
+            region: &self.region,
+            generation: self.generation,
+        };
+        let renew = reservation.renew(tx.now_ms().saturating_add(ATTEMPT_MS));
+        write(tx, &[blobs::locked_state(&self.blob), renew]).await
+    }
+}
+
+/// Records each copy as its blob's placement in the region, and removes the pending copy.
+pub(crate) struct SettleCopies(pub(crate) Vec<SettleCopy>);
+
+#[async_trait]
+impl Apply for SettleCopies {
+    type Outcome = Vec<SwitchOutcome>;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<SwitchOutcome>> {
+        let mut outcomes = vec![SwitchOutcome::Not; self.0.len()];
+        for (region, blobs) in by_region(self.0.iter().map(|it| (&it.to.region, it.blob))) {
+            let batch = Batch::lock(tx, region, blobs).await?;
+            self.settle(tx, &batch, &mut outcomes).await?;
+        }
+        Ok(outcomes)
+    }
+}
+
+impl SettleCopies {
+    async fn settle(
+        &self,
+        tx: &mut Tx<'_>,
+        batch: &Batch<'_>,
+        outcomes: &mut [SwitchOutcome],
+    ) -> Result<()> {
+        let region = batch.region.as_str();
+        let (mut settled, mut taken, mut placed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unwritten = Vec::<(FragmentId, u32)>::new();
+        for (blob, found) in &batch.blobs {
+            let SettleCopy { to, debts, .. } = &self.0[found.at];
+            let (generation, packed) = (to.generation, tx.drives().pack(&to.drives)?);
+            let written = || numbers(&packed).filter(|(_, drive)| *drive != 0);
+            let is_reserved = |(index, drive)| {
+                // A doomed stray is about to be deleted, so it is no reservation.
+                let stray = NotedStray {
+                    generation,
+                    index,
+                    drive,
+                    is_doomed: false,
+                };
+                found.strays.contains(&stray) && !batch.removed_drives.contains(&drive)
+            };
+            if !found.is_missing || !written().all(is_reserved) {
+                continue;
+            }
+            let (id, layout) = (hex::encode(blob.as_bytes()), to.layout.to_string());
+            taken.extend(
+                written().map(|(index, drive)| (drive, id.clone(), region, generation.0, index.0)),
+            );
+            placed.push((
+                id,
+                generation.0,
+                layout,
+                hex::encode(&packed),
+                found.highest_generation,
+            ));
+            for (index, drive) in debts {
+                unwritten.push((
+                    to.fragment_id(*blob, *index),
+                    tx.drives().stored_number(*drive)?,
+                ));
+            }
+            settled.push(*blob);
+            outcomes[found.at] = SwitchOutcome::Made;
+        }
+        let unwritten = debts::rows_to_insert(
+            unwritten
+                .iter()
+                .map(|it| (&it.0, it.1, DebtKind::Unwritten)),
+        )?;
+        let (ended, taken, placed) = (blob_list(&settled)?, list(taken)?, list(placed)?);
+        let mut writes = vec![
+            attempts::TAKE_RESERVED.with(tx, values![&taken]),
+            attempts::PLACE.with(tx, values![&placed, region]),
+            attempts::END_LOSS.with(tx, values![&ended]),
+        ];
+        writes.extend(batch.end_pending(tx, &settled, &ended));
+        writes.push(debts::INSERT_ALL.with(tx, values![&unwritten, tx.now_ms()]));
+        write(tx, &writes).await
+    }
+}
+
+/// Each region's blobs with their indexes in the command. A blob that occurs twice gets the later index.
+fn by_region<'c>(
+    copies: impl Iterator<Item = (&'c Region, BlobId)>,
+) -> BTreeMap<&'c Region, BTreeMap<BlobId, usize>> {
+    let mut regions = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (at, (region, blob)) in copies.enumerate() {
+        regions.entry(region).or_default().insert(blob, at);
+    }
+    regions
+}
+
+/// Runs the writes. Avoids [`Tx::execute_all`], which would prepare a new statement for each batch
+/// size at the cost of a round trip.
+async fn write(tx: &mut Tx<'_>, writes: &[Statement<'_>]) -> Result<()> {
+    tx.fetch_in_turn(writes).await.map(drop)
+}

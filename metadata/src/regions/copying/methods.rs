@@ -1,0 +1,153 @@
+//! The queries and commands of a region's copy worker, and its bandwidth limits.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::{BlobId, Generation, Region};
+
+use super::queries;
+use crate::error::{MetadataError, Result};
+use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::model::BucketId;
+use crate::placement::reencode::{Begun, SwitchOutcome};
+use crate::regions::bandwidth::commands::{remove_limit, set_limit};
+use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
+use crate::regions::copying::commands::{BeginCopies, RenewCopy, SettleCopies};
+use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
+use crate::regions::{BeginCopy, SettleCopy};
+
+/// Copies between regions. All of these methods fail with `Unavailable` or `Database` if the
+/// database cannot be queried.
+impl Metadata {
+    /// Returns the lists that have pending copies to this region.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn owed_lists(&self) -> Result<Vec<OwedList>> {
+        let floor = self.time_floors().owed_copies;
+        let (lists, first_ms) = query!(self.reader, queries::lists(&self.inner.region, floor))?;
+        self.inner
+            .floors
+            .lock()
+            .times
+            .advance_copies(floor, first_ms);
+        Ok(lists)
+    }
+
+    /// Returns up to `limit` pending blobs for each page. Takes one round trip, and another for the
+    /// owners of shared blobs.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn owed_copies(
+        &self,
+        pages: &[OwedPage],
+        limit: usize,
+    ) -> Result<Vec<Vec<OwedCopy>>> {
+        let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
+        let floor = self.time_floors().owed_copies;
+        let mut unpacked = Vec::with_capacity(pages.len());
+        for page in query!(self.reader, queries::pages(region, floor, pages, limit))? {
+            unpacked.push(self.unpack_owed(page).await?);
+        }
+        Ok(unpacked)
+    }
+
+    /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for, oldest first.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn owed_for_next_point(
+        &self,
+        bucket: BucketId,
+        limit: usize,
+    ) -> Result<Vec<OwedCopy>> {
+        let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
+        let page = query!(self.reader, queries::for_next_point(region, bucket, limit))?;
+        self.unpack_owed(page).await
+    }
+
+    async fn unpack_owed(&self, mut page: Vec<queries::PackedOwed>) -> Result<Vec<OwedCopy>> {
+        for (owed, places) in &mut page {
+            for place in &*places {
+                match self.named(|numbers| unpack_blob(numbers, place)).await {
+                    // One damaged row must not hold up the other blobs.
+                    Err(MetadataError::Corrupt(_)) => {}
+                    place => owed.places.push(place?),
+                }
+            }
+        }
+        Ok(page.into_iter().map(|it| it.0).collect())
+    }
+
+    /// Reserves drives for copies before anything is written to them, in one transaction. Returns
+    /// an outcome for each copy.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn begin_copies(&self, copies: Vec<BeginCopy>) -> Result<Vec<Begun>> {
+        let targets = copies.iter().flat_map(|copy| &copy.targets);
+        let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
+        self.number_drives(drives.into_iter()).await?;
+        self.run(BeginCopies(copies)).await
+    }
+
+    /// Keeps the drives of a copy to this region reserved for another hour at least.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn renew_copy(&self, blob: BlobId, generation: Generation) -> Result<()> {
+        let region = self.inner.region.clone();
+        self.run(RenewCopy {
+            blob,
+            region,
+            generation,
+        })
+        .await
+    }
+
+    /// Records each copy as its blob's placement in its region, in one transaction. Skips blobs
+    /// that already have a placement there or were deleted.
+    ///
+    /// # Errors
+    /// See above. The change may have been committed despite an error.
+    #[boxed]
+    pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<SwitchOutcome>> {
+        self.run(SettleCopies(copies)).await
+    }
+
+    /// The bandwidth limits between all regions.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn bandwidth_limits(&self) -> Result<Vec<BandwidthLimit>> {
+        query!(self.reader, queries::limits())
+    }
+
+    /// Adds a limit, or replaces the one with the same regions and window.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn set_bandwidth_limit(&self, limit: BandwidthLimit) -> Result<()> {
+        command!(self, set_limit(limit))
+    }
+
+    /// Removes a limit, and returns whether it existed.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn remove_bandwidth_limit(
+        &self,
+        from: Region,
+        to: Region,
+        during: DailyWindow,
+    ) -> Result<bool> {
+        command!(self, remove_limit(from, to, during))
+    }
+}

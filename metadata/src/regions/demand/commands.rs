@@ -1,0 +1,231 @@
+//! Commands that report reads, and that queue and drop copies on demand. The invariants are in
+//! `table.rs`.
+//!
+//! The leader may be in a distant region, so each command handles a batch of any size in a fixed
+//! number of round trips.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_trait::async_trait;
+use holdfast_types::{BlobId, FragmentId, Region};
+
+use super::table;
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::placement::{blobs, debts, placements, strays};
+use crate::regions::demand::ReadReport;
+use crate::regions::demand::queries::{droppable, len_if_absent};
+use crate::regions::demand::table::TotalsChange;
+use crate::sql::{Reads, Statement, Tx, values};
+
+/// Older reports are deleted unread, so that they do not pile up in a region without a worker.
+const REPORT_LIFETIME_MS: u64 = 60_000;
+
+/// Stores a gateway's reports.
+pub(crate) struct ReportReads {
+    pub(crate) region: Region,
+    pub(crate) reports: Vec<ReadReport>,
+}
+
+#[async_trait]
+impl Apply for ReportReads {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let region = self.region.as_str();
+        let packed = self.reports.iter().map(|it| table::pack_reads(&it.reads));
+        let packed: Vec<_> = packed.collect();
+        let mut writes = vec![Statement::new(
+            "DELETE FROM read_reports WHERE region = $1 AND made_ms < $2",
+            values![region, tx.now_ms().saturating_sub(REPORT_LIFETIME_MS)],
+        )];
+        for (report, reads) in self.reports.iter().zip(&packed) {
+            writes.push(Statement::new(
+                "INSERT INTO read_reports (region, policy, made_ms, reads) VALUES ($1, $2, $3, $4)",
+                values![region, &report.policy, report.made_ms, reads.as_slice()],
+            ));
+        }
+        tx.fetch_in_turn(&writes).await
+    }
+}
+
+/// Deletes a region's oldest reports and returns them.
+pub(crate) struct TakeReports {
+    pub(crate) region: Region,
+    pub(crate) limit: usize,
+}
+
+#[async_trait]
+impl Apply for TakeReports {
+    type Outcome = Vec<ReadReport>;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<ReadReport>> {
+        let rows = tx
+            .fetch(
+                "DELETE FROM read_reports WHERE report_number IN (SELECT report_number FROM read_reports \
+                 WHERE region = $1 ORDER BY report_number LIMIT $2) RETURNING policy, made_ms, reads",
+                values![self.region.as_str(), self.limit],
+            )
+            .await?;
+        let mut reports = Vec::with_capacity(rows.len());
+        for row in rows {
+            reports.push(ReadReport {
+                policy: row.text(0)?,
+                made_ms: row.number(1)?,
+                reads: table::unpack_reads(&row.bytes(2)?),
+            });
+        }
+        reports.sort_by_key(|report| report.made_ms);
+        Ok(reports)
+    }
+}
+
+/// Subtracts up to `limit` ended copies from a region's totals, and returns their number.
+pub(crate) struct ReleaseEnded {
+    pub(crate) region: Region,
+    pub(crate) limit: usize,
+}
+
+#[async_trait]
+impl Apply for ReleaseEnded {
+    type Outcome = usize;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<usize> {
+        let ended = table::delete_ended(&self.region, self.limit);
+        let ended = tx.fetch_statement(&ended).await?;
+        let mut changes = BTreeMap::<String, TotalsChange>::new();
+        for row in &ended {
+            let change = changes.entry(row.text(0)?).or_default();
+            change.subtract(row.number(1)?);
+        }
+        for (policy, change) in &changes {
+            let write = change.write(&self.region, policy);
+            tx.execute_statement(&write).await?;
+        }
+        Ok(ended.len())
+    }
+}
+
+/// Records when copies were last read.
+pub(crate) struct RecordReads {
+    pub(crate) region: Region,
+    pub(crate) read_ms: BTreeMap<BlobId, u64>,
+}
+
+#[async_trait]
+impl Apply for RecordReads {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let mut writes = Vec::with_capacity(self.read_ms.len());
+        for (blob, read_ms) in &self.read_ms {
+            writes.push(table::record_read(blob, &self.region, *read_ms));
+        }
+        tx.fetch_in_turn(&writes).await
+    }
+}
+
+/// Queues copies on demand as far as the budget allows.
+pub(crate) struct QueueCopies {
+    pub(crate) region: Region,
+    pub(crate) policy: String,
+    pub(crate) budget_bytes: u64,
+    pub(crate) blobs: BTreeSet<BlobId>,
+}
+
+#[async_trait]
+impl Apply for QueueCopies {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let (region, policy) = (&self.region, self.policy.as_str());
+        let (mut reads, mut lens) = (Reads::new(), Vec::with_capacity(self.blobs.len()));
+        for blob in &self.blobs {
+            reads.push(blobs::locked_state(blob));
+            lens.push((blob, reads.add(len_if_absent(blob, region))));
+        }
+        let used = reads.add(Statement::new(
+            "SELECT bytes FROM demand_totals WHERE region = $1 AND policy = $2 FOR UPDATE",
+            values![region.as_str(), policy],
+        ));
+        let mut rows = tx.fetch_batch(&reads).await?;
+        let used_bytes = rows.row(used).map_or(Ok(0), |row| row.number(0))?;
+        let mut free_bytes = self.budget_bytes.saturating_sub(used_bytes);
+        let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
+        for (blob, len) in lens {
+            let len = rows.row(len).map(|row| row.number(0)).transpose()?;
+            if let Some(len) = len.filter(|len| *len <= free_bytes) {
+                free_bytes -= len;
+                totals.add(len);
+                writes.extend(table::queue(blob, region, policy, len, tx.now_ms()));
+            }
+        }
+        writes.push(totals.write(region, policy));
+        tx.fetch_in_turn(&writes).await
+    }
+}
+
+/// Drops copies on demand and returns their number. Their fragments become strays, so that reads in
+/// progress can finish.
+pub(crate) struct DropCopies {
+    pub(crate) region: Region,
+    pub(crate) policy: String,
+    /// For each blob, a region with a full copy that the caller can reach.
+    pub(crate) holders: BTreeMap<BlobId, Region>,
+}
+
+#[async_trait]
+impl Apply for DropCopies {
+    type Outcome = u64;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
+        let (region, policy) = (&self.region, self.policy.as_str());
+        let (mut reads, mut copies) = (Reads::new(), Vec::with_capacity(self.holders.len()));
+        for (blob, holder) in &self.holders {
+            // `region forget` takes this lock before it removes the full copy.
+            reads.push(blobs::locked_state(blob));
+            copies.push((blob, reads.add(droppable(blob, region, policy, holder))));
+        }
+        let mut rows = tx.fetch_batch(&reads).await?;
+        let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
+        let (mut fragments, mut damaged) = (strays::Left::new(), Vec::new());
+        for (blob, placed) in copies {
+            let placed = rows.take(placed);
+            let Some(first) = placed.first() else {
+                continue;
+            };
+            totals.subtract(first.number(4)?);
+            totals.dropped += 1;
+            damaged.extend(first.truth(5)?.then_some(blob));
+            writes.extend(table::remove(blob, region));
+            for row in &placed {
+                let placement = placements::read(row, 0, region)?;
+                let last = placement.generation.0.max(row.small(3)?);
+                totals.last_generation = totals.last_generation.max(last);
+                let len = placement.layout.fragment_len(row.number(4)?);
+                for (index, drive) in placements::numbers(&placement.drives) {
+                    let fragment = FragmentId {
+                        blob: *blob,
+                        region: region.clone(),
+                        generation: placement.generation,
+                        index,
+                    };
+                    fragments.extend((drive != 0).then_some(((drive, fragment), len)));
+                }
+            }
+        }
+        strays::leave_all(tx, &fragments).await?;
+        writes.push(totals.write(region, policy));
+        tx.fetch_in_turn(&writes).await?;
+        for blob in damaged {
+            debts::forget_stale(tx, blob, region).await?;
+        }
+        Ok(totals.dropped)
+    }
+}

@@ -1,0 +1,148 @@
+//! Copies on demand: see [`crate::regions::demand`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::{BlobId, Region};
+
+use super::queries;
+use crate::error::{MetadataError, Result};
+use crate::handle::{MAX_ROWS, Metadata, query, unpack_blob};
+use crate::regions::demand::commands::{
+    DropCopies, QueueCopies, RecordReads, ReleaseEnded, ReportReads, TakeReports,
+};
+use crate::regions::demand::{ColdCopy, DemandUsage, ReadReport};
+
+/// Copies on demand in this handle's region. All of these methods fail with `Unavailable` or
+/// `Database` if the database cannot be queried.
+impl Metadata {
+    /// Passes a gateway's reads to the region's copy worker.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn report_blob_reads(&self, reports: Vec<ReadReport>) -> Result<()> {
+        let region = self.region().clone();
+        self.run(ReportReads { region, reports }).await
+    }
+
+    /// Removes and returns up to `limit` reports, the oldest first.
+    ///
+    /// # Errors
+    /// See above. The reports may be lost after an error.
+    #[boxed]
+    pub async fn take_read_reports(&self, limit: usize) -> Result<Vec<ReadReport>> {
+        let region = self.region().clone();
+        self.run(TakeReports { region, limit }).await
+    }
+
+    /// Frees the budget of up to `limit` copies that were promoted, cancelled or deleted. Returns
+    /// their number.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn release_ended_copies(&self, limit: usize) -> Result<usize> {
+        let region = self.region().clone();
+        self.run(ReleaseEnded { region, limit }).await
+    }
+
+    /// The budgets of all regions and their use, by region and policy.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn demand_usage(&self) -> Result<Vec<DemandUsage>> {
+        query!(self.reader, queries::usage())
+    }
+
+    /// Returns the length of each blob, or `None` for a blob that needs no copy because it is
+    /// already here, queued, deleted or lost.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn absent_blobs(&self, blobs: &[BlobId]) -> Result<Vec<Option<u64>>> {
+        query!(self.reader, queries::absent(self.region(), blobs))
+    }
+
+    /// Up to `limit` copies of a policy, the oldest recorded read first.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn coldest_copies(&self, policy: &str, limit: usize) -> Result<Vec<ColdCopy>> {
+        let limit = limit.min(MAX_ROWS);
+        let packed = query!(self.reader, queries::coldest(self.region(), policy, limit))?;
+        let mut copies = Vec::with_capacity(packed.len());
+        for (mut copy, places) in packed {
+            for place in &places {
+                match self.named(|numbers| unpack_blob(numbers, place)).await {
+                    // One damaged row must not hold up the other copies.
+                    Err(MetadataError::Corrupt(_)) => {}
+                    place => copy.full_copies.push(place?),
+                }
+            }
+            copies.push(copy);
+        }
+        Ok(copies)
+    }
+
+    /// Records later reads of copies, which moves them back in [`Metadata::coldest_copies`].
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn record_copy_reads(&self, read_ms: BTreeMap<BlobId, u64>) -> Result<()> {
+        if read_ms.is_empty() {
+            return Ok(());
+        }
+        let region = self.region().clone();
+        self.run(RecordReads { region, read_ms }).await
+    }
+
+    /// Queues those of `blobs` that need a copy and fit into the policy's budget.
+    ///
+    /// # Errors
+    /// See above. The call is safe to repeat.
+    #[boxed]
+    pub async fn queue_demand_copies(
+        &self,
+        policy: &str,
+        budget_bytes: u64,
+        blobs: BTreeSet<BlobId>,
+    ) -> Result<()> {
+        if blobs.is_empty() {
+            return Ok(());
+        }
+        self.run(QueueCopies {
+            region: self.region().clone(),
+            policy: policy.to_owned(),
+            budget_bytes,
+            blobs,
+        })
+        .await
+    }
+
+    /// Drops copies of a policy, and returns their number. A copy is dropped only if the region
+    /// that `holders` names for it has an undamaged full copy.
+    ///
+    /// # Errors
+    /// See above. The call is safe to repeat.
+    #[boxed]
+    pub async fn drop_demand_copies(
+        &self,
+        policy: &str,
+        holders: BTreeMap<BlobId, Region>,
+    ) -> Result<u64> {
+        if holders.is_empty() {
+            return Ok(0);
+        }
+        self.run(DropCopies {
+            region: self.region().clone(),
+            policy: policy.to_owned(),
+            holders,
+        })
+        .await
+    }
+}

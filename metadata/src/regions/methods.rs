@@ -1,0 +1,442 @@
+//! Regions and their pending copies. See [`crate::regions`].
+
+use async_recursion::async_recursion as boxed;
+use futures::{TryStreamExt as _, stream};
+use holdfast_types::{BlobId, BlobLocation, Region};
+use uuid::Uuid;
+
+use super::queries;
+use crate::buckets::commands::confine;
+use crate::cluster::drives::DriveDuty;
+use crate::error::Result;
+use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::model::{BucketId, MOST_COUNTED};
+use crate::regions::commands::{
+    ForgetUnwanted, QueueAwaitedCopies, add_region, forget_owed, note_searches, remove_region,
+    search_on,
+};
+use crate::regions::copying::table::Owed;
+use crate::regions::fallbacks::commands::review_fallback;
+use crate::regions::forget_region::{await_publishers, forget_region};
+use crate::regions::{
+    CommitRequirement, Forgotten, KnownRegion, Lags, OnlyThere, PendingCursor, PendingVersion,
+    fallbacks, lag,
+};
+
+/// Regions. All of these methods fail with `Unavailable` or `Database` if the database cannot be
+/// queried.
+impl Metadata {
+    /// Returns this handle's region.
+    #[must_use]
+    pub fn region(&self) -> &Region {
+        &self.inner.region
+    }
+
+    /// Returns the region of the database's current leader, if the servers are configured to be in
+    /// several regions.
+    #[must_use]
+    pub fn leader_region(&self) -> Option<Region> {
+        self.inner.engine.with_servers()?.leader_region()
+    }
+
+    /// All regions but the first, by name.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn regions(&self) -> Result<Vec<KnownRegion>> {
+        query!(self.reader, queries::all())
+    }
+
+    /// Adds a region. No process without support for regions may be running, and none can start
+    /// afterwards.
+    ///
+    /// # Errors
+    /// See above; `Exists`.
+    #[boxed]
+    pub async fn add_region(&self, region: Region) -> Result<()> {
+        command!(self, add_region(region))
+    }
+
+    /// Removes an empty region, and returns whether it existed.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn remove_region(&self, region: Region) -> Result<bool> {
+        command!(self, remove_region(region))
+    }
+
+    /// Where a live blob is: its newest placement in each region that has one.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn everywhere(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
+        let packed = query!(self.reader, queries::everywhere(blob))?;
+        self.named(|numbers| packed.iter().map(|one| unpack_blob(numbers, one)).collect())
+            .await
+    }
+
+    /// Returns those `promises` that are not fulfilled yet.
+    ///
+    /// # Errors
+    /// See above; `Lost` if a promise can never be fulfilled, because its bytes were lost with a
+    /// region.
+    #[boxed]
+    pub async fn unkept(&self, promises: Vec<CommitRequirement>) -> Result<Vec<CommitRequirement>> {
+        query!(self.reader, queries::unkept(&promises))
+    }
+
+    /// Queues copies to other regions for bytes that do not belong to a version yet.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn owe_early(&self, bucket: BucketId, promises: &[CommitRequirement]) -> Result<()> {
+        let debt = |promise: &CommitRequirement| {
+            let (policy, to) = (promise.policy.clone(), promise.destinations.clone());
+            (
+                Owed {
+                    bucket,
+                    policy,
+                    to,
+                    class: None,
+                },
+                promise.bytes,
+            )
+        };
+        self.run(QueueAwaitedCopies(promises.iter().map(debt).collect()))
+            .await
+    }
+
+    /// Removes a blob's pending copy to this region if the region no longer needs the blob, already
+    /// has it, or no region has it. The command checks these conditions itself.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn forget_owed(&self, blob: BlobId) -> Result<()> {
+        let region = self.inner.region.clone();
+        command!(self, forget_owed(blob, region))
+    }
+
+    /// Removes the pending copies that a policy queued for a region which it no longer names.
+    ///
+    /// # Errors
+    /// See above. Some copies may remain, and the call is safe to repeat.
+    #[boxed]
+    pub async fn forget_unwanted(&self, policy: &str, region: &Region) -> Result<()> {
+        let mut after = None;
+        loop {
+            let forget = ForgetUnwanted {
+                policy: policy.to_owned(),
+                region: region.clone(),
+                after,
+            };
+            after = self.run(forget).await?;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the replication backlog of all regions. It reads up to about [`MOST_COUNTED`] rows,
+    /// so it is meant for operators and metrics, not for requests.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn lags(&self) -> Result<Lags> {
+        self.lags_up_to(MOST_COUNTED).await
+    }
+
+    /// Like `lags`, but reads up to about `most` rows.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
+        // Read the time before the snapshot begins, so that the snapshot includes every write
+        // acknowledged by then.
+        let as_of_ms = query!(self.reader, lag::as_of_ms())?;
+        query!(self.snapshot, lag::lags(as_of_ms, most))
+    }
+
+    /// Returns the versions after `after` of which a region lacks some bytes. Each version is
+    /// returned once.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn pending_versions(
+        &self,
+        region: &Region,
+        after: Option<&PendingCursor>,
+        limit: usize,
+    ) -> Result<Vec<PendingVersion>> {
+        let limit = limit.min(MAX_ROWS);
+        query!(self.reader, queries::pending(region, after, limit))
+    }
+
+    /// Removes one batch of the records of a permanently lost region's data. The last batch also
+    /// removes the region. No process may still run in the region, and its drives must have been
+    /// removed.
+    ///
+    /// # Errors
+    /// See above. The call is safe to repeat.
+    #[boxed]
+    pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
+        if after.is_none() {
+            command!(self, await_publishers())?;
+        }
+        let unfinished = forgetting_setting(&region);
+        let forgotten = command!(self, forget_region(region, after))?;
+        if forgotten.next.is_none() {
+            self.put_setting(&unfinished, "").await?;
+        }
+        Ok(forgotten)
+    }
+
+    /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not reached its end since.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn is_partly_forgotten(&self, region: &Region) -> Result<bool> {
+        Ok(self.forgetting_since_ms(region).await?.is_some())
+    }
+
+    /// When the unfinished attempt to give up the region began.
+    pub(crate) async fn forgetting_since_ms(&self, region: &Region) -> Result<Option<u64>> {
+        let since = self.setting(&forgetting_setting(region)).await?;
+        Ok(since.and_then(|it| it.parse().ok()))
+    }
+
+    /// Records that a region is being given up, which stops its gateways and workers.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn mark_forgotten(&self, region: &Region) -> Result<()> {
+        let now_ms = self.now_ms().to_string();
+        if !self.is_partly_forgotten(region).await? {
+            self.put_setting(&forgetting_setting(region), &now_ms)
+                .await?;
+        }
+        self.put_setting(&forgotten_setting(region), &now_ms).await
+    }
+
+    /// A value that changes whenever a region of this name is given up; `None` if that never happened.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn forgotten_mark(&self, region: &Region) -> Result<Option<String>> {
+        self.setting(&forgotten_setting(region)).await
+    }
+
+    /// Whether the region was given up, and has had no drives since.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn is_forgotten(&self, region: &Region) -> Result<bool> {
+        if self.forgotten_mark(region).await?.is_none() {
+            return Ok(false);
+        }
+        let mut records = self.drive_records().await?;
+        records.retain(|it| it.drive.as_ref().is_some_and(|it| it.region == *region));
+        Ok(records.iter().all(|it| it.duty == DriveDuty::Removed))
+    }
+
+    /// Whether the first region [is forgotten](Self::is_forgotten), and was not added again. Other regions lose their row
+    /// instead.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn is_first_region_closed(&self, first: &Region) -> Result<bool> {
+        Ok(self.is_forgotten(first).await?
+            && self.setting(FIRST_REGION_ADDED).await? != self.forgotten_mark(first).await?)
+    }
+
+    /// Lets gateways and workers start in the forgotten first region, until it is forgotten again.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn add_first_region_again(&self, first: &Region) -> Result<()> {
+        let mark = self.forgotten_mark(first).await?.unwrap_or_default();
+        self.put_setting(FIRST_REGION_ADDED, &mark).await
+    }
+
+    /// How many blobs were lost with `region` and have not been swept since.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn count_lost_blobs(&self, region: &Region) -> Result<u64> {
+        query!(self.reader, queries::count_lost_blobs(region))
+    }
+
+    /// How many versions have lost bytes with a region.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn count_lost_versions(&self) -> Result<u64> {
+        query!(self.reader, lag::lost_versions())
+    }
+
+    /// Returns the versions after `after` that have lost bytes with a region. Each version is
+    /// returned once.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn lost_versions(
+        &self,
+        after: Option<&PendingCursor>,
+        limit: usize,
+    ) -> Result<Vec<PendingVersion>> {
+        let limit = limit.min(MAX_ROWS);
+        query!(self.snapshot, queries::lost(after, limit))
+    }
+
+    /// Confines a bucket's bytes to `regions`. An empty list allows any region.
+    ///
+    /// # Errors
+    /// See above; `NoSuchBucket`; `BucketNotEmpty` if the bucket may already have bytes elsewhere.
+    #[boxed]
+    pub async fn confine_bucket(&self, bucket: &str, mut regions: Vec<Region>) -> Result<()> {
+        regions.sort();
+        regions.dedup();
+        let bucket = bucket.to_owned();
+        command!(self, confine(bucket, regions))
+    }
+
+    /// Reviews fallbacks (versions that were kept because a region lacked their replacement), and
+    /// releases those that no region needs any more. Returns the number reviewed. If that equals
+    /// `limit`, more may be due.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
+        let floor = self.time_floors().fallbacks;
+        let due = query!(self.reader, fallbacks::commands::due(floor, limit))?;
+        let looked_at = due.len() as u64;
+        // One at a time for each key, so that a write of the key waits for one review at most.
+        let mut by_key = std::collections::BTreeMap::<_, Vec<_>>::new();
+        for one in due {
+            by_key
+                .entry((one.bucket.0, one.key.clone()))
+                .or_default()
+                .push(one);
+        }
+        stream::iter(by_key.into_values().map(Ok))
+            .try_for_each_concurrent(REVIEWS_AT_ONCE, |of_key| self.review_in_turn(of_key))
+            .await?;
+        Ok(looked_at)
+    }
+
+    async fn review_in_turn(&self, due: Vec<fallbacks::commands::DueFallback>) -> Result<()> {
+        for one in due {
+            command!(self, review_fallback(one))?;
+        }
+        Ok(())
+    }
+
+    /// Up to `limit` versions with bytes in one of `blobs` that only `region` has.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn exposed_versions(
+        &self,
+        region: &Region,
+        blobs: &[BlobId],
+        limit: usize,
+    ) -> Result<Vec<crate::regions::ExposedVersion>> {
+        query!(self.reader, queries::exposed(region, blobs, limit))
+    }
+
+    /// Up to `limit` blobs that wait to be copied to `region`.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn blobs_pending_for(&self, region: &Region, limit: usize) -> Result<Vec<BlobId>> {
+        query!(self.reader, queries::pending_blobs(region, limit))
+    }
+
+    /// The owners of up to `limit` slices in `blobs`. Object versions come with their size, also those in history.
+    /// Parts of open uploads and fallbacks have `None`.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn owner_sizes(
+        &self,
+        blobs: &[BlobId],
+        limit: usize,
+    ) -> Result<Vec<(Uuid, Option<u64>)>> {
+        query!(self.reader, queries::owner_sizes(blobs, limit))
+    }
+
+    /// Scans a batch of a bucket's versions after a key and sequence, for those with bytes that
+    /// only `region` has.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn only_in(
+        &self,
+        region: &Region,
+        bucket: BucketId,
+        after: Option<(Vec<u8>, u64)>,
+    ) -> Result<OnlyThere> {
+        let after = after.unwrap_or_default();
+        query!(
+            self.reader,
+            queries::only_in(region, bucket, &after, MAX_ROWS)
+        )
+    }
+
+    /// Records which buckets need a backfill to this region. Call it again after some seconds,
+    /// because a backfill begins only at the second call.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn note_searches(&self) -> Result<()> {
+        let region = &self.inner.region;
+        command!(self, note_searches(region))
+    }
+
+    /// Continues a backfill: scans `limit` more versions of a bucket, and queues copies of the
+    /// bytes that this region lacks. Returns the bucket, or `None` if no backfill is pending now.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    #[boxed]
+    pub async fn search_on(&self, limit: usize) -> Result<Option<BucketId>> {
+        let region = self.inner.region.clone();
+        command!(self, search_on(region, limit))
+    }
+}
+
+/// Holds the forgotten mark that the first region had when it was added again.
+const FIRST_REGION_ADDED: &str = "first_region_added_after_ms";
+
+fn forgotten_setting(region: &Region) -> String {
+    format!("region_forgotten_ms:{region}")
+}
+
+fn forgetting_setting(region: &Region) -> String {
+    format!("region_forgetting_ms:{region}")
+}
+
+/// Number of concurrent reviews. They share commits, and the database may be in a distant region.
+const REVIEWS_AT_ONCE: usize = 16;

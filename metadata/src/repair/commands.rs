@@ -1,0 +1,203 @@
+//! Repair reserves its target drives before it writes, and settles the debts afterwards. Each
+//! command takes a batch of blobs and sends the same few statements for any batch size.
+//!
+//! Both commands lock the blobs' rows first, as the sweeper does. If a blob is declared dead
+//! between the two, its debts are deleted, and the fragments written for it are already recorded as
+//! strays.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
+
+use crate::cluster::drives;
+use crate::engine::apply::Apply;
+use crate::error::Result;
+use crate::placement::drive_numbers::NUMBER_LEN;
+use crate::placement::placements::{self, Locked, number_at, numbers};
+use crate::placement::{BLOB, blob_list, debts, strays};
+use crate::regions::copying;
+use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settlement};
+use crate::sql::{ListSql, Tx, values};
+
+/// See [`ReserveTargets`].
+pub(crate) struct ReserveAll(pub(crate) Vec<ReserveTargets>);
+
+/// See [`SettleDebts`].
+pub(crate) struct SettleAll(pub(crate) Vec<SettleDebts>);
+
+/// A fragment on the drive with this number.
+type OnDrive = (u32, FragmentId);
+
+fn fragment(
+    blob: BlobId,
+    region: &Region,
+    generation: Generation,
+    index: FragmentIndex,
+) -> FragmentId {
+    FragmentId {
+        blob,
+        region: region.clone(),
+        generation,
+        index,
+    }
+}
+
+#[async_trait]
+impl Apply for ReserveAll {
+    type Outcome = Vec<Reservation>;
+
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Reservation>> {
+        let locked = placements::lock_all(tx, self.0.iter().map(|it| it.blob).collect()).await?;
+        let mut requests: Vec<Option<Vec<OnDrive>>> = Vec::with_capacity(self.0.len());
+        let mut allowed = BTreeSet::new();
+        for one in &self.0 {
+            let Some(drives) = locked.drives(one.blob, &one.region, one.generation) else {
+                debts::forget_stale(tx, &one.blob, &one.region).await?;
+                requests.push(None);
+                continue;
+            };
+            let mut targets = Vec::with_capacity(one.targets.len());
+            for &(index, drive) in &one.targets {
+                let number = tx.drives().stored_number(Some(drive))?;
+                let target = (
+                    number,
+                    fragment(one.blob, &one.region, one.generation, index),
+                );
+                if numbers(drives).all(|(_, taken)| taken != number) {
+                    allowed.insert(target.clone());
+                }
+                targets.push(target);
+            }
+            requests.push(Some(targets));
+        }
+        let reserved = strays::reserve_all(tx, &allowed).await?;
+        let answer = |targets: Option<Vec<OnDrive>>| match targets {
+            Some(all) => Reservation::Made(all.iter().map(|it| reserved.contains(it)).collect()),
+            None => Reservation::Gone,
+        };
+        Ok(requests.into_iter().map(answer).collect())
+    }
+}
+
+/// One fragment to settle, with the numbers of its drives.
+struct Change {
+    fragment: FragmentId,
+    from: u32,
+    to: u32,
+    is_made: bool,
+}
+
+#[async_trait]
+impl Apply for SettleAll {
+    type Outcome = Vec<Settlement>;
+
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Settlement>> {
+        let blobs: Vec<BlobId> = self.0.iter().map(|it| it.blob).collect();
+        let mut locked = placements::lock_all(tx, blobs.clone()).await?;
+        let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(self.0.len()));
+        for one in &self.0 {
+            if locked
+                .drives(one.blob, &one.region, one.generation)
+                .is_none()
+            {
+                debts::forget_stale(tx, &one.blob, &one.region).await?;
+                counts.push(None);
+                continue;
+            }
+            for settled in &one.settled {
+                changes.push(Change {
+                    fragment: fragment(one.blob, &one.region, one.generation, settled.index),
+                    from: tx.drives().stored_number(settled.from)?,
+                    to: tx.drives().stored_number(Some(settled.to))?,
+                    is_made: false,
+                });
+            }
+            counts.push(Some(one.settled.len()));
+        }
+        decide(tx, &locked, &mut changes).await?;
+        let made: Vec<&Change> = changes.iter().filter(|it| it.is_made).collect();
+        make(tx, &mut locked, &made).await?;
+        if tx.has_regions() {
+            revive(tx, &blobs).await?;
+        }
+        let mut made = changes.iter().map(|it| it.is_made);
+        let answer = |count: Option<usize>| match count {
+            Some(count) => Settlement::Made(made.by_ref().take(count).collect()),
+            None => Settlement::Gone,
+        };
+        Ok(counts.into_iter().map(answer).collect())
+    }
+}
+
+/// Decides which changes take effect. The placement must still name `from`, and `to` must not be
+/// removed. A new drive must hold no other fragment of the placement, and needs a reservation that
+/// is not doomed. That reservation is consumed here.
+async fn decide(tx: &mut Tx<'_>, locked: &Locked, changes: &mut [Change]) -> Result<()> {
+    let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
+    let removed = drives::commands::removed_of(tx, targets).await?;
+    let (mut fragments, mut filled, mut moves) =
+        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for change in changes.iter_mut() {
+        let (id, to) = (&change.fragment, change.to);
+        let drives = locked.drives(id.blob, &id.region, id.generation);
+        let drives = drives.unwrap_or_default();
+        change.is_made = !removed.contains(&to)
+            && number_at(drives, id.index) == Some(change.from)
+            && (to == change.from || numbers(drives).all(|(_, taken)| taken != to))
+            && filled.insert((id.blob, id.region.clone(), id.generation, to))
+            && fragments.insert(id.clone());
+        if change.is_made && to != change.from {
+            moves.insert((to, id.clone()));
+        }
+    }
+    let taken = strays::take_reservations(tx, &moves).await?;
+    for change in changes.iter_mut().filter(|it| it.to != it.from) {
+        change.is_made &= taken.contains(&(change.to, change.fragment.clone()))
+            || mutant::active(Mutant::IgnoreDoom);
+    }
+    Ok(())
+}
+
+/// Puts the new drives into the placements, deletes the debts, and records possible leftover
+/// fragments as strays.
+async fn make(tx: &mut Tx<'_>, locked: &mut Locked, changes: &[&Change]) -> Result<()> {
+    let mut left = strays::Left::new();
+    for change in changes.iter().filter(|it| it.to != it.from) {
+        let at = usize::from(change.fragment.index.0) * NUMBER_LEN;
+        locked.change(&change.fragment, |drives| {
+            drives[at..at + NUMBER_LEN].copy_from_slice(&change.to.to_be_bytes());
+        });
+        let len = locked.fragment_len(&change.fragment).unwrap_or(0);
+        left.insert((change.from, change.fragment.clone()), len);
+    }
+    locked.save(tx).await?;
+    let fragments: Vec<&FragmentId> = changes.iter().map(|it| &it.fragment).collect();
+    let meant = debts::settle_all(tx, &fragments).await?;
+    for change in changes {
+        // A late write may still put the fragment on its originally intended drive.
+        if let Some(&meant) = meant.get(&change.fragment).filter(|it| **it != change.to) {
+            left.entry((meant, change.fragment.clone())).or_default();
+        }
+    }
+    left.retain(|(drive, _), _| *drive != 0);
+    strays::leave_all(tx, &left).await
+}
+
+static LOST: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id FROM lost_blobs WHERE blob_id {IN_LIST}",
+);
+
+async fn revive(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<()> {
+    let (sql, blobs) = (LOST.text(tx.dialect()), blob_list(blobs)?);
+    for row in tx.fetch(sql, values![&blobs]).await? {
+        copying::table::revive(tx, &row.blob(0)?).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! The request and result types of the inventory, which compares the fragments on a drive with the
+//! placements.
+
+mod methods;
+
+use holdfast_types::{DriveId, FragmentId};
+
+/// A fragment that was found on a drive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FoundFragment {
+    /// The drive.
+    pub drive: DriveId,
+    /// The fragment.
+    pub fragment: FragmentId,
+}
+
+/// Classifies a found fragment. A fragment that is not needed is recorded as a stray, which starts
+/// its quarantine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoteFound {
+    /// The fragment. If its blob is unknown, the blob's id is condemned, so the fragment must be
+    /// older than the longest possible publish.
+    pub found: FoundFragment,
+    /// The drive on which the caller has just seen an intact copy of the same fragment.
+    pub seen_on: Option<DriveId>,
+    /// How long the fragment must be kept before it may be deleted.
+    pub quarantine_ms: u64,
+}
+
+/// The classification of a found fragment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FoundVerdict {
+    /// The fragment belongs on this drive: it was published or moved there in the meantime, or its
+    /// sweep is running.
+    Placed,
+    /// The blob is live, and its placement expects this fragment on another drive or names no
+    /// drive. Nothing is recorded until the fragment has been seen on that other drive.
+    Surplus {
+        /// The drive that the placement names.
+        elsewhere: Option<DriveId>,
+    },
+    /// The fragment is not needed, and has now been recorded as a stray.
+    Noted,
+    /// The fragment is not needed, and was already recorded as a stray.
+    Known,
+}

@@ -1,0 +1,21 @@
+//! The command with which the inventory checks a fragment that it found on a drive.
+
+use async_recursion::async_recursion as boxed;
+
+use crate::error::Result;
+use crate::handle::Metadata;
+use crate::repair::inventory::{FoundVerdict, NoteFound};
+
+impl Metadata {
+    /// Classifies a fragment that was found on a drive where no placement is known to expect it. A
+    /// fragment that is not needed is recorded as a stray.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn note_found(&self, note: NoteFound) -> Result<FoundVerdict> {
+        self.number_drives([Some(note.found.drive), note.seen_on].into_iter())
+            .await?;
+        self.run(note).await
+    }
+}

@@ -1,0 +1,267 @@
+//! The queries and commands of repair. See [`crate::repair`] for their order.
+
+use std::collections::HashMap;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::mark::Mark;
+use holdfast_types::{BlobId, DriveId, FragmentId};
+
+use crate::cleanup;
+use crate::error::Result;
+use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::model::MOST_COUNTED;
+use crate::placement::strays::deletion::{JudgeStrays, forget_strays};
+use crate::placement::{debts, strays};
+use crate::repair::commands::{ReserveAll, SettleAll};
+use crate::repair::{
+    OldCopies, OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray,
+    StrayPage, StrayVerdict,
+};
+
+/// Minimum number of debts in a page of [`Metadata::owed_page`]. This is two placements of the
+/// widest layout, so a page always holds at least one complete blob.
+const MIN_OWED_ROWS: usize = 96;
+
+/// Repair.
+impl Metadata {
+    /// Returns the live blobs after `after` whose newest placement in this region has debts, in id
+    /// order. A page has at most about `limit` debts.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn owed_page(&self, after: Option<BlobId>, limit: usize) -> Result<Vec<OwedBlob>> {
+        let limit = limit.clamp(MIN_OWED_ROWS, MAX_ROWS);
+        let numbered = query!(self.reader, debts::owed(&self.inner.region, after, limit))?;
+        self.named(|numbers| {
+            numbered
+                .iter()
+                .map(|(blob, owed)| {
+                    let owed = owed.iter().map(|(fragment, meant)| {
+                        Ok(OwedFragment {
+                            meant: numbers.drive(*meant)?,
+                            ..*fragment
+                        })
+                    });
+                    Ok(OwedBlob {
+                        blob: unpack_blob(numbers, blob)?,
+                        owed: owed.collect::<std::result::Result<_, _>>()?,
+                    })
+                })
+                .collect()
+        })
+        .await
+    }
+
+    /// Reserves the target drives of a repair, before anything is written to them.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn reserve_targets(&self, reserve: ReserveTargets) -> Result<Reservation> {
+        let answer = self.reserve_all(vec![reserve]).await?.pop();
+        Ok(answer.unwrap_or(Reservation::Gone))
+    }
+
+    /// Like `reserve_targets`, for several blobs in one transaction. The results are in the same
+    /// order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn reserve_all(&self, all: Vec<ReserveTargets>) -> Result<Vec<Reservation>> {
+        let targets = all.iter().flat_map(|it| &it.targets);
+        let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
+        self.number_drives(drives.into_iter()).await?;
+        self.run(ReserveAll(all)).await
+    }
+
+    /// Records the new locations of repaired fragments in the placement and deletes their debts, in
+    /// one transaction. Each fragment is settled only if its entry in the placement is unchanged
+    /// since the repair read it.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn settle_debts(&self, settle: SettleDebts) -> Result<Settlement> {
+        let answer = self.settle_all(vec![settle]).await?.pop();
+        Ok(answer.unwrap_or(Settlement::Gone))
+    }
+
+    /// Like `settle_debts`, for several blobs in one transaction. The results are in the same
+    /// order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn settle_all(&self, all: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
+        self.run(SettleAll(all)).await
+    }
+
+    /// The drives that have strays, due or not.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn drives_with_strays(&self) -> Result<Vec<DriveId>> {
+        let drives = query!(self.reader, strays::drives())?;
+        self.named(|numbers| {
+            let drives = drives.iter().map(|number| numbers.drive(*number));
+            drives.filter_map(Result::transpose).collect()
+        })
+        .await
+    }
+
+    /// Returns the strays on one drive that are due, in order, starting after `after`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn due_strays(
+        &self,
+        drive: DriveId,
+        after: Option<&Stray>,
+        limit: usize,
+    ) -> Result<Vec<Stray>> {
+        let after = after.map(|stray| &stray.fragment);
+        let page = self.stray_page(drive, after, limit, 0).await?;
+        let fragments = page.strays.into_iter().map(|it| it.fragment);
+        Ok(fragments
+            .map(|fragment| Stray { drive, fragment })
+            .collect())
+    }
+
+    /// Like `due_strays`, with the state of each stray. Also returns the old copies whose grace
+    /// period ends within `sooner_ms`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn stray_page(
+        &self,
+        drive: DriveId,
+        after: Option<&FragmentId>,
+        limit: usize,
+        sooner_ms: i64,
+    ) -> Result<StrayPage> {
+        let Some(number) = self.inner.drives.number(drive) else {
+            return Ok(StrayPage::EMPTY);
+        };
+        query!(
+            self.reader,
+            cleanup::queries::due_strays(drive, number, after, limit.min(MAX_ROWS), sooner_ms)
+        )
+    }
+
+    /// How many strays there are, on all drives, due or not.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn stray_count(&self) -> Result<u64> {
+        query!(self.reader, strays::count())
+    }
+
+    /// The old copies on the drives of all regions. It reads about [`MOST_COUNTED`] rows at most.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn old_copies(&self) -> Result<HashMap<DriveId, OldCopies>> {
+        let numbered = query!(self.reader, strays::old_copies(MOST_COUNTED))?;
+        self.named(|numbers| {
+            let mut all = HashMap::new();
+            for &(number, copies) in &numbered {
+                all.extend(numbers.drive(number)?.map(|drive| (drive, copies)));
+            }
+            Ok(all)
+        })
+        .await
+    }
+
+    /// A blob's strays in all regions, except the doomed ones.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn strays_of(&self, blob: BlobId) -> Result<Vec<Stray>> {
+        let numbered = query!(self.reader, strays::undoomed(&blob))?;
+        self.named(|numbers| {
+            let mut all = Vec::new();
+            for (number, fragment) in numbered.iter().cloned() {
+                all.extend(
+                    numbers
+                        .drive(number)?
+                        .map(|drive| Stray { drive, fragment }),
+                );
+            }
+            Ok(all)
+        })
+        .await
+    }
+
+    /// Decides whether a stray may be deleted. `Doomed` is permanent.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
+        let verdicts = self.judge_strays(stray.drive, None, vec![stray.fragment], 0);
+        Ok(verdicts.await?.pop().unwrap_or(StrayVerdict::Kept))
+    }
+
+    /// Like `judge_stray`, for several strays of a drive whose mark was just read. The results are
+    /// in the same order. All strays are kept if this database has not issued the mark, so nothing
+    /// is deleted before a rollback is detected. Old copies may be deleted `sooner_ms` before their
+    /// grace period ends.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn judge_strays(
+        &self,
+        drive: DriveId,
+        mark: Option<Mark>,
+        fragments: Vec<FragmentId>,
+        sooner_ms: i64,
+    ) -> Result<Vec<StrayVerdict>> {
+        self.number_drives(std::iter::once(Some(drive))).await?;
+        self.run(JudgeStrays {
+            drive,
+            mark,
+            fragments,
+            sooner_ms,
+        })
+        .await
+    }
+
+    /// Returns those `fragments` that were doomed earlier. Returns none if this database has not
+    /// issued the drive's mark.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn doomed_strays(
+        &self,
+        drive: DriveId,
+        mark: Option<Mark>,
+        fragments: &[FragmentId],
+    ) -> Result<Vec<FragmentId>> {
+        let Some(number) = self.inner.drives.number(drive) else {
+            return Ok(Vec::new());
+        };
+        query!(
+            self.reader,
+            cleanup::queries::doomed_strays(drive, number, mark, fragments)
+        )
+    }
+
+    /// Records that doomed strays were deleted from their drive.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn forget_strays(&self, drive: DriveId, fragments: Vec<FragmentId>) -> Result<()> {
+        command!(self, forget_strays(drive, fragments))
+    }
+}

@@ -1,0 +1,104 @@
+//! Tasks that processes share: see [`crate::repair::move_tasks`].
+
+use async_recursion::async_recursion as boxed;
+use tokio::time::Instant;
+
+use super::table;
+use crate::cluster::lease::Fence;
+use crate::error::{MetadataError, Result};
+use crate::handle::{Metadata, query};
+use crate::repair::move_tasks::table::{ClaimTask, CollectTasks, PostTasks, Poster, ReportTask};
+use crate::repair::move_tasks::{COPY_WORKER, ClaimedTask, CollectedTasks};
+
+/// Shared tasks.
+impl Metadata {
+    fn copy_queue(&self) -> String {
+        format!("{}/{COPY_WORKER}", self.inner.region)
+    }
+
+    fn poster(&self, worker: &'static str) -> Result<Poster> {
+        let (fence, generation) =
+            (self.fence.as_ref().zip(self.term()?)).ok_or(MetadataError::NotFound("lease"))?;
+        Ok(Poster {
+            queue: match worker {
+                COPY_WORKER => self.copy_queue(),
+                _ => self.inner.region.to_string(),
+            },
+            worker,
+            lease: fence.name().to_owned(),
+            generation,
+        })
+    }
+
+    /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns their numbers.
+    ///
+    /// # Errors
+    /// `LeaseLost`, `Unavailable`, `Database`; `NotFound` for a handle under no lease.
+    #[boxed]
+    pub async fn post_tasks(&self, worker: &'static str, tasks: Vec<String>) -> Result<Vec<u64>> {
+        self.run(PostTasks(self.poster(worker)?, tasks)).await
+    }
+
+    /// Collects the finished tasks of `worker`. Also takes back the oldest unclaimed task, and the
+    /// tasks whose claim has expired. The caller must run any posted task that the result does not
+    /// name.
+    ///
+    /// # Errors
+    /// As [`Metadata::post_tasks`].
+    #[boxed]
+    pub async fn collect_tasks(&self, worker: &'static str) -> Result<CollectedTasks> {
+        self.run(CollectTasks(self.poster(worker)?, None)).await
+    }
+
+    /// Like `collect_tasks`, for [`COPY_WORKER`]. Takes back the unclaimed tasks up to the number
+    /// `last`.
+    ///
+    /// # Errors
+    /// As [`Metadata::post_tasks`].
+    #[boxed]
+    pub async fn collect_copy_tasks(&self, last: u64) -> Result<CollectedTasks> {
+        self.run(CollectTasks(self.poster(COPY_WORKER)?, Some(last)))
+            .await
+    }
+
+    /// Claims the next repairs or moves of this region, if there are any.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn claim_task(&self) -> Result<Option<ClaimedTask>> {
+        self.claim_from(self.inner.region.as_str()).await
+    }
+
+    /// Like `claim_task`, for copies to this region.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn claim_copy_task(&self) -> Result<Option<ClaimedTask>> {
+        self.claim_from(&self.copy_queue()).await
+    }
+
+    async fn claim_from(&self, queue: &str) -> Result<Option<ClaimedTask>> {
+        if !query!(self.reader, table::any_waiting(queue))? {
+            return Ok(None);
+        }
+        let claimed = self.run(ClaimTask(queue.to_owned())).await?;
+        Ok(claimed.map(|(task, lease, generation, jobs)| ClaimedTask {
+            jobs,
+            term: Fence::held(lease.clone(), generation, Instant::now()),
+            fence: Fence::of_task(lease, generation, task),
+        }))
+    }
+
+    /// Renews the claim that this handle is under. With an `outcome` the task is finished.
+    ///
+    /// # Errors
+    /// `LeaseLost` if the task was taken back, `Unavailable`, `Database`; `NotFound` for a handle under no claim.
+    #[boxed]
+    pub async fn report_task(&self, outcome: Option<String>) -> Result<()> {
+        let task = self.fence.as_ref().and_then(Fence::task);
+        let task = task.ok_or(MetadataError::NotFound("task"))?;
+        self.run(ReportTask { task, outcome }).await
+    }
+}

@@ -1,0 +1,140 @@
+//! Finds the next entries of a listing with a delimiter in two round trips, regardless of how many
+//! keys each folder has.
+//!
+//! A skip scan of each table finds the first key of each entry. If one of these keys has an object
+//! in the view, the entry exists. Only the other folders have to be searched.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::error::Result;
+use crate::model::Version;
+use crate::objects::listing::scan::{Scan, successor};
+use crate::objects::listing::visible_from;
+use crate::objects::lookup::versions::{is_visible, version_columns};
+use crate::snapshots::view::{PRESENT, View};
+use crate::sql::{Reads, Statement, Tx, values};
+
+/// A key or a folder that the view may have.
+pub(crate) struct Candidate {
+    /// The key, or the common prefix.
+    pub(crate) name: Vec<u8>,
+    pub(super) is_folder: bool,
+    /// An object that proves that the entry exists in the view.
+    pub(crate) object: Option<Version>,
+}
+
+impl Candidate {
+    /// Whether all its keys are before `key`.
+    pub(super) fn is_before(&self, key: &[u8]) -> bool {
+        self.name.as_slice() < key && !(self.is_folder && key.starts_with(&self.name))
+    }
+}
+
+/// Selects the first key of each of up to `$6` entries from `$2` up to `$7`. The prefix ends before
+/// byte `$3`, `$4` is the delimiter and `$5` its successor. `$first` is a subquery for the first
+/// key at or after a given key.
+macro_rules! skip_scan {
+    ($first:ident, $behind:ident) => {
+        concat!(
+            "WITH RECURSIVE page (number, name) AS (SELECT 1, ",
+            $first!("$2"),
+            " UNION ALL SELECT number + 1, ",
+            $first!($behind!()),
+            " FROM page WHERE number < $6 AND name < $7) SELECT name FROM page WHERE name < $7 ORDER BY number"
+        )
+    };
+}
+
+macro_rules! behind_on_sqlite {
+    () => {
+        "CAST(CASE WHEN instr(substr(page.name, $3), $4) > 0 \
+         THEN substr(page.name, 1, $3 + instr(substr(page.name, $3), $4) - 2) || $5 ELSE page.name || x'00' END AS BLOB)"
+    };
+}
+
+macro_rules! behind_on_postgres {
+    () => {
+        "CASE WHEN position($4 IN substr(page.name, CAST($3 AS INTEGER))) > 0 \
+         THEN substr(page.name, 1, CAST($3 AS INTEGER) + position($4 IN substr(page.name, CAST($3 AS INTEGER))) - 2) || $5 \
+         ELSE page.name || decode('00', 'hex') END"
+    };
+}
+
+macro_rules! visible_on_sqlite {
+    ($from:expr) => {
+        concat!(
+            "(SELECT key FROM versions WHERE bucket_id = $1 AND ",
+            is_visible!(),
+            " AND key >= ",
+            $from,
+            " ORDER BY key LIMIT 1)"
+        )
+    };
+}
+
+macro_rules! visible_on_postgres {
+    ($from:expr) => {
+        concat!(
+            "(SELECT key FROM (",
+            visible_from!($from),
+            " LIMIT 1) AS first)"
+        )
+    };
+}
+
+macro_rules! in_history {
+    ($from:expr) => {
+        concat!(
+            "(SELECT key FROM history WHERE bucket_id = $1 AND key >= ",
+            $from,
+            " ORDER BY key LIMIT 1)"
+        )
+    };
+}
+
+/// Returns up to `limit` candidates from `from` up to `end`, in order. The view has no entry
+/// between them, and none at all if the list is empty. Returns `None` if there is no delimiter or
+/// it has no successor.
+pub(crate) async fn candidates(
+    tx: &mut Tx<'_>,
+    view: &View,
+    scan: &Scan<'_>,
+    (from, end): (&[u8], &[u8]),
+    limit: usize,
+) -> Result<Option<VecDeque<Candidate>>> {
+    let Some((delimiter, behind)) = scan.delimiter.and_then(|it| Some((it, successor(it)?))) else {
+        return Ok(None);
+    };
+    let visible = tx.dialect().pick(
+        skip_scan!(visible_on_sqlite, behind_on_sqlite),
+        skip_scan!(visible_on_postgres, behind_on_postgres),
+    );
+    let past = tx.dialect().pick(
+        skip_scan!(in_history, behind_on_sqlite),
+        skip_scan!(in_history, behind_on_postgres),
+    );
+    let (mut reads, mut scans, rest) = (Reads::new(), Vec::new(), scan.prefix.len() + 1);
+    for (bucket, cut) in view.layers() {
+        let values = values![bucket.0, from, rest, delimiter, &behind, limit, end];
+        scans.push(reads.add(Statement::new(visible, values)));
+        scans.extend((cut != PRESENT).then(|| reads.add(Statement::new(past, values))));
+    }
+    let mut rows = tx.fetch_batch(&reads).await?;
+    let mut first_keys: BTreeMap<Vec<u8>, Vec<Vec<u8>>> = BTreeMap::new();
+    for row in scans.into_iter().flat_map(|it| rows.take(it)) {
+        let key = row.bytes(0)?;
+        let name = scan.common_prefix(&key).unwrap_or(&key).to_vec();
+        first_keys.entry(name).or_default().push(key);
+    }
+    // Each scan has read at least as far as the first `limit` entries of the merged result.
+    let entries = Vec::from_iter(first_keys.into_iter().take(limit));
+    let mut keys = Vec::from_iter(entries.iter().flat_map(|it| it.1.clone()));
+    keys.dedup();
+    let mut objects = view.objects(tx, &keys).await?;
+    let candidate = |(name, keys): (Vec<u8>, Vec<Vec<u8>>)| Candidate {
+        is_folder: scan.common_prefix(&name).is_some(),
+        object: keys.iter().find_map(|key| objects.remove(key)),
+        name,
+    };
+    Ok(Some(entries.into_iter().map(candidate).collect()))
+}

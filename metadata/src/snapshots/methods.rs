@@ -1,0 +1,288 @@
+//! Snapshots and the settings of history. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+mod jobs;
+mod reads;
+
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_runtime::Backoff;
+use holdfast_types::Region;
+use holdfast_types::mutant::{self, Mutant};
+
+use crate::error::{MetadataError, Result};
+use crate::handle::{MAX_ROWS, Metadata, query};
+use crate::model::{Bucket, BucketId};
+use crate::snapshots::cuts::{self, Confirm, Cut};
+use crate::snapshots::histories::{self, SetHistory, SwitchOn};
+use crate::snapshots::named::{self, DeleteSnapshots, ProtectSnapshot};
+use crate::snapshots::{
+    DiffCursor, History, HistoryError, HistorySettings, Kept, NewSnapshot, Snapshot, SnapshotName,
+    prune, take,
+};
+
+/// How long to wait for running writes. The database terminates a transaction that is idle for 30
+/// s.
+const WRITERS_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The most snapshots that one request deletes.
+const MAX_DELETED: usize = 1000;
+
+impl Metadata {
+    /// Takes a snapshot of one or several buckets. It has every write that was acknowledged before the call, and none
+    /// that began after its return. No writer waits for it, except once when a bucket's history is switched on.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`. After `Unavailable` the snapshot may still appear.
+    #[boxed]
+    pub async fn create_snapshot(&self, new: NewSnapshot) -> Result<()> {
+        if !(1..=NewSnapshot::MAX_BUCKETS).contains(&new.buckets.len()) {
+            return Err(
+                HistoryError::Invalid("a snapshot is of 1 to 100 buckets".to_owned()).into(),
+            );
+        }
+        let mut attempts = 0;
+        loop {
+            match self.run(new.clone()).await {
+                Err(MetadataError::SourceChanged) if attempts < 3 => attempts += 1,
+                begun => return self.confirm_cuts(begun?).await,
+            }
+            for name in &new.buckets {
+                if !self.bucket(name).await?.mode.has_history() {
+                    self.run(SwitchOn(name.clone())).await?;
+                }
+            }
+        }
+    }
+
+    /// Runs the second and third step of taking cuts: waits for running writes, then confirms the
+    /// cuts. `cuts` must be in bucket order.
+    pub(super) async fn confirm_cuts(&self, cuts: Vec<Cut>) -> Result<()> {
+        if cuts.is_empty() {
+            return Ok(());
+        }
+        if !mutant::active(Mutant::CutWithoutWait) {
+            self.await_writers(&Vec::from_iter(cuts.iter().map(|it| it.bucket)))
+                .await?;
+        }
+        // The cuts are committed, so they are confirmed even if the client has disconnected.
+        self.without_assumption().run(Confirm(cuts)).await
+    }
+
+    /// Waits for all transactions that currently hold the lock of one of these buckets.
+    pub(super) async fn await_writers(&self, buckets: &[BucketId]) -> Result<()> {
+        // A standby does not know the leader's locks.
+        let leader = Self {
+            replica: None,
+            assumption: None,
+            ..self.clone()
+        };
+        let mut awaited = query!(leader.reader(Lookup), cuts::writers(buckets))?;
+        let backoff = Backoff::from_millis(1, 100);
+        let (mut pause, mut waited) = (backoff.first, Duration::ZERO);
+        while !awaited.is_empty() {
+            if waited > WRITERS_TIMEOUT {
+                return Err(MetadataError::Unavailable(
+                    "a write to the bucket has not ended for a minute".to_owned(),
+                ));
+            }
+            tokio::time::sleep(pause).await;
+            (waited, pause) = (waited + pause, backoff.after(pause));
+            let running = query!(leader.reader(Lookup), cuts::writers(buckets))?;
+            awaited.retain(|it| running.contains(it));
+        }
+        Ok(())
+    }
+
+    /// Runs one step of the worker: takes the cuts that windows and schedules need, and confirms
+    /// abandoned cuts. Returns their number, or `None` if no bucket has a window or a schedule.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn take_due_cuts(&self) -> Result<Option<usize>> {
+        let (buckets, is_any_timed) = query!(self.reader, take::due())?;
+        if buckets.is_empty() {
+            return Ok(is_any_timed.then_some(0));
+        }
+        let cuts = self.run(take::BeginDueCuts(buckets)).await?;
+        let count = cuts.len();
+        self.confirm_cuts(cuts).await.map(|()| Some(count))
+    }
+
+    /// Returns the snapshot with this name.
+    ///
+    /// # Errors
+    /// `History`.
+    #[boxed]
+    pub async fn snapshot(&self, bucket: &Bucket, name: &SnapshotName) -> Result<Snapshot> {
+        query!(self.snapshot(Lookup), named::one(bucket, name))
+    }
+
+    /// Up to `limit` snapshots with a `cut` below `before`, the newest first.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn snapshots(
+        &self,
+        bucket: BucketId,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<Vec<Snapshot>> {
+        let newest = before
+            .unwrap_or(u64::MAX)
+            .saturating_sub(1)
+            .min(i64::MAX as u64);
+        query!(
+            self.snapshot,
+            named::page(bucket, newest, limit.min(MAX_ROWS))
+        )
+    }
+
+    /// The newest snapshot of which a region has all bytes.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn newest_snapshot_in(
+        &self,
+        bucket: BucketId,
+        region: &Region,
+    ) -> Result<Option<Snapshot>> {
+        query!(self.snapshot, named::newest_complete_in(bucket, region))
+    }
+
+    /// Extends a snapshot's lock if `locked_until_ms` is given, and requests copies in `regions`,
+    /// which must exist.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn protect_snapshot(
+        &self,
+        bucket: &str,
+        name: SnapshotName,
+        locked_until_ms: Option<u64>,
+        regions: Vec<Region>,
+    ) -> Result<()> {
+        let bucket = bucket.to_owned();
+        self.run(ProtectSnapshot {
+            bucket,
+            name,
+            locked_until_ms,
+            regions,
+        })
+        .await
+    }
+
+    /// Deletes up to 1,000 snapshots atomically. The worker frees their space. A fork keeps the
+    /// state from which it was created.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn delete_snapshots(&self, bucket: &str, names: Vec<SnapshotName>) -> Result<()> {
+        let (bucket, names) = (bucket.to_owned(), distinct(names)?);
+        self.run(DeleteSnapshots { bucket, names }).await
+    }
+
+    /// Counts the versions that deleting these snapshots would release. Bytes that a copy shares
+    /// stay on the drives. The cost is proportional to the number of changes between each snapshot
+    /// and the following cut.
+    ///
+    /// # Errors
+    /// `History`.
+    #[boxed]
+    pub async fn freed_by_deleting(
+        &self,
+        bucket: &Bucket,
+        names: Vec<SnapshotName>,
+    ) -> Result<Kept> {
+        let names = distinct(names)?;
+        let dropping = query!(self.snapshot, prune::cuts_of(bucket, &names))?;
+        let mut all = Kept::default();
+        for &(cut, until) in &dropping {
+            let mut next = Some(DiffCursor::before(cut));
+            while let Some(after) = next {
+                let page;
+                (page, next) = query!(
+                    self.reader,
+                    prune::freed(bucket.id, &dropping, &after, until)
+                )?;
+                all = Kept {
+                    versions: all.versions + page.versions,
+                    bytes: all.bytes + page.bytes,
+                };
+            }
+        }
+        Ok(all)
+    }
+
+    /// Replaces the settings of a bucket's history. The regions of schedules must exist. Removing a
+    /// schedule keeps its snapshots. If `expected` is given, the current settings must equal it.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn set_history(
+        &self,
+        bucket: &str,
+        settings: HistorySettings,
+        expected: Option<HistorySettings>,
+    ) -> Result<()> {
+        if settings == HistorySettings::default() && !self.bucket(bucket).await?.mode.has_history()
+        {
+            return Ok(());
+        }
+        let first = self
+            .run(SetHistory {
+                bucket: bucket.to_owned(),
+                settings,
+                expected,
+            })
+            .await?;
+        self.confirm_cuts(Vec::from_iter(first)).await
+    }
+
+    /// The state of a bucket's history, which is the default if it has none.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn history(&self, bucket: &Bucket) -> Result<History> {
+        let found = query!(
+            self.reader,
+            histories::states(Some(bucket.name.as_str()), "", 1)
+        )?
+        .pop();
+        Ok(found.unwrap_or_else(|| History {
+            bucket: bucket.name.clone(),
+            ..History::default()
+        }))
+    }
+
+    /// The buckets with history whose names follow `after`.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn histories(&self, after: &str, limit: usize) -> Result<Vec<History>> {
+        query!(
+            self.reader,
+            histories::states(None, after, limit.min(MAX_ROWS))
+        )
+    }
+}
+
+fn distinct(mut names: Vec<SnapshotName>) -> Result<Vec<SnapshotName>> {
+    names.sort();
+    names.dedup();
+    if names.len() > MAX_DELETED {
+        return Err(HistoryError::Invalid(
+            "at most 1,000 snapshots can be deleted at once".to_owned(),
+        )
+        .into());
+    }
+    Ok(names)
+}

@@ -1,0 +1,219 @@
+//! Restores, forks, and the background work of history. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+use std::collections::BTreeMap;
+
+use async_recursion::async_recursion as boxed;
+use futures::{StreamExt as _, stream};
+
+use crate::error::{MetadataError, Result};
+use crate::handle::{MAX_ROWS, Metadata, command, query};
+use crate::model::{Bucket, BucketId};
+use crate::snapshots::base_denies::{BaseDenies, set_base_denies};
+use crate::snapshots::forks::{self, CreateFork, Inherit, OBJECTS_AT_ONCE, end_fork};
+use crate::snapshots::kept::CheckKept;
+use crate::snapshots::prune::{self, Prune};
+use crate::snapshots::restore::{self, CancelRestore};
+use crate::snapshots::review::{self, Review, Work, update_flags};
+use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
+
+/// Number of buckets that are processed concurrently, because the database may be distant.
+const BUCKETS_AT_ONCE: usize = 4;
+
+impl Metadata {
+    /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run see [`Self::diff`].
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn start_restore(&self, request: RestoreRequest) -> Result<Restore> {
+        let (undo, restore) = self.run(request).await?;
+        self.confirm_cuts(vec![undo]).await.map(|()| restore)
+    }
+
+    /// The newest restore of a bucket.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn newest_restore(&self, bucket: BucketId) -> Result<Option<Restore>> {
+        query!(self.reader(Lookup), restore::newest(bucket))
+    }
+
+    /// Stops a running restore.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn cancel_restore(&self, bucket: &str) -> Result<Restore> {
+        self.run(CancelRestore(bucket.to_owned())).await
+    }
+
+    /// Creates the bucket `name`, which the caller has validated, as `base` was at a point.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `BucketExists`, `History`, `Refused`.
+    #[boxed]
+    pub async fn create_fork(
+        &self,
+        name: &str,
+        base: &str,
+        point: Point,
+        denies: BaseDenies,
+    ) -> Result<()> {
+        let (name, base) = (name.to_owned(), base.to_owned());
+        self.run(CreateFork {
+            name,
+            base,
+            point,
+            denies,
+        })
+        .await
+    }
+
+    /// Sets whether the Deny statements of a fork's base bucket also apply to the fork.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn set_base_denies(&self, name: &str, denies: BaseDenies) -> Result<()> {
+        let name = name.to_owned();
+        command!(self, set_base_denies(name, denies))
+    }
+
+    /// Requests that the worker turn a fork into an ordinary bucket, which no longer needs its
+    /// base.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn detach_fork(&self, name: &str) -> Result<()> {
+        let state = ForkState::Detaching;
+        command!(self, end_fork(name, state))
+    }
+
+    /// Requests that the worker delete a fork with all its objects.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    #[boxed]
+    pub async fn delete_fork(&self, name: &str) -> Result<()> {
+        let state = ForkState::Deleting;
+        command!(self, end_fork(name, state))
+    }
+
+    /// The fork of this name; `None` if there is no such bucket, or it is an ordinary one.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn fork(&self, name: &str) -> Result<Option<Fork>> {
+        Ok(query!(self.reader, forks::page(Some(name), "", 1))?.pop())
+    }
+
+    /// The forks whose names follow `after`.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn forks(&self, after: &str, limit: usize) -> Result<Vec<Fork>> {
+        query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
+    }
+
+    /// Makes the objects that a fork inherits under these keys its own. This must come before every command that
+    /// changes a key of a fork, and before the lookups for it. It does nothing in other buckets.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
+        for keys in keys
+            .chunks(OBJECTS_AT_ONCE)
+            .filter(|_| bucket.mode.is_fork())
+        {
+            let objects = query!(self.snapshot(Lookup), forks::inherited(bucket.id, keys))?;
+            if !objects.is_empty() {
+                self.run(Inherit {
+                    fork: bucket.id,
+                    objects,
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs one step of the history worker: a bounded part of each pending review, pruning,
+    /// restore, change of a fork and copy to a region. Returns how many of them made progress.
+    ///
+    /// # Errors
+    /// The first error, and only if nothing made progress, so that one damaged bucket does not stop
+    /// the others.
+    #[boxed]
+    pub async fn maintain_history(&self) -> Result<usize> {
+        let mut by_bucket = BTreeMap::<_, Vec<_>>::new();
+        for (work, bucket) in query!(self.reader, review::pending())? {
+            by_bucket.entry(bucket).or_default().push(work);
+        }
+        let outcomes = stream::iter(by_bucket)
+            .map(|(bucket, works)| self.work_in_turn(bucket, works))
+            .buffer_unordered(BUCKETS_AT_ONCE);
+        let (mut done, mut failure) = (0, None);
+        for outcome in outcomes.concat().await {
+            match outcome {
+                Ok(has_worked) => done += usize::from(has_worked),
+                Err(error) if stops_all_work(&error) => return Err(error),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.filter(|_| done == 0).map_or(Ok(done), Err)
+    }
+
+    /// Runs a bucket's work sequentially. Pruning must not overlap the bucket's review, which may
+    /// drop a cut whose writers the pruning has not waited for.
+    async fn work_in_turn(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
+        let mut outcomes = Vec::new();
+        for work in works {
+            let outcome = self.do_history_work(work, bucket).await;
+            let is_fatal = outcome.as_ref().is_err_and(stops_all_work);
+            outcomes.push(outcome);
+            if is_fatal {
+                break;
+            }
+        }
+        outcomes
+    }
+
+    async fn do_history_work(&self, work: Work, bucket: BucketId) -> Result<bool> {
+        match work {
+            Work::Review => {
+                if self.run(Review(bucket)).await? {
+                    command!(self, update_flags(bucket))?;
+                }
+            }
+            Work::Prune => {
+                let cuts = query!(self.reader(Lookup), prune::dropped(bucket))?;
+                // A writer that has read one of these cuts may still add a row for it.
+                self.await_writers(&[bucket]).await?;
+                self.run(Prune { bucket, cuts }).await?;
+            }
+            Work::CheckKept => self.run(CheckKept(bucket)).await?,
+            Work::Restore => match query!(self.snapshot, restore::plan(bucket))? {
+                Some(step) => self.run(step).await?,
+                None => return Ok(false),
+            },
+            Work::Fork => match query!(self.snapshot, forks::plan(bucket))? {
+                Some(step) => self.run(step).await?,
+                None => return Ok(false),
+            },
+            Work::Copy => match query!(self.snapshot, copies::plan(bucket))? {
+                Some(step) => self.run(step).await?,
+                None => return Ok(false),
+            },
+        }
+        Ok(true)
+    }
+}
+
+const fn stops_all_work(error: &MetadataError) -> bool {
+    error.is_outage() || matches!(error, MetadataError::LeaseLost(_))
+}

@@ -1,0 +1,194 @@
+//! Safe points. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_types::Region;
+
+use crate::error::Result;
+use crate::handle::{Metadata, command, query};
+use crate::model::{Bucket, BucketId};
+use crate::regions::bucket_replication::set_safe_points;
+use crate::snapshots::safe_points::advance::{self, BeginPoints};
+use crate::snapshots::safe_points::recover::{self, name_loss_point};
+use crate::snapshots::safe_points::{self, NamePoint, align, set_dropped};
+use crate::snapshots::{
+    Arrival, DiffCursor, DuePoints, LaterProtection, LossPoint, Reach, Recovered, Recovery,
+    SafePoint, SnapshotName,
+};
+
+/// Buckets whose points are added or removed in one step.
+const ALIGNED_AT_ONCE: usize = 50;
+
+impl Metadata {
+    /// Enables or disables safe points for a bucket. Disabling drops its points.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`.
+    #[boxed]
+    pub async fn set_safe_points(&self, bucket: &str, are_on: bool) -> Result<()> {
+        command!(self, set_safe_points(bucket, are_on))
+    }
+
+    /// All safe points, by bucket and region.
+    ///
+    /// # Errors
+    /// If the database fails.
+    #[boxed]
+    pub async fn safe_points(&self) -> Result<Vec<SafePoint>> {
+        let now_ms = self.now_ms();
+        query!(self.reader, safe_points::all(now_ms))
+    }
+
+    /// Makes a snapshot of a bucket's current point in a region.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`; `Conflict` if there is no point.
+    #[boxed]
+    pub async fn name_safe_point(
+        &self,
+        bucket: &str,
+        region: Region,
+        name: SnapshotName,
+    ) -> Result<()> {
+        let bucket = bucket.to_owned();
+        self.run(NamePoint {
+            bucket,
+            region,
+            name,
+        })
+        .await
+    }
+
+    /// The pending work of the worker `safe-points`.
+    ///
+    /// # Errors
+    /// If the database fails.
+    #[boxed]
+    pub async fn due_safe_points(&self) -> Result<DuePoints> {
+        query!(self.reader, advance::due())
+    }
+
+    /// Adds and removes the points of some buckets to match their policies. Returns whether all
+    /// buckets already matched.
+    ///
+    /// # Errors
+    /// If the database fails.
+    #[boxed]
+    pub async fn align_safe_points(&self, reach: &Reach) -> Result<bool> {
+        let commands = query!(self.snapshot, align::plan(reach))?;
+        let was_right = commands.is_empty();
+        for command in commands.into_iter().take(ALIGNED_AT_ONCE) {
+            self.run(command).await?;
+        }
+        Ok(was_right)
+    }
+
+    /// Takes the cuts that become the next points of these buckets.
+    ///
+    /// # Errors
+    /// If the database fails. The worker `history-cuts` confirms a cut that is left behind.
+    #[boxed]
+    pub async fn begin_safe_points(&self, buckets: Vec<BucketId>) -> Result<()> {
+        let cuts = self.run(BeginPoints(buckets)).await?;
+        self.confirm_cuts(cuts).await
+    }
+
+    /// Checks another batch of a bucket's next point, and makes it the current point once the
+    /// region has all of it.
+    ///
+    /// # Errors
+    /// If the database fails.
+    #[boxed]
+    pub async fn check_safe_point(&self, bucket: BucketId, region: &Region) -> Result<Arrival> {
+        let Some(step) = query!(self.snapshot, advance::check(bucket, region))? else {
+            return Ok(Arrival::Waiting);
+        };
+        let arrival = step.arrival();
+        if !step.changes_nothing() {
+            self.run(step).await?;
+        }
+        Ok(arrival)
+    }
+
+    /// Gives up a point for lack of space, or lets a new one be taken.
+    ///
+    /// # Errors
+    /// If the database fails.
+    #[boxed]
+    pub async fn set_safe_point_dropped(
+        &self,
+        bucket: BucketId,
+        region: &Region,
+        is_dropped: bool,
+    ) -> Result<()> {
+        command!(self, set_dropped(bucket, region, is_dropped))
+    }
+
+    /// Makes snapshots of the points that a recovery from the loss of `region` needs. It must precede the removal of
+    /// the region's drives and [`Self::forget_region`].
+    ///
+    /// # Errors
+    /// If the database fails. It may be repeated.
+    #[boxed]
+    pub async fn keep_loss_points(&self, region: &Region) -> Result<()> {
+        let since_ms = self.forgetting_since_ms(region).await?.unwrap_or(0);
+        if !query!(self.reader, recover::is_new_loss(region, since_ms))? {
+            return Ok(());
+        }
+        self.put_setting(recover::LAST_LOSS, &self.now_ms().to_string())
+            .await?;
+        for (bucket, survivor) in query!(self.reader, recover::losing(region))? {
+            command!(self, name_loss_point(bucket, survivor))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the snapshots that were taken at the loss of a region, by bucket and oldest first.
+    ///
+    /// # Errors
+    /// If the database fails.
+    #[boxed]
+    pub async fn loss_points(&self) -> Result<Vec<LossPoint>> {
+        query!(self.reader, recover::loss_points())
+    }
+
+    /// Gives each of these keys its newest surviving object, if its current one is lost.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`. It may be repeated.
+    #[boxed]
+    pub async fn restore_lost(
+        &self,
+        bucket: BucketId,
+        keys: &[Vec<u8>],
+        principal: Option<&str>,
+        protection: LaterProtection,
+    ) -> Result<Recovered> {
+        let step = query!(
+            self.snapshot,
+            recover::plan_lost(bucket, keys, principal, protection)
+        )?;
+        match step.is_empty() {
+            true => Ok(step.preview()),
+            false => self.run(step).await,
+        }
+    }
+
+    /// Runs one step of restoring the lost objects among the keys of a snapshot. On request, it
+    /// also restores keys that were deleted since.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`. It may be repeated.
+    #[boxed]
+    pub async fn recover_objects(
+        &self,
+        bucket: &Bucket,
+        recovery: &Recovery,
+        after: Option<&DiffCursor>,
+    ) -> Result<Recovered> {
+        let step = query!(self.snapshot, recover::plan(bucket, recovery, after))?;
+        match recovery.is_dry_run || step.is_empty() {
+            true => Ok(step.preview()),
+            false => self.run(step).await,
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Multipart uploads.
+
+use async_recursion::async_recursion as boxed;
+use uuid::Uuid;
+
+use super::queries;
+use crate::command::{CompleteUpload, CopyPart, CreateUpload, Published, PutPart};
+use crate::error::Result;
+use crate::handle::{MAX_ROWS, Metadata, UploadEntry, UploadPage, query};
+use crate::model::{BucketId, Part, Upload};
+use crate::objects::listing::scan::{Entry, Scan};
+use crate::uploads::commands::{AbortUpload, BeginUpload, EncryptUpload};
+
+/// Multipart uploads.
+impl Metadata {
+    /// Begins an upload.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn create_upload(&self, create: CreateUpload) -> Result<Upload> {
+        let id = Uuid::now_v7();
+        self.run(BeginUpload { id, create }).await
+    }
+
+    /// An upload of this bucket and key, in any state.
+    ///
+    /// # Errors
+    /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
+        query!(self.reader(Key), queries::upload(bucket, key, &id))
+    }
+
+    /// Returns an upload with all its parts, in one round trip. An upload has at most 10,000 parts.
+    ///
+    /// # Errors
+    /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn upload_with_parts(
+        &self,
+        bucket: BucketId,
+        key: &[u8],
+        id: Uuid,
+    ) -> Result<(Upload, Vec<Part>)> {
+        query!(
+            self.reader,
+            queries::upload_with_parts(bucket, key, &id, MAX_ROWS)
+        )
+    }
+
+    /// Enables SSE-S3 for an open upload that has no encryption. The upload can then be completed
+    /// only from encrypted parts.
+    ///
+    /// # Errors
+    /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn encrypt_upload(&self, id: Uuid) -> Result<()> {
+        self.run(EncryptUpload(id)).await
+    }
+
+    /// Commits a part.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `NoSuchUpload`, `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn put_part(&self, put: PutPart) -> Result<Part> {
+        if let Some(blob) = &put.blob {
+            self.number_drives(blob.drives()).await?;
+        }
+        self.run(put).await
+    }
+
+    /// Commits a part that shares the bytes of another object.
+    ///
+    /// # Errors
+    /// As `put_part`, and `SourceChanged`.
+    #[boxed]
+    pub async fn copy_part(&self, copy: CopyPart) -> Result<Part> {
+        self.run(copy).await
+    }
+
+    /// Parts of an open upload, after a part number. Empty once it is completed or aborted.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn parts(&self, upload: Uuid, after_part: u32, limit: usize) -> Result<Vec<Part>> {
+        query!(
+            self.reader,
+            queries::parts(&upload, after_part, limit.min(MAX_ROWS))
+        )
+    }
+
+    /// Creates an object from an upload's parts.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `NoSuchUpload`, `NoSuchKey`, `PreconditionFailed`, `SourceChanged`,
+    /// `PlainParts`, `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn complete_upload(&self, complete: CompleteUpload) -> Result<Published> {
+        self.run(complete).await
+    }
+
+    /// Aborts an open upload. Its parts become garbage. For a large upload, that happens in later
+    /// steps (`expire_uploads`).
+    ///
+    /// # Errors
+    /// `NoSuchUpload`; `Unavailable`, `Database`.
+    #[boxed]
+    pub async fn abort_upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<()> {
+        self.run(AbortUpload {
+            bucket,
+            key: key.to_vec(),
+            id,
+        })
+        .await
+    }
+
+    /// A page of open uploads, after a key and, within it, after an upload.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn list_uploads(
+        &self,
+        bucket: BucketId,
+        prefix: &[u8],
+        delimiter: Option<&[u8]>,
+        after: Option<(&[u8], Option<Uuid>)>,
+        limit: usize,
+    ) -> Result<UploadPage> {
+        let scan = Scan::new(prefix, delimiter, limit);
+        let page = query!(self.snapshot, queries::page(&scan, bucket, after))?;
+        let entries = page.entries.into_iter().map(|entry| match entry {
+            Entry::Item(upload) => UploadEntry::Upload(upload),
+            Entry::CommonPrefix(prefix) => UploadEntry::CommonPrefix(prefix),
+        });
+        Ok(UploadPage {
+            entries: entries.collect(),
+            truncated: page.truncated,
+            rows_visited: page.rows_visited,
+        })
+    }
+}

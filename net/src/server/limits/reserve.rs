@@ -1,0 +1,68 @@
+//! A few requests beyond the listener's limits, for callers that have little in progress.
+//!
+//! The limits count by address, because a request's key is known only after its authentication. So
+//! one busy key could shut out the other keys at its address, and from several addresses all keys
+//! and health checks. A request beyond the limits therefore still reaches the service, which refuses
+//! it if its caller is busy.
+
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::Limits;
+use crate::server::abort::AbortReason;
+
+/// The reserve is this fraction of the limits, and one caller gets this fraction of the reserve.
+const PART_OF_LIMITS: usize = 8;
+const PART_OF_RESERVE: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Reserve {
+    permits: Arc<Semaphore>,
+    per_caller: usize,
+}
+
+impl Reserve {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let size = limits.max_requests.min(limits.max_writes) / PART_OF_LIMITS;
+        Self {
+            permits: Arc::new(Semaphore::new(size)),
+            per_caller: size.div_ceil(PART_OF_RESERVE),
+        }
+    }
+
+    /// Admits a request that a limit has refused for `reason`.
+    pub(crate) fn admit(&self, reason: AbortReason) -> Option<Admission> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
+        Some(Admission(Arc::new(State {
+            beyond_limit: Some((reason, self.per_caller, permit)),
+            caller: OnceLock::new(),
+        })))
+    }
+}
+
+/// A request extension for services with [`RESERVES`](crate::server::HttpService::RESERVES). It lives until
+/// the response has been sent.
+#[derive(Debug, Clone, Default)]
+pub struct Admission(Arc<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The limit that the request exceeds, and how many requests its caller may have.
+    beyond_limit: Option<(AbortReason, usize, OwnedSemaphorePermit)>,
+    caller: OnceLock<Arc<()>>,
+}
+
+impl Admission {
+    /// Counts the request for its caller. All requests of one caller pass clones of one `counter`.
+    ///
+    /// # Errors
+    /// The limit that the request exceeds, if its caller has more than a few requests in progress.
+    pub fn claim(&self, counter: Arc<()>) -> Result<(), AbortReason> {
+        let counter = self.0.caller.get_or_init(|| counter);
+        match &self.0.beyond_limit {
+            Some((reason, most, _)) if Arc::strong_count(counter) > *most => Err(*reason),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Measures the transfer rate of a client, to detect clients that are too slow.
+//!
+//! Only time spent waiting for the client counts, so a slow server is not held against it. A client
+//! is too slow if it transfers nothing for a while, or stays below a minimum rate over a window of
+//! waiting time.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{PRESSED_BYTES_PER_SEC, PRESSED_WINDOW};
+
+/// The thresholds below which a client is too slow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MinimumRate {
+    /// Maximum time without progress.
+    pub(crate) idle_timeout: Duration,
+    /// The waiting time over which the rate is averaged.
+    pub(crate) window: Duration,
+    /// Minimum average rate in a window.
+    pub(crate) bytes_per_sec: u64,
+}
+
+impl MinimumRate {
+    /// Returns the thresholds for an upload while other uploads wait for memory.
+    pub(crate) const fn under_pressure() -> Self {
+        Self {
+            idle_timeout: PRESSED_WINDOW,
+            window: PRESSED_WINDOW,
+            bytes_per_sec: PRESSED_BYTES_PER_SEC,
+        }
+    }
+
+    fn window_bytes(self) -> u64 {
+        let window_ms = u64::try_from(self.window.as_millis()).unwrap_or(u64::MAX);
+        self.bytes_per_sec.saturating_mul(window_ms) / 1000
+    }
+}
+
+/// Measures one direction of one exchange.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    /// When the current wait began. `None` while we are not waiting.
+    idle_since: Option<Instant>,
+    /// The start of the waiting time that is not yet in `waited`. `None` while we are not waiting.
+    counted_from: Option<Instant>,
+    /// The waiting time and the bytes transferred in the current window.
+    waited: Duration,
+    window_bytes: u64,
+}
+
+/// The result of a rate check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Judgement {
+    /// The client is too slow.
+    TooSlow,
+    /// The client is fast enough. Check again at this time.
+    GoodUntil(Instant),
+}
+
+impl Pace {
+    /// Starts a wait for the client, unless one is in progress.
+    pub(crate) fn waiting(&mut self, now: Instant) {
+        self.idle_since.get_or_insert(now);
+        self.counted_from.get_or_insert(now);
+    }
+
+    /// Records progress and ends the wait. Returns the length of the wait.
+    pub(crate) fn moved(&mut self, now: Instant, bytes: u64) -> Duration {
+        if let Some(from) = self.counted_from.take() {
+            self.waited += now.duration_since(from);
+        }
+        self.window_bytes += bytes;
+        let since = self.idle_since.take();
+        since.map_or(Duration::ZERO, |since| now.duration_since(since))
+    }
+
+    /// Checks the rate. Returns `None` if we are not waiting.
+    pub(crate) fn judge(&mut self, now: Instant, slowest: MinimumRate) -> Option<Judgement> {
+        let (idle_since, counted_from) = (self.idle_since?, self.counted_from?);
+        let idle_at = idle_since + slowest.idle_timeout;
+        let mut waited = self.waited + now.duration_since(counted_from);
+        if now >= idle_at {
+            return Some(Judgement::TooSlow);
+        }
+        if waited >= slowest.window {
+            if self.window_bytes < slowest.window_bytes() {
+                return Some(Judgement::TooSlow);
+            }
+            waited = Duration::ZERO;
+            self.waited = Duration::ZERO;
+            self.counted_from = Some(now);
+            self.window_bytes = 0;
+        }
+        let window_ends = now + (slowest.window - waited);
+        Some(Judgement::GoodUntil(idle_at.min(window_ends)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SLOWEST: MinimumRate = MinimumRate {
+        idle_timeout: Duration::from_secs(60),
+        window: Duration::from_secs(60),
+        bytes_per_sec: 1024,
+    };
+
+    /// A `Pace` with a manual clock.
+    struct Told {
+        pace: Pace,
+        now: Instant,
+    }
+
+    impl Told {
+        fn new() -> Self {
+            let mut told = Self {
+                pace: Pace::default(),
+                now: Instant::now(),
+            };
+            told.pace.waiting(told.now);
+            told
+        }
+
+        fn after(&mut self, ms: u64) -> &mut Self {
+            self.now += Duration::from_millis(ms);
+            self
+        }
+
+        fn moved(&mut self, bytes: u64) -> &mut Self {
+            self.pace.moved(self.now, bytes);
+            self
+        }
+
+        fn waiting(&mut self) {
+            self.pace.waiting(self.now);
+        }
+
+        fn too_slow(&mut self) -> bool {
+            self.pace.judge(self.now, SLOWEST) == Some(Judgement::TooSlow)
+        }
+    }
+
+    #[test]
+    fn who_moves_nothing_is_too_slow_after_the_idle_time() {
+        let mut told = Told::new();
+        assert!(!told.after(59_999).too_slow());
+        assert!(told.after(1).too_slow());
+    }
+
+    #[test]
+    fn one_byte_below_the_rate_is_too_slow_and_the_rate_is_not() {
+        for (bytes, expected) in [(61_439, true), (61_440, false)] {
+            let mut told = Told::new();
+            told.after(30_000).moved(bytes).waiting();
+            assert_eq!(told.after(30_000).too_slow(), expected, "{bytes}");
+        }
+    }
+
+    #[test]
+    fn time_in_which_we_do_not_wait_counts_for_nobody() {
+        let mut told = Told::new();
+        told.after(50_000).moved(1).after(3_600_000);
+        assert_eq!(told.pace.judge(told.now, SLOWEST), None);
+        told.waiting();
+        assert!(!told.after(9_999).too_slow());
+        assert!(told.after(1).too_slow(), "60 s of waiting, for 1 byte");
+    }
+
+    #[test]
+    fn a_good_window_does_not_pay_for_the_next() {
+        let mut told = Told::new();
+        told.after(30_000).moved(1 << 30).waiting();
+        assert!(!told.after(30_000).too_slow());
+        told.moved(1).waiting();
+        assert!(!told.after(59_999).too_slow());
+        assert!(told.after(1).too_slow());
+    }
+}

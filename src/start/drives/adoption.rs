@@ -1,0 +1,77 @@
+//! Finds the drives of `serve` that restored metadata does not know, because they were added after its backup.
+//!
+//! They are opened with the others, because the journal may need them for its quorum.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use holdfast_admin::storage::drives::DriveSet;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_storage_node::folders::{FoundDrive, identities};
+use holdfast_storage_node::read_identity;
+use holdfast_types::{ClusterId, Drive, DriveClass, DriveState};
+
+use crate::start::data_folder::DataFolder;
+
+/// Returns this store's unrecorded drives in `DATA/drives` and in the folders of the `known`
+/// drives, which must not be empty. Returns none unless a restore is waiting for confirmation.
+pub(crate) async fn unknown_drives(
+    metadata: &Metadata,
+    data: &DataFolder,
+    cluster: ClusterId,
+    known: &[Drive],
+) -> anyhow::Result<Vec<Drive>> {
+    if metadata.reconcile_pending().await?.is_none() {
+        return Ok(Vec::new());
+    }
+    let records = metadata.drive_records().await?;
+    let recorded = known.iter().map(|it| PathBuf::from(&it.path));
+    let recorded = recorded.filter_map(|path| Some((path.clone(), read_identity(&path).ok()?)));
+    let mut unknown = BTreeMap::new();
+    for (path, identity) in recorded.chain(identities(data.root())?) {
+        if identity.cluster == cluster && records.iter().all(|it| it.id != identity.drive) {
+            unknown.entry(identity.drive).or_insert(path);
+        }
+    }
+    let described = unknown.into_iter().map(|(id, path)| Drive {
+        id,
+        path: path.display().to_string(),
+        class: DriveClass::DEFAULT,
+        state: DriveState::Online,
+        reason: String::new(),
+        ..known[0].clone()
+    });
+    Ok(described.collect())
+}
+
+/// Drives to be recorded, and the recorded ones that they may have replaced.
+#[derive(Default)]
+pub(crate) struct Adoption {
+    drives: Vec<Drive>,
+    offline: Vec<Drive>,
+}
+
+impl Adoption {
+    /// Prepares the adoption of the `unknown` drives, with the folders in which they were `found`.
+    pub(crate) fn new(mut unknown: Vec<Drive>, known: &[Drive], found: &[FoundDrive]) -> Self {
+        if unknown.is_empty() {
+            return Self::default();
+        }
+        let mut offline = known.to_vec();
+        for FoundDrive { id, path } in found {
+            if let Some(drive) = unknown.iter_mut().find(|it| it.id == *id) {
+                drive.path = path.display().to_string();
+            } else if read_identity(path).is_ok_and(|it| it.drive == *id) {
+                offline.retain(|it| it.id != *id);
+            }
+        }
+        Self {
+            drives: unknown,
+            offline,
+        }
+    }
+
+    pub(crate) async fn record(&self, metadata: &Metadata) -> Result<(), MetadataError> {
+        DriveSet::record_adopted(metadata, self.drives.clone(), &self.offline).await
+    }
+}

@@ -1,0 +1,54 @@
+//! Opens the drives of `serve`, and starts the metadata's journal on them.
+
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_storage_node::folders::FoundDrive;
+use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
+
+use crate::start::first_start::Fixed;
+use crate::start::journal;
+
+/// Opens the drives. With an embedded database, also starts its journal on them.
+pub(crate) async fn open(
+    metadata: &Metadata,
+    fixed: &Fixed,
+    drives: &[FoundDrive],
+    config: &StoreConfig,
+) -> anyhow::Result<Arc<LocalStore>> {
+    if let Some(region) = config.region.as_ref().filter(|it| **it != fixed.region) {
+        bail!(
+            "storage_node.region is {region}, but this store's region is {}: correct or remove the setting",
+            fixed.region
+        );
+    }
+    let drives = drives.iter().map(|drive| DriveConfig {
+        id: drive.id,
+        path: drive.path.clone(),
+        region: fixed.region.clone(),
+        zone: config.zone.clone(),
+        node: config.node.clone(),
+    });
+    let store = LocalStore::open(fixed.cluster, drives.collect(), config.clone()).await;
+    let store = Arc::new(store.context("can't open the drives")?);
+    read_classes(metadata, &store).await?;
+    store.count_time();
+    if metadata.is_embedded() {
+        journal::keep(metadata, &store, fixed.cluster).await?;
+    } else {
+        journal::end(metadata, &store, fixed.cluster).await?;
+    }
+    Ok(store)
+}
+
+/// Gives each drive the class that the metadata has for it.
+pub(crate) async fn read_classes(
+    metadata: &Metadata,
+    store: &LocalStore,
+) -> Result<(), MetadataError> {
+    for recorded in metadata.drives().await? {
+        store.set_class(recorded.id, recorded.class);
+    }
+    Ok(())
+}

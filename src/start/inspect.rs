@@ -1,0 +1,118 @@
+//! Opens a stopped store for inspection. Nothing is created, formatted, swept or repaired.
+//!
+//! The only change is the database's own recovery when it is opened, which replays the log that the
+//! last process left.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, bail};
+use holdfast_admin_api::DEFAULT_REGION;
+use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
+use holdfast_storage_node::disk::{Disk, ReadOnlyDisk, RealDisk};
+use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
+use holdfast_types::{Clock, ClusterId, Region, SystemClock};
+
+use super::data_folder::marker::Marker;
+use super::data_folder::{DataFolder, database_file};
+use super::database::Database;
+use super::first_start::{self, FoundDrive};
+
+/// A stopped store that this process has opened exclusively.
+pub(crate) struct StoppedStore {
+    /// The exclusive lock on the data folder.
+    pub(crate) data: DataFolder,
+    _sole: Option<SoleServer>,
+    /// The metadata database.
+    pub(crate) metadata: Metadata,
+    /// The drives.
+    pub(crate) store: Arc<LocalStore>,
+    /// The store's region.
+    pub(crate) region: Region,
+    /// The source of the current time.
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+/// Opens the store in a data folder. `url` is its PostgreSQL database, unless the metadata is
+/// embedded.
+pub(crate) async fn open(root: &Path, url: Option<PostgresUrl>) -> anyhow::Result<StoppedStore> {
+    let (database, marker) = (database_file(root), Marker::of(root));
+    if !database.exists() && !marker.path().exists() {
+        bail!(
+            "there is no store in {}: {} is not there",
+            root.display(),
+            database.display()
+        );
+    }
+    let data = DataFolder::take(root).with_context(|| {
+        format!(
+            "can't open the store in {} (to verify a running store, use `holdfast admin verify`)",
+            root.display()
+        )
+    })?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let database = Database::of(&data, url)?;
+    if let Database::Embedded(file) = &database
+        && !file.exists()
+    {
+        bail!("{} is not there", file.display());
+    }
+    let config = MetadataConfig::new(database.url());
+    let open = async |region: Region| {
+        Metadata::open(&config, region, Arc::clone(&clock))
+            .await
+            .map_err(|error| anyhow!("{database}: {error}"))
+    };
+    let any = Region::parse(DEFAULT_REGION).context("the default region")?;
+    let mut metadata = open(any.clone()).await?;
+    let (fixed, drives) = first_start::finished(&metadata, &data).await?;
+    if fixed.region != any {
+        metadata.close().await;
+        metadata = open(fixed.region.clone()).await?;
+    }
+    // Lock out any server, which would change the store during the inspection.
+    let sole = metadata.serve_alone().await?;
+    let store = open_store(fixed.cluster, &fixed.region, &drives).await?;
+    Ok(StoppedStore {
+        data,
+        _sole: sole,
+        metadata,
+        store: Arc::new(store),
+        region: fixed.region,
+        clock,
+    })
+}
+
+/// Opens the drives below a data folder, without any metadata. Each fragment records its own
+/// region.
+pub(crate) async fn open_drives(data: &DataFolder) -> anyhow::Result<LocalStore> {
+    let Some((cluster, drives)) = first_start::drives_there(data)? else {
+        bail!("there is no drive in {}", data.drives().display());
+    };
+    let region = Region::parse(DEFAULT_REGION).context("the default region")?;
+    open_store(cluster, &region, &drives).await
+}
+
+async fn open_store(
+    cluster: ClusterId,
+    region: &Region,
+    drives: &[FoundDrive],
+) -> anyhow::Result<LocalStore> {
+    let disks = drives
+        .iter()
+        .map(|drive| {
+            let config = DriveConfig {
+                id: drive.id,
+                path: drive.path.clone(),
+                region: region.clone(),
+                zone: StoreConfig::LOCAL.to_owned(),
+                node: StoreConfig::LOCAL.to_owned(),
+            };
+            let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new(RealDisk::new(&drive.path)));
+            (config, disk)
+        })
+        .collect();
+    LocalStore::open_on(cluster, disks, StoreConfig::default())
+        .await
+        .context("can't open the drives")
+}

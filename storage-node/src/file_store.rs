@@ -1,0 +1,440 @@
+//! A file store on each drive for other components, such as the metadata journal, with one folder
+//! per purpose.
+//!
+//! The contents are opaque to this crate. The files are created like all files on a drive (staged,
+//! synced, renamed, folder synced) and may then be appended to. Failures affect the drive's state
+//! as they do for fragments. The files may use a full drive's reserve, because nothing could be
+//! deleted without them.
+//!
+//! A [`DriveFileStore`] belongs to a drive of an open store. [`ReadOnlyFileStore`] reads a drive that is not
+//! open, before a store exists. Both read with a timeout (see `limited`), so a hung disk causes an
+//! error.
+
+mod files;
+mod limited;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_types::{DriveId, FileReader, FileStore, FileWriter, StoreError};
+
+use crate::disk::{Cache, Disk, DiskFile, RealDisk, Volume};
+use crate::drive::{Core, LocalDrive};
+use crate::failure::{Context, Failure, Op};
+use crate::identity::{self, DriveIdentity, IdentityError};
+use crate::staged::{PublishError, Staged};
+use crate::timeouts;
+use crate::zero_fill::ZeroFill;
+pub use files::AsyncFileStore;
+use limited::{LimitedRead, ask};
+
+/// The folders of a drive's file store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileStoreFolder {
+    /// `metadata/`: the metadata's journal.
+    Metadata,
+    /// `backups/`: the manifests that locate metadata backups.
+    Backups,
+    /// `fence/`: the drive's mark, and the lease under which a storage node last wrote to it.
+    Fence,
+    /// `journal/`: the journal of a PostgreSQL database.
+    Journal,
+}
+
+impl FileStoreFolder {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Metadata => "metadata",
+            Self::Backups => "backups",
+            Self::Fence => "fence",
+            Self::Journal => "journal",
+        }
+    }
+}
+
+/// The files in one folder of a drive of an open store.
+pub(crate) struct DriveFileStore {
+    drive: Arc<LocalDrive>,
+    folder: FileStoreFolder,
+}
+
+/// The files in one folder of a drive that is not open.
+pub struct ReadOnlyFileStore {
+    identity: DriveIdentity,
+    place: String,
+    volume: Arc<dyn Volume>,
+    folder: FileStoreFolder,
+}
+
+/// An open file that is read without a timeout.
+struct OpenFile {
+    file: Arc<dyn DiskFile>,
+    whose: Option<Arc<Core>>,
+    path: String,
+}
+
+/// A file that is being written.
+struct NewFile {
+    core: Arc<Core>,
+    folder: FileStoreFolder,
+    state: State,
+    path: String,
+    len: u64,
+}
+
+enum State {
+    Staged(Staged),
+    Published(Arc<dyn DiskFile>, ZeroFill),
+    /// A write or sync failed, so the contents are unknown.
+    Broken,
+}
+
+impl DriveFileStore {
+    pub(crate) const fn new(drive: Arc<LocalDrive>, folder: FileStoreFolder) -> Self {
+        Self { drive, folder }
+    }
+
+    /// Like [`FileStore::list`], but for a caller with its own timeout, which saves a thread.
+    pub(crate) fn list_without_limit(&self) -> io::Result<Vec<String>> {
+        let core = self.drive.core_to_read().map_err(unavailable)?;
+        list(&*core.tree().volume, self.folder).map_err(|failure| core.fail_io(failure))
+    }
+
+    /// Durably renames a file. Fails if the new name exists.
+    pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let (from, to) = (path(self.folder, from)?, path(self.folder, to)?);
+        let _here = core.enter_io()?;
+        let renamed = core.tree().volume.rename_no_replace(&from, &to);
+        renamed
+            .during(Op::Rename, &to)
+            .and_then(|()| core.tree().sync_folder(self.folder.name()))
+            .map_err(|failure| core.fail_io(failure))
+    }
+}
+
+impl FileStore for DriveFileStore {
+    fn drive(&self) -> DriveId {
+        self.drive.id()
+    }
+
+    /// A full drive still accepts these files.
+    fn is_writable(&self) -> bool {
+        self.drive.core_to_keep().is_ok()
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        let shelf = Self::new(Arc::clone(&self.drive), self.folder);
+        ask(&self.drive.place(), move || shelf.list_without_limit())
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
+        let path = path(self.folder, name)?;
+        let (drive, place) = (Arc::clone(&self.drive), self.drive.place());
+        let file = ask(&place, move || {
+            let core = drive.core_to_read().map_err(unavailable)?;
+            let file = core.tree().volume.open(&path);
+            let file = file
+                .during(Op::Open, &path)
+                .map_err(|failure| core.fail_io(failure))?;
+            Ok(OpenFile {
+                file,
+                whose: Some(core),
+                path,
+            })
+        })?;
+        Ok(Box::new(LimitedRead::new(file, place)))
+    }
+
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
+        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let staged = {
+            let _here = core.enter_io()?;
+            Staged::create(core.tree(), self.folder.name())
+                .map_err(|failure| core.fail_io(failure))?
+        };
+        Ok(Box::new(NewFile {
+            core,
+            folder: self.folder,
+            state: State::Staged(staged),
+            path: self.folder.name().to_owned(),
+            len: 0,
+        }))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        path(self.folder, name)?;
+        let _here = core.enter_io()?;
+        let removed = core.tree().remove(self.folder.name(), name);
+        removed.map_err(|failure| core.fail_io(failure))
+    }
+}
+
+impl ReadOnlyFileStore {
+    /// Opens the drive at `path` for reading, with the same timeout as [`read_identity`].
+    ///
+    /// # Errors
+    /// See [`IdentityError`].
+    ///
+    /// [`read_identity`]: crate::read_identity
+    pub fn at(path: &Path, folder: FileStoreFolder) -> Result<Self, IdentityError> {
+        let disk = RealDisk::new(path);
+        let place = disk.place();
+        timeouts::within_limit(&place, move || Self::on(&disk, folder))
+            .unwrap_or_else(|source| Err(IdentityError::Io { place, source }))
+    }
+
+    /// Like `at`, but for any `Disk` and without a timeout.
+    ///
+    /// # Errors
+    /// See [`IdentityError`].
+    pub fn on(disk: &dyn Disk, folder: FileStoreFolder) -> Result<Self, IdentityError> {
+        let place = disk.place();
+        let volume = identity::attach(disk, &place)?;
+        let identity = identity::read_from(&*volume, &place)?;
+        Ok(Self {
+            identity,
+            place,
+            volume,
+            folder,
+        })
+    }
+
+    /// Returns the drive's identity.
+    #[must_use]
+    pub const fn identity(&self) -> DriveIdentity {
+        self.identity
+    }
+
+    /// Opens each drive in the subfolders of `folder`. Also returns the subfolders that did not
+    /// respond. Skips those without a readable identity.
+    ///
+    /// # Errors
+    /// If `folder` can't be listed. A missing folder has no drives and is not an error.
+    pub fn below(folder: &Path, kept: FileStoreFolder) -> io::Result<(Vec<Self>, Vec<PathBuf>)> {
+        let entries = match std::fs::read_dir(folder) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
+            Err(error) => return Err(error),
+        };
+        let paths = entries
+            .map(|entry| Ok(entry?.path()))
+            .collect::<io::Result<Vec<PathBuf>>>()?;
+        // Open all drives in parallel, so that several hung disks cost only one timeout.
+        let looked = std::thread::scope(|scope| {
+            let looks: Vec<_> = paths
+                .iter()
+                .map(|path| scope.spawn(move || Self::at(path, kept)))
+                .collect();
+            looks
+                .into_iter()
+                .map(|look| look.join())
+                .collect::<Vec<_>>()
+        });
+        let (mut shelves, mut silent) = (Vec::new(), Vec::new());
+        for (path, looked) in paths.into_iter().zip(looked) {
+            match looked {
+                Ok(Ok(shelf)) => shelves.push(shelf),
+                Ok(Err(IdentityError::Io { source, .. }))
+                    if source.kind() == io::ErrorKind::TimedOut =>
+                {
+                    silent.push(path);
+                }
+                Ok(Err(_)) => {}
+                Err(_) => {
+                    let what = format!("checking {} panicked", path.display());
+                    return Err(io::Error::other(what));
+                }
+            }
+        }
+        Ok((shelves, silent))
+    }
+}
+
+impl FileStore for ReadOnlyFileStore {
+    fn drive(&self) -> DriveId {
+        self.identity.drive
+    }
+
+    fn is_writable(&self) -> bool {
+        false
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        let (volume, folder) = (Arc::clone(&self.volume), self.folder);
+        ask(&self.place, move || list(&*volume, folder).map_err(plain))
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
+        let path = path(self.folder, name)?;
+        let volume = Arc::clone(&self.volume);
+        let file = ask(&self.place, move || {
+            Ok(OpenFile {
+                file: volume.open(&path)?,
+                whose: None,
+                path,
+            })
+        })?;
+        Ok(Box::new(LimitedRead::new(file, self.place.clone())))
+    }
+
+    fn create(&self) -> io::Result<Box<dyn FileWriter>> {
+        Err(closed())
+    }
+
+    fn remove(&self, _name: &str) -> io::Result<()> {
+        Err(closed())
+    }
+}
+
+impl OpenFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let read = self.file.read_at(buffer, offset);
+        read.during(Op::Read, &self.path)
+            .map_err(|failure| match &self.whose {
+                Some(core) => core.fail_io(failure),
+                None => plain(failure),
+            })
+    }
+
+    fn len_bytes(&self) -> io::Result<u64> {
+        self.file.len_bytes()
+    }
+}
+
+impl FileWriter for NewFile {
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let (core, path, len) = (Arc::clone(&self.core), self.path.clone(), self.len);
+        let is_journal = self.folder == FileStoreFolder::Metadata;
+        self.step(&core, |state| match state {
+            State::Staged(staged) => staged.write(bytes, len),
+            State::Published(file, zeros) => {
+                // It is not read soon, and a direct write with its sync takes a third less CPU time.
+                let cache = core.allowed(Cache::Bypass);
+                let written = file.write_pieces(&[Bytes::copy_from_slice(bytes)], len, cache);
+                written.during(Op::Write, &path)?;
+                if is_journal {
+                    let appended = len..len + bytes.len() as u64;
+                    (zeros.extend(&core, &**file, appended, u64::MAX)).during(Op::Write, &path)?;
+                }
+                Ok(())
+            }
+            State::Broken => Err(broken(&path)),
+        })?;
+        self.len += bytes.len() as u64;
+        Ok(())
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        let (core, path) = (Arc::clone(&self.core), self.path.clone());
+        self.step(&core, |state| match state {
+            State::Staged(staged) => staged.sync(),
+            State::Published(file, _) => core.tree().sync_file(&**file, &path),
+            State::Broken => Err(broken(&path)),
+        })
+    }
+
+    fn publish(&mut self, name: &str) -> io::Result<()> {
+        let target = path(self.folder, name)?;
+        let core = Arc::clone(&self.core);
+        let _here = core.enter_io()?;
+        let State::Staged(staged) = std::mem::replace(&mut self.state, State::Broken) else {
+            return Err(plain(broken(&self.path)));
+        };
+        match staged.publish(self.folder.name(), name) {
+            Ok(file) => {
+                self.state = State::Published(file, ZeroFill::default());
+                self.path = target;
+                Ok(())
+            }
+            Err(PublishError::Exists) => Err(io::ErrorKind::AlreadyExists.into()),
+            Err(PublishError::Failed(failure)) => Err(core.fail_io(failure)),
+        }
+    }
+}
+
+impl NewFile {
+    /// Runs one operation after checking that the drive is still at its path. A failure makes the
+    /// file unusable.
+    fn step(
+        &mut self,
+        core: &Core,
+        step: impl FnOnce(&mut State) -> Result<(), Failure>,
+    ) -> io::Result<()> {
+        let _here = core.enter_io()?;
+        step(&mut self.state).map_err(|failure| {
+            self.state = State::Broken;
+            core.fail_io(failure)
+        })
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        // Closing a file or removing an unpublished one may hang with the disk, so keep it off the
+        // async worker threads.
+        let state = std::mem::replace(&mut self.state, State::Broken);
+        let may_hang = match state {
+            State::Staged(_) => self.core.is_waited_for(),
+            State::Published(..) => true,
+            State::Broken => false,
+        };
+        if may_hang && let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn_blocking(move || drop(state));
+        }
+    }
+}
+
+fn list(volume: &dyn Volume, folder: FileStoreFolder) -> Result<Vec<String>, Failure> {
+    match volume.list(folder.name()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        other => other.during(Op::List, folder.name()),
+    }
+}
+
+/// Returns the path of the file `name`. Rejects names that could escape the folder.
+fn path(folder: FileStoreFolder, name: &str) -> io::Result<String> {
+    if name.is_empty() || name.starts_with('.') || name.contains(['/', '\0']) {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "invalid file name",
+        ));
+    }
+    Ok(format!("{}/{name}", folder.name()))
+}
+
+fn broken(path: &str) -> Failure {
+    Failure {
+        op: Op::Write,
+        path: path.to_owned(),
+        source: io::Error::other("the file was abandoned after an earlier failure"),
+    }
+}
+
+/// Returns the error for a write to a drive that is not open.
+fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, "the drive is open read-only")
+}
+
+fn plain(failure: Failure) -> io::Error {
+    io::Error::new(failure.kind(), failure)
+}
+
+fn unavailable(error: StoreError) -> io::Error {
+    io::Error::other(error)
+}
+
+/// Helpers that give the file store `io::Error` results.
+impl Core {
+    fn fail_io(&self, failure: Failure) -> io::Error {
+        self.note_failure(&failure);
+        plain(failure)
+    }
+
+    fn enter_io(&self) -> io::Result<impl Drop + use<'_>> {
+        self.enter_here().map_err(unavailable)
+    }
+}

@@ -1,0 +1,139 @@
+//! Trims the change log as far as its readers allow, and enforces its size limits.
+//!
+//! Rows that every reader has passed are deleted at once. A stalled reader, for example one whose
+//! webhook is down, holds the log for days. After that its rows are deleted anyway and the loss is
+//! reported, so that the log does not fill the database's disk.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::events::LogBounds;
+
+use crate::worker::{Progress, WorkError, Worker};
+
+/// How much of the log is kept for a stalled reader: a week, which always includes a working day,
+/// and ten million changes, which take a few gigabytes.
+pub const CHANGE_LOG_BOUNDS: LogBounds = LogBounds {
+    age_ms: 7 * 24 * 3600 * 1000,
+    rows: 10_000_000,
+};
+
+/// The worker that trims the change log.
+pub struct LogTrimmer {
+    metadata: Metadata,
+    bounds: LogBounds,
+    passed: u64,
+    forced: u64,
+}
+
+impl LogTrimmer {
+    /// Creates the worker with the limits in [`CHANGE_LOG_BOUNDS`].
+    #[must_use]
+    pub const fn new(metadata: Metadata) -> Self {
+        Self::within(metadata, CHANGE_LOG_BOUNDS)
+    }
+
+    const fn within(metadata: Metadata, bounds: LogBounds) -> Self {
+        Self {
+            metadata,
+            bounds,
+            passed: 0,
+            forced: 0,
+        }
+    }
+}
+
+#[async_trait]
+impl Worker for LogTrimmer {
+    fn name(&self) -> &'static str {
+        "change-log"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let trimmed = self.metadata.trim_changes(self.bounds, STEP).await?;
+        self.passed += trimmed.passed;
+        self.forced += trimmed.forced;
+        for late in &trimmed.late {
+            tracing::error!(
+                reader = late.name,
+                skipped = late.skipped,
+                "trimmed the change log past a stalled reader: the skipped events will never be \
+                 delivered"
+            );
+        }
+        Ok(if trimmed.passed + trimmed.forced == 0 {
+            Progress::Idle
+        } else {
+            Progress::Busy
+        })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::Changes)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(PAUSE).await;
+    }
+
+    fn doing(&self) -> String {
+        match self.forced {
+            0 => format!("{} changes trimmed", self.passed),
+            forced => format!(
+                "{} changes trimmed, {forced} more DROPPED before a reader had read them",
+                self.passed
+            ),
+        }
+    }
+}
+
+/// Rows per step. They occupy the metadata's writer for a few milliseconds.
+const STEP: usize = 500;
+/// Pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{HOUR_MS, World};
+
+    #[tokio::test]
+    async fn the_log_goes_when_nobody_reads_and_stays_for_who_does() {
+        let world = World::new().await;
+        let bounds = LogBounds {
+            age_ms: HOUR_MS,
+            rows: 1000,
+        };
+        let mut trimmer = LogTrimmer::within(world.metadata.clone(), bounds);
+        world.put("a").await;
+        assert_eq!(trimmer.work().await.unwrap(), Progress::Busy);
+        assert_eq!(trimmer.work().await.unwrap(), Progress::Idle);
+        assert_eq!(trimmer.doing(), "1 changes trimmed");
+
+        let webhook = holdfast_metadata::events::Webhook {
+            name: "hook".to_owned(),
+            number: 0,
+            detail: holdfast_metadata::events::WebhookDetail {
+                url: "http://hook.example/".to_owned(),
+                allow_private: false,
+                allow_loopback: false,
+                allow_link_local: false,
+                created_ms: 0,
+            },
+            token: None,
+        };
+        world.metadata.create_webhook(webhook).await.unwrap();
+        world.put("b").await;
+        assert_eq!(trimmer.work().await.unwrap(), Progress::Idle, "it is kept");
+        world.clock.advance_ms(2 * HOUR_MS);
+        assert_eq!(trimmer.work().await.unwrap(), Progress::Busy);
+        let doing = trimmer.doing();
+        assert!(doing.contains("1 more DROPPED"), "{doing}");
+    }
+}

@@ -1,0 +1,257 @@
+//! Applies lifecycle rules when they are due.
+//!
+//! The queue is in the metadata. Every version and upload that a rule affects carries the time of
+//! its next check, so a query costs only as much as is due. Each step takes a page of due entries
+//! and has the metadata check each one. The check decides afresh, under the key's lock, from the
+//! current version and rules. Each step also scans one page of a bucket with new rules, to assign
+//! due dates to its existing versions and uploads.
+//!
+//! The worker keeps no state: after a crash at any point, the next one finds the same queue. A
+//! failed check is retried later and does not block the others.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use holdfast_metadata::buckets::lifecycle::{
+    DueLifecycle, LifecycleBacklog, LifecycleDay, LifecycleOutcome,
+};
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::{Metadata, MetadataError};
+use tokio::sync::watch;
+
+use crate::worker::{Progress, WorkError, Worker};
+
+/// The work done since the process started, and the backlog.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LifecycleReport {
+    /// Number of checks by their result.
+    pub turns: BTreeMap<LifecycleOutcome, u64>,
+    /// Number of versions and uploads that predate their bucket's rules and were given a due date.
+    pub walked: u64,
+    /// The pending work.
+    pub backlog: LifecycleBacklog,
+}
+
+impl LifecycleReport {
+    /// Returns the number of checks with this result.
+    #[must_use]
+    pub fn count(&self, turn: LifecycleOutcome) -> u64 {
+        self.turns.get(&turn).copied().unwrap_or_default()
+    }
+}
+
+/// The worker that applies lifecycle rules.
+pub struct Lifecycle {
+    metadata: Metadata,
+    report: watch::Sender<LifecycleReport>,
+    days_compared: bool,
+    after_version: Option<DueLifecycle>,
+    after_upload: Option<DueLifecycle>,
+    steps: u64,
+    failure: Option<MetadataError>,
+}
+
+impl Lifecycle {
+    /// Creates the worker, and a receiver for its report.
+    #[must_use]
+    pub fn new(metadata: Metadata) -> (Self, watch::Receiver<LifecycleReport>) {
+        let (report, receiver) = watch::channel(LifecycleReport::default());
+        let worker = Self {
+            metadata,
+            report,
+            days_compared: false,
+            after_version: None,
+            after_upload: None,
+            steps: 0,
+            failure: None,
+        };
+        (worker, receiver)
+    }
+
+    /// Restarts the computation of due dates if the length of a lifecycle day has changed. Runs
+    /// once.
+    async fn compare_days(&mut self) -> Result<(), WorkError> {
+        if self.days_compared {
+            return Ok(());
+        }
+        let restarted = self.metadata.restart_lifecycle_walks().await?;
+        if restarted > 0 {
+            tracing::info!(
+                buckets = restarted,
+                "the length of a lifecycle day has changed: recomputing all due dates"
+            );
+        }
+        self.days_compared = true;
+        Ok(())
+    }
+
+    /// Checks a page of due versions and uploads. Returns their number.
+    async fn look(&mut self) -> Result<usize, WorkError> {
+        let metadata = &self.metadata;
+        let after = self.after_version.as_ref();
+        let versions = metadata.due_versions(after, PAGE).await?;
+        let after = self.after_upload.as_ref();
+        let uploads = metadata.due_uploads(after, PAGE).await?;
+        if let Some(last) = versions.last() {
+            self.after_version = Some(last.clone());
+        }
+        if let Some(last) = uploads.last() {
+            self.after_upload = Some(last.clone());
+        }
+        let count = versions.len() + uploads.len();
+        let mut turns = Vec::with_capacity(count);
+        // Concurrent checks of different keys share their transactions.
+        for wave in waves(versions) {
+            turns.extend(
+                join_all(wave.into_iter().map(|due| metadata.examine_lifecycle(due))).await,
+            );
+        }
+        let uploads = stream::iter(uploads).map(|due| metadata.examine_lifecycle(due));
+        turns.extend(uploads.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await);
+        self.report.send_modify(|report| {
+            for turn in turns.iter().flatten() {
+                *report.turns.entry(*turn).or_default() += 1;
+            }
+        });
+        if let Some(failure) = turns.into_iter().find_map(Result::err) {
+            self.failure = Some(failure);
+        }
+        Ok(count)
+    }
+
+    /// Assigns due dates to one page of a bucket with new rules. Returns whether there may be more.
+    async fn walk(&self) -> Result<bool, WorkError> {
+        let Some(page) = self.metadata.walk_lifecycle(WALK_PAGE).await? else {
+            return Ok(false);
+        };
+        self.report
+            .send_modify(|report| report.walked += page.walked);
+        Ok(true)
+    }
+
+    async fn count_backlog(&self) -> Result<(), WorkError> {
+        let backlog = self.metadata.lifecycle_backlog().await?;
+        self.report.send_modify(|report| report.backlog = backlog);
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Worker for Lifecycle {
+    fn name(&self) -> &'static str {
+        "lifecycle"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        self.compare_days().await?;
+        let looked = self.look().await?;
+        let walked = self.walk().await?;
+        self.steps += 1;
+        if looked > 0 || walked {
+            if self.steps.is_multiple_of(STEPS_BETWEEN_COUNTS) {
+                self.count_backlog().await?;
+            }
+            return Ok(Progress::Busy);
+        }
+        // The round is over. The next round handles the failed entries, and those that became due
+        // behind the cursor.
+        (self.after_version, self.after_upload) = (None, None);
+        self.count_backlog().await?;
+        match self.failure.take() {
+            Some(failure) => Err(failure.into()),
+            None => Ok(Progress::Idle),
+        }
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        // A shortened day needs shorter pauses than the shared poll has.
+        let is_usual = pause(self.metadata.lifecycle_day()) == LONGEST_PAUSE;
+        let is_done = self.report.borrow().backlog == LifecycleBacklog::default();
+        (is_usual && is_done).then_some(Queue::Lifecycle)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(pause(self.metadata.lifecycle_day())).await;
+    }
+
+    fn doing(&self) -> String {
+        let report = self.report.borrow();
+        let count = |turn| report.count(turn);
+        let mut text = format!(
+            "{} objects expired, {} delete markers added and {} removed, {} noncurrent versions \
+             removed, {} uploads aborted",
+            count(LifecycleOutcome::Expired),
+            count(LifecycleOutcome::MarkerPut),
+            count(LifecycleOutcome::MarkerRemoved),
+            count(LifecycleOutcome::NoncurrentRemoved),
+            count(LifecycleOutcome::UploadAborted),
+        );
+        let transitioned = count(LifecycleOutcome::Transitioned);
+        if transitioned > 0 {
+            text.push_str(&format!(", {transitioned} versions transitioned"));
+        }
+        let locked = count(LifecycleOutcome::Locked);
+        if locked > 0 {
+            text.push_str(&format!(", {locked} actions blocked by object lock"));
+        }
+        let backlog = report.backlog;
+        if backlog.overdue > 0 {
+            text.push_str(&format!("; {} due", backlog.overdue));
+        }
+        if backlog.buckets_to_walk > 0 {
+            text.push_str(&format!(
+                "; computing due dates in {} buckets with new rules",
+                backlog.buckets_to_walk
+            ));
+        }
+        text
+    }
+}
+
+impl fmt::Debug for Lifecycle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lifecycle").finish_non_exhaustive()
+    }
+}
+
+/// Splits versions into groups in which each key appears once.
+fn waves(versions: Vec<DueLifecycle>) -> Vec<Vec<DueLifecycle>> {
+    let mut waves: Vec<Vec<DueLifecycle>> = Vec::new();
+    for due in versions {
+        let is_other = |it: &DueLifecycle| it.bucket != due.bucket || it.key != due.key;
+        match waves.iter_mut().find(|wave| wave.iter().all(is_other)) {
+            Some(wave) => wave.push(due),
+            None => waves.push(vec![due]),
+        }
+    }
+    waves
+}
+
+/// Returns the pause between rounds. An idle round costs three queries on mostly empty indexes.
+fn pause(day: LifecycleDay) -> Duration {
+    Duration::from_millis(day.as_ms() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+}
+
+/// Checks per step. They take a few hundred statements and a fraction of a second.
+const PAGE: usize = 64;
+/// Uploads that are checked at once.
+const AT_ONCE: usize = 16;
+/// Versions that one step scans, in one transaction of some tens of milliseconds.
+const WALK_PAGE: usize = 256;
+/// Steps between counts of the backlog. Counting a long backlog costs as much as a few steps.
+const STEPS_BETWEEN_COUNTS: u64 = 64;
+/// Rules act at midnight, so seconds don't matter.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// The pause when a lifecycle day is shortened to seconds.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests;

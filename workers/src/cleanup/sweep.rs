@@ -1,0 +1,350 @@
+//! Deletes the fragments of deleted objects (garbage collection).
+//!
+//! Each due garbage row goes through three stages. First the metadata checks, under the blob's
+//! lock, that no reference is left, and commits the blob as dead. Then its fragments are deleted
+//! from each drive that a placement names. The row is removed only after every deletion is
+//! confirmed. If a drive is unreachable or fails, the row stays and the blob is retried later, so
+//! an offline drive never leaks fragments. After a crash at any point, a later step finds the blob
+//! `dead` again and treats absent fragments as deleted.
+//!
+//! The blobs of a step share both transactions, so a step needs as many round trips for one blob as
+//! for hundreds.
+//!
+//! This worker does not handle fragments that are unknown to the metadata. Their blob ids must be
+//! condemned first.
+//!
+//! Deleted data is kept for a grace period, or only for seconds while drives are low on space. It
+//! is always kept while a download reads its version (`haste`).
+
+mod policy;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::{StreamExt, stream};
+use holdfast_erasure::Blobs;
+use holdfast_metadata::cluster::drives::DriveDuty;
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::command::SweepOutcome;
+use holdfast_metadata::model::Garbage;
+use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
+use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement, Region};
+
+pub(crate) use self::policy::Cutoff;
+pub use self::policy::SweepPolicy;
+use crate::worker::{Progress, WorkError, Worker};
+
+/// The worker that deletes fragments of dead blobs in one region.
+pub struct Sweeper {
+    metadata: Metadata,
+    blobs: Blobs,
+    region: Region,
+    haste: Option<SweepPolicy>,
+    after: Option<Garbage>,
+    /// Drives that an operator removed. Their fragments can't be deleted and don't need to be.
+    removed: BTreeSet<DriveId>,
+    swept: u64,
+    kept_this_round: u64,
+    kept_last_round: u64,
+    /// Number of rows skipped in this round, because they belong to other regions or a download
+    /// needs them.
+    passed: u64,
+    /// Number of rows in the next step.
+    batch: usize,
+    /// The batch size for this region's own rows. It shrinks after a failure, because a full batch
+    /// may time out on a slow link.
+    own_batch: usize,
+}
+
+impl Sweeper {
+    /// Creates a worker that deletes the garbage of `region` from the drives behind `blobs`.
+    #[must_use]
+    pub fn new(metadata: Metadata, blobs: Blobs, region: Region) -> Self {
+        Self {
+            batch: largest_batch(&metadata),
+            own_batch: largest_batch(&metadata),
+            metadata,
+            blobs,
+            region,
+            haste: None,
+            after: None,
+            removed: BTreeSet::new(),
+            swept: 0,
+            kept_this_round: 0,
+            kept_last_round: 0,
+            passed: 0,
+        }
+    }
+
+    /// Makes the worker keep the versions that are being read, and shorten the grace period while
+    /// space is low.
+    #[must_use]
+    pub fn with_haste(mut self, haste: SweepPolicy) -> Self {
+        self.haste = Some(haste);
+        self
+    }
+
+    /// Returns this region's rows of a page, except those that a download needs.
+    async fn sweepable(
+        &self,
+        due: &[(Garbage, bool)],
+        cutoff: &Cutoff,
+    ) -> Result<Vec<Garbage>, WorkError> {
+        let ours = due.iter().filter(|(_, is_ours)| *is_ours);
+        let mut ours: Vec<Garbage> = ours.map(|(row, _)| row.clone()).collect();
+        // The sweep itself checks this too, but a download of 10,000 parts would then cost 10,000
+        // transactions per round.
+        if let (Some(first), Some(last)) = (ours.first(), ours.last())
+            && !cutoff.being_read.is_empty()
+        {
+            let needed = self
+                .metadata
+                .garbage_of_versions(first, last, &cutoff.being_read);
+            let needed = needed.await?;
+            ours.retain(|row| !needed.contains(&row.blob));
+        }
+        Ok(ours)
+    }
+
+    /// Sweeps the blobs together. A batch with a damaged row is halved until that row fails alone.
+    async fn sweep_all(
+        &mut self,
+        blobs: BTreeSet<BlobId>,
+        cutoff: &Cutoff,
+    ) -> Result<(), MetadataError> {
+        let (mut batches, mut failure, mut refusals) = (vec![blobs], None, 0);
+        while let Some(mut batch) = batches.pop()
+            && refusals < MOST_REFUSALS
+        {
+            match self.sweep(batch.clone(), cutoff).await {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::Corrupt => {
+                    match batch.iter().nth(batch.len() / 2).copied() {
+                        Some(middle) if batch.len() > 1 => {
+                            batches.push(batch.split_off(&middle));
+                            batches.push(batch);
+                        }
+                        _ => {
+                            refusals += usize::from(matches!(error, MetadataError::Database(_)));
+                            failure = Some(error);
+                        }
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn sweep(
+        &mut self,
+        blobs: BTreeSet<BlobId>,
+        cutoff: &Cutoff,
+    ) -> Result<(), MetadataError> {
+        let (sooner_ms, being_read) = (cutoff.sooner_ms(), Arc::clone(&cutoff.being_read));
+        let begun = self
+            .metadata
+            .begin_sweeps(blobs, &self.region, sooner_ms, being_read);
+        let (mut finished, mut dead) = (BTreeSet::new(), Vec::new());
+        for (blob, outcome) in begun.await? {
+            match outcome {
+                // The blob is still in use. Its due rows were removed.
+                SweepOutcome::Referenced => {}
+                // Only its garbage rows are left.
+                SweepOutcome::Unknown => finished.extend([blob]),
+                SweepOutcome::Dead(placements) => dead.push((blob, placements)),
+            }
+        }
+        let this = &*self;
+        let deleted: Vec<Option<BlobId>> = stream::iter(dead)
+            .map(|(blob, placements): (BlobId, Vec<Placement>)| async move {
+                this.delete_fragments(blob, &placements)
+                    .await
+                    .then_some(blob)
+            })
+            .buffer_unordered(AT_ONCE)
+            .collect()
+            .await;
+        let gone = deleted.iter().flatten().count();
+        finished.extend(deleted.iter().flatten());
+        if !finished.is_empty() {
+            self.metadata.finish_sweeps(finished).await?;
+        }
+        self.swept += gone as u64;
+        self.kept_this_round += (deleted.len() - gone) as u64;
+        Ok(())
+    }
+
+    /// Deletes the fragments of these placements. Returns whether every deletion was confirmed.
+    async fn delete_fragments(&self, blob: BlobId, placements: &[Placement]) -> bool {
+        let fragments = placements
+            .iter()
+            .flat_map(|placement| fragments_of(blob, placement))
+            .filter(|(drive, _)| !self.removed.contains(drive));
+        let deletion = self.blobs.delete(fragments).await;
+        for (drive, fragment, reason) in &deletion.unreached {
+            // Debug level only: an offline drive is logged once when its state changes, not for
+            // each of its fragments.
+            tracing::debug!(%drive, %fragment, "can't delete a fragment until its drive responds: {reason}");
+        }
+        deletion.unreached.is_empty()
+    }
+}
+
+#[async_trait]
+impl Worker for Sweeper {
+    fn name(&self) -> &'static str {
+        "sweep"
+    }
+
+    fn is_regional(&self) -> bool {
+        true
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let cutoff = match &mut self.haste {
+            Some(haste) => haste.cutoff(&self.metadata).await?,
+            None => Cutoff::after_grace(),
+        };
+        let sooner_ms = cutoff.sooner_ms();
+        let due = self
+            .metadata
+            .due_garbage_sooner(self.after.as_ref(), self.batch, sooner_ms)
+            .await?;
+        let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
+        self.batch = if is_any_ours {
+            self.own_batch
+        } else {
+            BATCH_OF_OTHERS
+        };
+        if is_any_ours {
+            let records = self.metadata.drive_records().await?.into_iter();
+            let removed = records.filter(|record| record.duty == DriveDuty::Removed);
+            self.removed = removed.map(|record| record.id).collect();
+        }
+        let Some((last, _)) = due.last().cloned() else {
+            self.after = None;
+            self.kept_last_round = std::mem::take(&mut self.kept_this_round);
+            return Ok(Progress::Idle);
+        };
+        let ours = self.sweepable(&due, &cutoff).await?;
+        self.passed += (due.len() - ours.len()) as u64;
+        if !ours.is_empty() {
+            let blobs = BTreeSet::from_iter(ours.iter().map(|row| row.blob));
+            let swept = self.sweep_all(blobs, &cutoff).await;
+            let next = if swept.is_ok() {
+                self.own_batch * 2
+            } else {
+                self.own_batch / 4
+            };
+            self.own_batch = next.clamp(BATCH, largest_batch(&self.metadata));
+            self.batch = self.own_batch;
+            swept?;
+        }
+        self.after = Some(last);
+        Ok(Progress::Busy)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        let haste = self.haste.as_mut();
+        let is_short = haste.is_some_and(|it| it.check_space(&self.metadata));
+        (!is_short && self.kept_last_round == 0).then_some(Queue::Garbage)
+    }
+
+    async fn wait(&mut self) {
+        // Kept rows wait for a drive to return, which takes a while. New garbage is already an hour
+        // old, so it is not urgent.
+        let passed = std::mem::take(&mut self.passed);
+        let pause = if self.kept_last_round > 0 || passed > FEW {
+            PAUSE_WHEN_KEPT
+        } else {
+            PAUSE
+        };
+        let end = tokio::time::Instant::now() + pause;
+        while tokio::time::Instant::now() < end {
+            tokio::time::sleep(CHECK_SPACE_EVERY).await;
+            if let Some(haste) = &mut self.haste {
+                haste.check_space(&self.metadata);
+            }
+        }
+    }
+
+    fn doing(&self) -> String {
+        let kept = self.kept_last_round.max(self.kept_this_round);
+        format!(
+            "{} blobs removed, {kept} waiting for a drive to come back",
+            self.swept
+        )
+    }
+}
+
+impl fmt::Debug for Sweeper {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sweeper")
+            .field("region", &self.region)
+            .finish_non_exhaustive()
+    }
+}
+
+fn largest_batch(metadata: &Metadata) -> usize {
+    if metadata.is_embedded() {
+        BATCH
+    } else {
+        BATCH_ON_POSTGRES
+    }
+}
+
+/// Returns the fragments of a placement that have a drive.
+fn fragments_of(
+    blob: BlobId,
+    placement: &Placement,
+) -> impl Iterator<Item = (DriveId, FragmentId)> + '_ {
+    (0u8..)
+        .zip(&placement.drives)
+        .filter_map(move |(index, drive)| {
+            drive.map(|drive| {
+                let id = FragmentId {
+                    blob,
+                    region: placement.region.clone(),
+                    generation: placement.generation,
+                    index: FragmentIndex(index),
+                };
+                (drive, id)
+            })
+        })
+}
+
+/// Rows per step on SQLite, whose single writer can't serve requests during the step's
+/// transactions.
+const BATCH: usize = 64;
+/// Rows per step on PostgreSQL. A step takes about fifteen sequential round trips. The region's
+/// copier takes about eight for the 512 blobs that it has in flight, and must not outpace the
+/// sweep.
+const BATCH_ON_POSTGRES: usize = 1024;
+/// A step ends once the database has rejected this many single blobs, because the cause is then
+/// unlikely to be in their rows. Corrupt rows don't count, because they stay at the front of every
+/// step.
+const MOST_REFUSALS: usize = 4;
+/// Rows per step while skipping other regions' rows, which can be very numerous while a region is
+/// offline.
+const BATCH_OF_OTHERS: usize = 1000;
+/// Number of blobs whose fragments are deleted concurrently. At 4+2, about a hundred deletes are in
+/// flight.
+const AT_ONCE: usize = 16;
+/// Pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A round that skips more rows than this is followed by the longer pause.
+const FEW: u64 = 1000;
+/// Pause after a round that kept rows or skipped many, because each round reads all of them again.
+const PAUSE_WHEN_KEPT: Duration = Duration::from_secs(30);
+const CHECK_SPACE_EVERY: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+pub(crate) mod tests;

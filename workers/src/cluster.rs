@@ -1,0 +1,7 @@
+//! Keeps a process consistent with its cluster: the storage nodes, the clock, the marks that detect
+//! a rollback, and the master key.
+
+pub mod clock_watch;
+pub mod marks;
+pub mod nodes;
+pub mod rewrap;

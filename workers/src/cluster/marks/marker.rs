@@ -1,0 +1,454 @@
+//! Writes a new mark (a counter) to each drive every few seconds, after comparing its current mark
+//! with the database.
+//!
+//! This needs no lease: a process marks the drives whose records are due, and the database grants
+//! each counter to one process. So marking continues while any gateway or worker runs.
+//!
+//! A database's *claim* is its right to use the drives. After a restore or a rollback, the claim
+//! waits until no other database is seen marking them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::cluster::marks::{Claim, MarkRecords, MarkRequest};
+use holdfast_metadata::recovery::restore_points::NewEpoch;
+use holdfast_metadata::recovery::row_journal::Survey;
+use holdfast_types::mark::{Mark, MarkChange};
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{Drive, DriveId};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::{Marks, counter, is_ahead};
+
+/// Why a process must not serve.
+#[derive(Debug, thiserror::Error)]
+pub enum MarkError {
+    /// Another database has the drives.
+    #[error(
+        "the drives belong to another database: this one is an older copy, or was restored or promoted \
+         while the other was in use. Start this process with the URL of the current database. If that was lost, \
+         rebuild it with `holdfast admin metadata recover-backup` and `metadata restore`. To give the drives \
+         to this one instead, which lacks the other's newer objects, stop all gateways and workers and \
+         run `holdfast admin metadata claim-drives URL`"
+    )]
+    Refused,
+    /// It is unknown whether another database has the drives.
+    #[error(
+        "the database was restored or rolled back, and no drive is reachable to check whether \
+         another database is in use: start the storage nodes, then this process"
+    )]
+    NoDrive,
+    /// The database can't be read or written.
+    #[error("can't compare the database with the drives: {0}")]
+    Metadata(#[from] MetadataError),
+}
+
+/// Compares and marks the drives in rounds.
+pub struct Marker {
+    marks: Marks,
+    /// How long the marks must stay unchanged before a waiting claim is granted.
+    quiet: Duration,
+    observation: Option<Observation>,
+    /// Whether another process was granted all counters of the last round.
+    has_lost_race: bool,
+}
+
+/// The marks that were seen while a claim waits.
+struct Observation {
+    began: Instant,
+    /// Each drive's last counter, and how often it changed.
+    counters: BTreeMap<DriveId, (u64, u32)>,
+}
+
+/// A running marker. Dropping it stops it.
+pub struct RunningMarker {
+    marks: Marks,
+    refused: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+/// The marks of the drives that responded. `None` means that the drive was never marked.
+type DriveMarks = BTreeMap<DriveId, Option<Mark>>;
+
+/// Which drives a round reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Round {
+    /// Read all drives and mark none, so that startup does not wait for a process that froze with
+    /// the epoch's row locked.
+    Check,
+    /// Read and mark the drives that are due.
+    Mark,
+}
+
+impl Marker {
+    /// Creates a marker for the drives of storage nodes, which processes of another database can
+    /// reach too.
+    #[must_use]
+    pub const fn of_nodes(marks: Marks) -> Self {
+        Self::new(marks, QUIET)
+    }
+
+    /// Creates a marker for drives that this process has locked.
+    #[must_use]
+    pub const fn of_own_drives(marks: Marks) -> Self {
+        Self::new(marks, Duration::ZERO)
+    }
+
+    pub(super) const fn new(marks: Marks, quiet: Duration) -> Self {
+        Self {
+            marks,
+            quiet,
+            observation: None,
+            has_lost_race: false,
+        }
+    }
+
+    /// Returns once the database holds the drives, and marks them from then on.
+    ///
+    /// # Errors
+    /// See [`MarkError`].
+    #[boxed]
+    pub async fn start(mut self) -> Result<RunningMarker, MarkError> {
+        let began = Instant::now();
+        loop {
+            let is_late = began.elapsed() > START_DEADLINE;
+            match self.round(Round::Check).await {
+                Ok(Claim::Held) => break,
+                Ok(Claim::Refused) => return Err(MarkError::Refused),
+                Ok(_) if is_late && self.observation.is_none() => return Err(MarkError::NoDrive),
+                Err(error) if is_late => return Err(error.into()),
+                Ok(_) | Err(_) => tokio::time::sleep(TICK).await,
+            }
+        }
+        let (marks, refused) = (self.marks.clone(), CancellationToken::new());
+        let task = tokio::spawn(self.run(refused.clone()));
+        Ok(RunningMarker {
+            marks,
+            refused,
+            task,
+        })
+    }
+
+    /// Returns whether the database holds the drives, for a read-only process. Writes to neither
+    /// the database nor the drives.
+    ///
+    /// # Errors
+    /// If the database can't be read.
+    #[boxed]
+    pub async fn holds_drives(&self) -> Result<bool, MetadataError> {
+        let records = self.marks.records().await?;
+        if records.claim != Claim::Held {
+            return Ok(false);
+        }
+        self.marks.store.use_epoch(records.epoch);
+        let found = self.read(|_| true).await;
+        Ok(superseded(&records, &found).is_none())
+    }
+
+    async fn run(mut self, refused: CancellationToken) {
+        loop {
+            match self.round(Round::Mark).await {
+                Ok(Claim::Refused) => return refused.cancel(),
+                Ok(_) => {}
+                Err(error) => tracing::debug!("can't mark the drives: {error}"),
+            }
+            tokio::time::sleep(self.next_pause()).await;
+        }
+    }
+
+    /// Returns the pause before the next round. Processes that race for the counters wait for one
+    /// lock, so equal pauses would keep them in step, and each would read all drives in every
+    /// round. The loser's pause is shorter, never longer, so that no mark is late.
+    pub(super) fn next_pause(&mut self) -> Duration {
+        match std::mem::take(&mut self.has_lost_race) {
+            true => TICK * (25 + Uuid::new_v4().as_fields().0 % 50) / 100,
+            false => TICK,
+        }
+    }
+
+    /// Runs one round, and returns the resulting state of the claim.
+    pub(super) async fn round(&mut self, round: Round) -> Result<Claim, MetadataError> {
+        // Read the records before the marks. Only then does a mark below `acknowledged` prove that
+        // the drive was rolled back.
+        let records = self.marks.records().await?;
+        match records.claim {
+            Claim::Refused => Ok(Claim::Refused),
+            Claim::Held => {
+                self.observation = None;
+                self.marks.store.use_epoch(records.epoch);
+                self.compare(&records, round).await
+            }
+            Claim::Waiting | Claim::Forced => self.claim(&records).await,
+        }
+    }
+
+    async fn compare(
+        &mut self,
+        records: &MarkRecords,
+        round: Round,
+    ) -> Result<Claim, MetadataError> {
+        let metadata = &self.marks.metadata;
+        let now_ms = metadata.now_ms();
+        let age_ms = |drive: &Drive| now_ms.abs_diff(records.of(drive.id).issued_ms);
+        let is_own = |drive: &Drive| drive.region == *metadata.region();
+        // When a drive has just become due, also mark those that are half due, so that all drives
+        // converge on one round.
+        let leads =
+            |drive: &Drive| is_own(drive) && (PERIOD_MS..2 * PERIOD_MS).contains(&age_ms(drive));
+        let own_ms = match self.marks.fragments.known_drives().iter().any(leads) {
+            true => PERIOD_MS / 2,
+            false => PERIOD_MS,
+        };
+        let is_due = |drive: &Drive| {
+            // A region's own processes come first, so that marks rarely cross between regions.
+            let due_ms = if is_own(drive) { own_ms } else { 2 * PERIOD_MS };
+            round == Round::Check || age_ms(drive) >= due_ms
+        };
+        let found = self.read(is_due).await;
+        if let Some(why) = superseded(records, &found) {
+            return self.refuse(records, &why).await;
+        }
+        let ahead = marked(&found).find(|(drive, mark)| {
+            is_ahead(records, *drive, *mark) && !mutant::active(Mutant::IgnoreDatabaseRollback)
+        });
+        if let Some((drive, mark)) = ahead {
+            // Usually another process has just issued this mark. Either way, `records` are too old
+            // to use for marking.
+            if !metadata.note_rollback(drive, mark).await? {
+                return Ok(self.marks.records().await?.claim);
+            }
+            tracing::error!(
+                %drive,
+                on_drive = mark.counter,
+                in_database = records.of(drive).issued,
+                "the database was rolled back: it was restored from a base backup, or a standby \
+                 that missed commits was promoted. Objects written since then are not in it. \
+                 Nothing is deleted: `holdfast admin status` shows the next step"
+            );
+            return Ok(Claim::Waiting);
+        }
+        if round == Round::Mark {
+            self.mark(records, &found).await?;
+        }
+        Ok(Claim::Held)
+    }
+
+    /// Issues counters, writes them to the drives, and records those that are durable.
+    pub(super) async fn mark(
+        &mut self,
+        records: &MarkRecords,
+        found: &DriveMarks,
+    ) -> Result<(), MetadataError> {
+        if found.is_empty() {
+            return Ok(());
+        }
+        let (metadata, epoch) = (&self.marks.metadata, records.epoch);
+        let request = |(drive, mark): (&DriveId, &Option<Mark>)| MarkRequest {
+            drive: *drive,
+            record: records.of(*drive),
+            counter: counter(*mark),
+        };
+        let requests: Vec<MarkRequest> = found.iter().map(request).collect();
+        let granted = metadata.issue_marks(epoch, requests.clone()).await?;
+        self.has_lost_race = !granted.contains(&true);
+        let (mut changes, mut counters) = (Vec::new(), BTreeMap::new());
+        for (request, _) in requests.iter().zip(granted).filter(|it| it.1) {
+            let (drive, counter) = (request.drive, request.next_counter());
+            if request.is_behind() {
+                tracing::error!(
+                    %drive,
+                    "a drive was rolled back, for example to a snapshot. Its fragments count as \
+                     at risk until the inventory has checked them; do not roll back another \
+                     drive meanwhile"
+                );
+            }
+            let (from, to) = (found[&drive], Mark { epoch, counter });
+            changes.push(MarkChange { drive, from, to });
+            counters.insert(drive, counter);
+        }
+        let written = self.marks.store.advance_all(changes).await;
+        let durable: Vec<_> = written
+            .iter()
+            .filter_map(|it| counters.remove_entry(it))
+            .collect();
+        if durable.is_empty() {
+            return Ok(());
+        }
+        metadata.acknowledge_marks(epoch, durable).await
+    }
+
+    /// Grants or refuses a claim, or lets it wait.
+    async fn claim(&mut self, records: &MarkRecords) -> Result<Claim, MetadataError> {
+        let found = self.read(|_| true).await;
+        if found.is_empty() && !self.marks.fragments.drives().is_empty() {
+            self.observation = None;
+            return Ok(records.claim);
+        }
+        let above = marked(&found).map(|(_, mark)| mark.epoch.number.saturating_add(1));
+        let number = above.fold(records.epoch.number, u64::max);
+        if records.claim == Claim::Waiting {
+            // Running gateways serve during the observation, so they must learn now whether writes
+            // have to wait.
+            if self.observation.is_none() && superseded(records, &found).is_none() {
+                self.keep_lost_state(records, &found, number).await?;
+            }
+            let observation = self.observation.get_or_insert_with(|| {
+                tracing::info!("checking that no other database is using the drives");
+                Observation {
+                    began: Instant::now(),
+                    counters: BTreeMap::new(),
+                }
+            });
+            let in_use = observation.is_in_use(&found);
+            let in_use = in_use.then(|| "another database is marking the drives".to_owned());
+            let is_quiet = observation.began.elapsed() >= self.quiet;
+            if let Some(why) = superseded(records, &found).or(in_use) {
+                return self.refuse(records, &why).await;
+            } else if !is_quiet {
+                return Ok(Claim::Waiting);
+            }
+        }
+        self.keep_lost_state(records, &found, number).await?;
+        if self.marks.metadata.grant_claim(records, number).await? {
+            tracing::warn!("the drives now belong to this database, in epoch {number}");
+        }
+        self.observation = None;
+        let records = self.marks.records().await?;
+        if records.claim != Claim::Held {
+            return Ok(records.claim);
+        }
+        // Mark at once, because the nodes refuse the former database from the first new mark on.
+        self.marks.store.use_epoch(records.epoch);
+        let mut found = self.read(|_| true).await;
+        found.retain(|_, mark| mark.is_none_or(|it| it.epoch.number < records.epoch.number));
+        self.mark(&records, &found).await?;
+        Ok(Claim::Held)
+    }
+
+    /// Records a restore point if the journal has a state that this database lacks. It writes to no drive.
+    async fn keep_lost_state(
+        &self,
+        records: &MarkRecords,
+        found: &DriveMarks,
+        number: u64,
+    ) -> Result<(), MetadataError> {
+        let (Some(files), metadata) = (&self.marks.journal, &self.marks.metadata) else {
+            return Ok(());
+        };
+        // Other drives may have been marked after the rollback. A restore or take-over changes the epoch's id.
+        let rollback_ms = marked(found)
+            .filter(|(drive, mark)| is_ahead(records, *drive, *mark))
+            .map(|(drive, _)| records.of(drive).issued_ms)
+            .max();
+        let newest_ms = records.drives.values().map(|it| it.issued_ms).max();
+        let new = NewEpoch {
+            epoch: records.epoch,
+            claim: records.claim,
+            number,
+            is_rollback: marked(found).any(|(_, mark)| mark.epoch.id == records.epoch.id),
+            marked_ms: rollback_ms.or(newest_ms).unwrap_or(0),
+        };
+        metadata.note_new_epoch(new).await?;
+        // The journal's maintenance worker repeats this for the drives that don't respond now.
+        let survey = Survey::take(&**files, found.keys().copied().collect()).await;
+        metadata.update_restore_points(&survey).await.map(drop)
+    }
+
+    async fn refuse(&self, records: &MarkRecords, why: &str) -> Result<Claim, MetadataError> {
+        if self.marks.metadata.refuse_claim(records).await? {
+            tracing::error!(epoch = %records.epoch, "this database may not use the drives: {why}");
+        }
+        Ok(self.marks.records().await?.claim)
+    }
+
+    /// Reads the marks of the readable drives that `is_wanted` selects.
+    async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> DriveMarks {
+        let known = self.marks.fragments.known_drives();
+        let drives = known
+            .iter()
+            .filter(|drive| drive.state.readable() && is_wanted(drive))
+            .map(|drive| drive.id)
+            .collect();
+        let marks = self.marks.store.read_all(drives).await.into_iter();
+        marks
+            .filter_map(|(drive, mark)| Some((drive, mark.ok()?)))
+            .collect()
+    }
+}
+
+impl Observation {
+    /// Returns whether another database is marking the drives. One change proves nothing: a counter
+    /// that this database issued before its rollback may still arrive.
+    fn is_in_use(&mut self, found: &DriveMarks) -> bool {
+        for (drive, mark) in found {
+            let now = counter(*mark);
+            let (last, changes) = self.counters.entry(*drive).or_insert((now, 0));
+            *changes += u32::from(now > *last);
+            *last = now;
+        }
+        self.counters.values().any(|(_, changes)| *changes >= 2)
+            && !mutant::active(Mutant::ClaimDrivesInUse)
+    }
+}
+
+fn marked(found: &DriveMarks) -> impl Iterator<Item = (DriveId, Mark)> {
+    let marks = found.iter();
+    marks.filter_map(|(drive, mark)| Some((*drive, (*mark)?)))
+}
+
+/// Names a drive that a later or foreign epoch has marked, if there is one.
+fn superseded(records: &MarkRecords, found: &DriveMarks) -> Option<String> {
+    let (drive, mark) = marked(found).find(|(_, mark)| !records.epoch.may_use(mark.epoch))?;
+    Some(format!("drive {drive} is in epoch {}", mark.epoch))
+}
+
+impl RunningMarker {
+    /// Returns a handle to the marks, for the workers.
+    #[must_use]
+    pub fn marks(&self) -> Marks {
+        self.marks.clone()
+    }
+
+    /// Cancels `stop` when another database has taken the drives.
+    pub fn stop_when_refused(&self, stop: &CancellationToken) {
+        let (refused, stop) = (self.refused.clone(), stop.clone());
+        tokio::spawn(async move {
+            refused.cancelled().await;
+            stop.cancel();
+        });
+    }
+
+    /// Stops marking.
+    ///
+    /// # Errors
+    /// `Refused` if another database has taken the drives.
+    #[boxed]
+    pub async fn stop(mut self) -> Result<(), MarkError> {
+        self.task.abort();
+        let _cancelled = (&mut self.task).await;
+        match self.refused.is_cancelled() {
+            true => Err(MarkError::Refused),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Drop for RunningMarker {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+const TICK: Duration = Duration::from_secs(1);
+/// A drive is marked when its last mark is this old. A mark costs it one sync.
+pub(super) const PERIOD_MS: u64 = 2000;
+/// How long a waiting claim observes the drives. A database in use marks a drive at least three
+/// times in this period.
+const QUIET: Duration = Duration::from_secs(10);
+/// How long startup waits for the database and for a drive.
+const START_DEADLINE: Duration = Duration::from_secs(60);

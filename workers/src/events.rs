@@ -1,0 +1,205 @@
+//! Delivers bucket events from the change log to webhooks.
+//!
+//! Each webhook has its own reader with a durable cursor in the log. So a slow or dead target
+//! delays no other webhook, and no request waits for a delivery.
+//!
+//! Every change that was committed under a matching rule is posted until it is acknowledged with a
+//! 2xx. Delivery is at least once, across crashes and restarts. A key's next event is posted only
+//! after the previous one was acknowledged, or was durably stored as a *dead letter* (an event that
+//! the target keeps refusing).
+//!
+//! - [`event`] converts a row of the log to an event record.
+//! - [`window`] tracks which events may be posted now, and how far delivery is complete.
+//! - [`delivery`] is one webhook's loop, with its retries.
+//! - [`target`] posts an event and classifies the response.
+//! - [`status`] is the status that an operator sees.
+
+mod delivery;
+mod event;
+mod log;
+mod status;
+mod target;
+mod window;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::FutureExt as _;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::events::Webhook;
+use holdfast_net::{Net, SystemNet};
+use holdfast_runtime::{Backoff, TaskSet};
+use holdfast_types::{Clock, Region};
+use tokio::sync::watch;
+use tokio::task::JoinError;
+
+use self::delivery::{Delivery, Surroundings};
+use self::log::MetadataLog;
+use self::status::Board;
+use self::target::HttpTarget;
+use crate::worker::{Progress, WorkError, Worker};
+
+pub use self::status::{WebhookBoard, WebhookStatus};
+
+/// The fields that are the same in every event.
+#[derive(Debug, Clone)]
+pub struct EventFacts {
+    /// This region.
+    pub region: Region,
+    /// The owner id that is reported for all buckets.
+    pub owner_id: String,
+}
+
+/// The worker that runs one delivery for each webhook.
+pub struct Notifier {
+    metadata: Metadata,
+    facts: Arc<EventFacts>,
+    clock: Arc<dyn Clock>,
+    net: Arc<dyn Net>,
+    board: Board,
+    /// The running deliveries by webhook number, each with the webhook's name.
+    deliveries: TaskSet<u64, String, JoinError>,
+    paused: watch::Sender<bool>,
+    patience: Duration,
+}
+
+impl Notifier {
+    /// The name of the worker and of its lease.
+    pub const NAME: &str = "webhooks";
+
+    /// Creates the worker, and a handle to its status. `patience` is how long an event may be
+    /// refused before it becomes a dead letter.
+    #[must_use]
+    pub fn new(
+        metadata: Metadata,
+        facts: EventFacts,
+        clock: Arc<dyn Clock>,
+        patience: Duration,
+    ) -> (Self, WebhookBoard) {
+        let net: Arc<dyn Net> = Arc::new(SystemNet);
+        let board = Board::default();
+        let shown = WebhookBoard::new(
+            board.clone(),
+            metadata.clone(),
+            Arc::clone(&net),
+            Arc::clone(&clock),
+        );
+        let notifier = Self {
+            metadata,
+            facts: Arc::new(facts),
+            clock,
+            net,
+            board,
+            deliveries: TaskSet::new(Backoff::from_millis(0, 0)),
+            paused: watch::Sender::new(false),
+            patience,
+        };
+        (notifier, shown)
+    }
+
+    async fn start(&mut self, webhook: Webhook) -> Result<(), WorkError> {
+        let (name, number) = (webhook.name.clone(), webhook.number);
+        let telling = self.board.of(&webhook);
+        let target = match HttpTarget::new(&webhook, Arc::clone(&self.net)).await {
+            Ok(target) => target,
+            Err(why) => {
+                // The next round tries again, because this machine's trusted certificates may be
+                // fixed by then.
+                telling.failed(&why, self.clock.now_ms());
+                return Ok(());
+            }
+        };
+        let log = MetadataLog::new(self.metadata.clone(), &webhook);
+        let Some(begin) = log.begin().await? else {
+            // The webhook was deleted after it was listed.
+            return Ok(());
+        };
+        let delivery = Delivery::new(
+            Arc::new(log),
+            Arc::new(target),
+            Surroundings {
+                facts: Arc::clone(&self.facts),
+                telling,
+                clock: Arc::clone(&self.clock),
+                paused: self.paused.subscribe(),
+                patience: self.patience,
+            },
+            begin,
+        );
+        tracing::info!(webhook = name, "started delivering events to a webhook");
+        self.deliveries
+            .start(number, name, || delivery.run().map(Ok).boxed());
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Worker for Notifier {
+    fn name(&self) -> &'static str {
+        Self::NAME
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    /// Ends all deliveries and forgets their status. The new holder continues from the durable
+    /// cursors.
+    fn lease_lost(&mut self) {
+        self.deliveries.cancel_all();
+        self.board.retain(|_| false);
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let webhooks = self.metadata.webhooks().await?;
+        self.deliveries.collect(|webhook, _, _| {
+            tracing::error!(webhook, "a webhook's delivery task failed: restarting it");
+        });
+        self.deliveries.retain(|number, name| {
+            let stays = webhooks.iter().any(|one| one.number == *number);
+            if !stays {
+                tracing::info!(webhook = name, "a webhook was removed");
+            }
+            stays
+        });
+        self.board
+            .retain(|name| webhooks.iter().any(|one| one.name == name));
+        for webhook in webhooks {
+            if !self.deliveries.is_running(&webhook.number) {
+                self.start(webhook).await?;
+            }
+        }
+        Ok(Progress::Idle)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        (self.deliveries.running() == 0).then_some(Queue::Webhooks)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(LOOK).await;
+    }
+
+    /// Pauses or resumes the deliveries, which run independently of the worker's steps. Posts in
+    /// flight are finished.
+    fn set_paused(&mut self, paused: bool) {
+        self.board.set_paused(paused);
+        self.paused.send_replace(paused);
+    }
+
+    fn doing(&self) -> String {
+        let all = self.board.list();
+        let sent: u64 = all.iter().map(|one| one.sent).sum();
+        let failing = all.iter().filter(|one| one.failing_since_ms.is_some());
+        format!(
+            "{} webhooks, {} failing, {sent} events delivered",
+            all.len(),
+            failing.count()
+        )
+    }
+}
+
+/// Interval between checks for added or removed webhooks.
+const LOOK: Duration = Duration::from_secs(1);

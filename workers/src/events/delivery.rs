@@ -1,0 +1,612 @@
+//! One webhook's delivery loop: reads the log into a window, posts the events that are ready, and
+//! saves its cursor.
+//!
+//! The loop may be cancelled at any await. The cursor advances only after the acknowledgements, so
+//! unfinished events are posted again.
+//!
+//! There are two kinds of failure:
+//!
+//! - A refusal of one event blocks only that event's key, and eventually makes the event a dead
+//!   letter.
+//! - A failure of the target pauses all keys. The target is then probed with one event at a time
+//!   until it accepts one. Such an event becomes a dead letter only if the target has accepted
+//!   others since, which shows that the event is the cause.
+//!
+//! Dead letters that an operator retries are posted alongside the events: see [`letters`].
+
+mod letters;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::events::{
+    DeadLetter, DeadLetterRetry, Notifications, TestMessage, webhook_consumer,
+};
+use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
+use holdfast_types::Clock;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use self::letters::LetterBox;
+use super::EventFacts;
+use super::event::{body, name, rule_for, test_body};
+use super::log::{Begin, Log};
+use super::status::StatusCell;
+use super::target::{Answer, Refusal, Target};
+use super::window::{Event, Slot, Window};
+use crate::worker::RETRY;
+
+/// The state of one webhook's delivery loop.
+pub(super) struct Delivery<L, T> {
+    log: Arc<L>,
+    target: Arc<T>,
+    facts: Arc<EventFacts>,
+    telling: Arc<StatusCell>,
+    clock: Arc<dyn Clock>,
+    window: Window,
+    /// The cursor that was last saved.
+    saved: ChangeCursor,
+    save_at: Instant,
+    /// The time of the next save if nothing was posted since the last one.
+    idle_save_at: Instant,
+    posted_since: bool,
+    read_at: Instant,
+    look_at: Instant,
+    /// Whether more rows may be ready to read.
+    more: bool,
+    /// A cache of notification rules by number. The rules of a number never change.
+    rules: HashMap<u64, Option<Arc<Notifications>>>,
+    posts: JoinSet<(Post, Instant, Answer)>,
+    under_way: usize,
+    message: Messages,
+    letters: LetterBox,
+    breaker: Breaker,
+    last_taken: Option<Instant>,
+    /// Nothing is posted while this is true.
+    paused: watch::Receiver<bool>,
+    patience: Duration,
+}
+
+/// The context that a delivery gets from its worker.
+pub(super) struct Surroundings {
+    pub(super) facts: Arc<EventFacts>,
+    pub(super) telling: Arc<StatusCell>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// Whether an operator paused all deliveries.
+    pub(super) paused: watch::Receiver<bool>,
+    /// How long an event may be refused before it becomes a dead letter.
+    pub(super) patience: Duration,
+}
+
+/// The subject of a POST.
+enum Post {
+    Event(Slot, Arc<Event>),
+    Message(TestMessage),
+    Letter(DeadLetterRetry),
+}
+
+/// The state of test messages, which are posted one at a time alongside the events.
+struct Messages {
+    under_way: bool,
+    tries: u32,
+    look_at: Instant,
+}
+
+/// A circuit breaker that pauses posting while the target fails.
+#[derive(Debug, Clone, Copy)]
+struct Breaker {
+    failures: u32,
+    /// Nothing is posted before this time.
+    open_until: Instant,
+    /// When the breaker last opened. Failures of posts that began earlier are not counted again.
+    opened_at: Instant,
+}
+
+impl Breaker {
+    /// Records a failure. `wait` is the target's `Retry-After`.
+    fn failed(&mut self, began: Instant, now: Instant, wait: Option<Duration>) {
+        let asked = now + wait.unwrap_or_default().min(LONGEST_WAIT);
+        self.open_until = self.open_until.max(asked);
+        if self.failures > 0 && began < self.opened_at {
+            return;
+        }
+        self.failures = self.failures.saturating_add(1);
+        self.opened_at = now;
+        self.open_until = asked.max(now + RETRY.pause(self.failures));
+    }
+
+    /// Returns the number of posts that may be in flight now.
+    fn limit(&self, now: Instant) -> usize {
+        match self.failures {
+            0 => AT_ONCE,
+            _ if now < self.open_until => 0,
+            _ => 1,
+        }
+    }
+}
+
+impl<L: Log, T: Target> Delivery<L, T> {
+    pub(super) fn new(
+        log: Arc<L>,
+        target: Arc<T>,
+        surroundings: Surroundings,
+        begin: Begin,
+    ) -> Self {
+        let now = Instant::now();
+        let Surroundings {
+            facts,
+            telling,
+            clock,
+            paused,
+            patience,
+        } = surroundings;
+        telling.count_letters(begin.letters);
+        Self {
+            log,
+            target,
+            facts,
+            telling,
+            clock,
+            window: Window::new(begin.cursor),
+            saved: begin.cursor,
+            save_at: now,
+            idle_save_at: now,
+            posted_since: false,
+            read_at: now,
+            look_at: now,
+            more: true,
+            rules: HashMap::new(),
+            posts: JoinSet::new(),
+            under_way: 0,
+            message: Messages {
+                under_way: false,
+                tries: 0,
+                look_at: now,
+            },
+            letters: LetterBox::new(begin.letters, now),
+            breaker: Breaker {
+                failures: 0,
+                open_until: now,
+                opened_at: now,
+            },
+            last_taken: None,
+            paused,
+            patience,
+        }
+    }
+
+    /// Delivers until it is dropped.
+    pub(super) async fn run(mut self) {
+        let mut failures = 0;
+        loop {
+            match self.turn().await {
+                Ok(()) => failures = 0,
+                Err(error) => {
+                    failures += 1;
+                    if failures == 1 {
+                        let webhook = self.log.webhook();
+                        tracing::warn!(
+                            webhook,
+                            "webhook delivery is waiting for the metadata: {error}"
+                        );
+                    }
+                    tokio::time::sleep(RETRY.pause(failures)).await;
+                }
+            }
+        }
+    }
+
+    /// Does all work that is ready, and then waits for a response or a timer.
+    async fn turn(&mut self) -> Result<(), MetadataError> {
+        self.read().await?;
+        self.look_at_messages().await?;
+        self.look_at_letters().await?;
+        self.post();
+        self.save().await?;
+        self.show().await?;
+        let next = self.next_at();
+        let answer = tokio::select! {
+            Some(joined) = self.posts.join_next() => Some(joined),
+            () = tokio::time::sleep_until(next) => None,
+            Ok(()) = self.paused.changed() => {
+                if !self.is_paused() {
+                    // Resuming overrides an earlier `Retry-After`.
+                    self.breaker.open_until = Instant::now();
+                }
+                None
+            }
+        };
+        let Some(joined) = answer else {
+            return Ok(());
+        };
+        let (post, began, answer) = match joined {
+            Ok(done) => done,
+            // A panic in a post is a bug, and its event is lost to this delivery. Panic too, so
+            // that a new delivery posts the event again from the saved cursor.
+            Err(died) => std::panic::resume_unwind(died.into_panic()),
+        };
+        match post {
+            Post::Event(slot, event) => self.answered(slot, &event, began, answer).await,
+            Post::Message(message) => self.message_answered(&message, answer).await,
+            Post::Letter(asked) => self.letter_answered(asked, began, answer).await,
+        }
+    }
+
+    fn is_paused(&self) -> bool {
+        *self.paused.borrow()
+    }
+
+    /// Returns the number of posts that may be in flight now.
+    fn limit(&self, now: Instant) -> usize {
+        if self.is_paused() {
+            0
+        } else {
+            self.breaker.limit(now)
+        }
+    }
+
+    /// Returns when an item that is ready at `ready` can be posted. Returns `None` if it must wait
+    /// for a resume or a response.
+    fn postable_at(&self, ready: Instant, now: Instant) -> Option<Instant> {
+        if self.is_paused() {
+            return None;
+        }
+        match self.breaker.limit(now) {
+            0 => Some(ready.max(self.breaker.open_until)),
+            limit => (self.under_way < limit).then_some(ready),
+        }
+    }
+
+    fn next_at(&self) -> Instant {
+        let now = Instant::now();
+        if !self.log.may_post() {
+            // Wait until the lease is renewed or this delivery is cancelled.
+            return now + READ_EVERY;
+        }
+        let mut next = self.look_at;
+        if !self.is_paused() && !self.message.under_way {
+            next = next.min(self.message.look_at);
+        }
+        if self.window.len() < WINDOW {
+            next = next.min(if self.more { now } else { self.read_at });
+        }
+        if let Some(due) = self.save_due() {
+            next = next.min(due);
+        }
+        for ready in [self.window.next_at(), self.letters.next_at()] {
+            if let Some(at) = ready.and_then(|ready| self.postable_at(ready, now)) {
+                next = next.min(at);
+            }
+        }
+        next
+    }
+
+    /// Reads more changes, if the window has space.
+    async fn read(&mut self) -> Result<(), MetadataError> {
+        let now = Instant::now();
+        if self.window.len() >= WINDOW || (!self.more && now < self.read_at) {
+            return Ok(());
+        }
+        let changes = self.log.changes(self.window.read_to(), PAGE).await?;
+        self.more = changes.len() == PAGE;
+        for change in &changes {
+            self.take_in(change).await?;
+        }
+        self.read_at = Instant::now() + READ_EVERY;
+        Ok(())
+    }
+
+    async fn take_in(&mut self, change: &Change) -> Result<(), MetadataError> {
+        let event = self.event_of(change).await?;
+        match event {
+            None => self.window.pass(change.cursor),
+            Some(event) => {
+                let key = (change.bucket, change.key.as_slice().into());
+                self.window.push(key, event, Instant::now());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the event for a change, if a rule matches. An event that a Deny blocks becomes a
+    /// dead letter instead.
+    async fn event_of(&mut self, change: &Change) -> Result<Option<Event>, MetadataError> {
+        if change.notification == 0 {
+            return Ok(None);
+        }
+        let rules = match self.rules.get(&change.notification) {
+            Some(known) => known.clone(),
+            None => {
+                let found = self.log.rules(change.notification).await?;
+                if self.rules.len() >= MOST_RULES {
+                    self.rules.clear();
+                }
+                self.rules.insert(change.notification, found.clone());
+                found
+            }
+        };
+        let found = rules.as_deref().and_then(|notifications| {
+            let rule = rule_for(notifications, self.log.number(), change)?;
+            Some((&notifications.bucket_name, rule, name(change.event)?))
+        });
+        let Some((bucket_name, rule, name)) = found else {
+            return Ok(None);
+        };
+        let event = Event {
+            cursor: change.cursor,
+            name,
+            bucket_name: bucket_name.clone(),
+            body: body(&self.facts, change, bucket_name, rule),
+            at_ms: change.at_ms,
+        };
+        if let Some(author) = &rule.author
+            && let Some(reason) = self.log.denial(author, bucket_name, change).await?
+        {
+            self.store_letter((change.bucket, &change.key), &event, reason)
+                .await?;
+            return Ok(None);
+        }
+        Ok(Some(event))
+    }
+
+    /// Posts the events that are ready, up to the concurrency limit.
+    fn post(&mut self) {
+        let now = Instant::now();
+        if !self.log.may_post() {
+            return;
+        }
+        while self.under_way < self.limit(now) {
+            let Some((slot, event)) = self.window.take(now) else {
+                return;
+            };
+            self.under_way += 1;
+            let target = Arc::clone(&self.target);
+            self.posts.spawn(async move {
+                let answer = target.post(event.body.clone()).await;
+                (Post::Event(slot, event), now, answer)
+            });
+        }
+    }
+
+    async fn answered(
+        &mut self,
+        slot: Slot,
+        event: &Event,
+        began: Instant,
+        answer: Answer,
+    ) -> Result<(), MetadataError> {
+        self.under_way -= 1;
+        let now = Instant::now();
+        let (refusal, is_poison) = match answer {
+            Answer::Taken => {
+                self.breaker.failures = 0;
+                self.last_taken = Some(now);
+                self.posted_since = true;
+                self.window.done(slot, now);
+                self.telling.sent(self.clock.now_ms());
+                return Ok(());
+            }
+            Answer::Poison(refusal) => {
+                // The target responds, so it may accept other events.
+                self.breaker.failures = 0;
+                (refusal, true)
+            }
+            Answer::Failing(refusal, wait) => {
+                self.breaker.failed(began, now, wait);
+                (refusal, false)
+            }
+        };
+        if is_poison {
+            self.telling.refused(&refusal.0);
+        } else {
+            self.telling.failed(&refusal.0, self.clock.now_ms());
+        }
+        let Some(patience) = self.window.refused(slot, now) else {
+            return Ok(());
+        };
+        let takes_others = self.last_taken.is_some_and(|taken| taken > patience.since);
+        let is_hopeless = now.duration_since(patience.since) >= self.patience;
+        // Schedule a retry first, in case the event does not become a dead letter.
+        self.window.again(slot, now + RETRY.pause(patience.tries));
+        if is_hopeless && (is_poison || takes_others) {
+            self.put_aside(slot, event, &refusal).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores an event as a dead letter, and continues without it.
+    async fn put_aside(
+        &mut self,
+        slot: Slot,
+        event: &Event,
+        refusal: &Refusal,
+    ) -> Result<(), MetadataError> {
+        let Some((bucket, key)) = self.window.key(slot).cloned() else {
+            return Ok(());
+        };
+        self.store_letter((bucket, &key), event, refusal.to_string())
+            .await?;
+        tracing::error!(
+            webhook = self.log.webhook(),
+            bucket = event.bucket_name,
+            event = event.name,
+            "moved an event to the dead letters after repeated refusals: {refusal}"
+        );
+        self.window.drop_retry(slot);
+        self.window.done(slot, Instant::now());
+        Ok(())
+    }
+
+    async fn store_letter(
+        &mut self,
+        (bucket, key): (BucketId, &[u8]),
+        event: &Event,
+        reason: String,
+    ) -> Result<(), MetadataError> {
+        let letter = DeadLetter {
+            webhook: webhook_consumer(self.log.webhook(), self.log.number()),
+            cursor: event.cursor,
+            bucket,
+            bucket_name: event.bucket_name.clone(),
+            key: key.to_vec(),
+            event: event.name.to_owned(),
+            body: event.body.clone(),
+            reason,
+            at_ms: self.clock.now_ms(),
+            asked_ms: None,
+        };
+        self.log.put_aside(letter).await?;
+        self.telling.change(|status| status.parked += 1);
+        self.letters.one_more();
+        self.telling.count_letters(self.letters.count());
+        self.posted_since = true;
+        Ok(())
+    }
+
+    /// Saves the cursor if that is due, so that there is no commit for each event.
+    async fn save(&mut self) -> Result<(), MetadataError> {
+        let now = Instant::now();
+        if self.save_due().is_none_or(|due| now < due) {
+            return Ok(());
+        }
+        let done_to = self.window.done_to();
+        self.save_at = now + SAVE_EVERY;
+        self.idle_save_at = now + IDLE_SAVE_EVERY;
+        self.log.pass(done_to).await?;
+        self.saved = done_to;
+        self.posted_since = false;
+        Ok(())
+    }
+
+    fn save_due(&self) -> Option<Instant> {
+        let due = if self.posted_since {
+            self.save_at
+        } else {
+            self.idle_save_at
+        };
+        (self.window.done_to() > self.saved).then_some(due)
+    }
+
+    async fn look_at_messages(&mut self) -> Result<(), MetadataError> {
+        let now = Instant::now();
+        if self.is_paused()
+            || self.message.under_way
+            || now < self.message.look_at
+            || !self.log.may_post()
+        {
+            return Ok(());
+        }
+        self.message.look_at = now + MESSAGES_EVERY;
+        let Some(message) = self.log.message().await? else {
+            return Ok(());
+        };
+        self.message.under_way = true;
+        let target = Arc::clone(&self.target);
+        self.posts.spawn(async move {
+            let answer = target.post(test_body(&message)).await;
+            (Post::Message(message), now, answer)
+        });
+        Ok(())
+    }
+
+    /// Handles the response to a test message. One that is refused, or is a day old, is dropped,
+    /// because nothing waits for it.
+    async fn message_answered(
+        &mut self,
+        message: &TestMessage,
+        answer: Answer,
+    ) -> Result<(), MetadataError> {
+        self.message.under_way = false;
+        let now_ms = self.clock.now_ms();
+        let is_old = now_ms.saturating_sub(message.at_ms) > MESSAGE_KEPT_MS;
+        if let Answer::Poison(refusal) | Answer::Failing(refusal, _) = &answer {
+            self.telling.failed(&refusal.0, now_ms);
+        }
+        if let Answer::Failing(_, wait) = answer
+            && !is_old
+        {
+            self.message.tries = self.message.tries.saturating_add(1);
+            let wait = wait.unwrap_or_default().min(LONGEST_WAIT);
+            self.message.look_at = Instant::now() + wait.max(RETRY.pause(self.message.tries));
+            return Ok(());
+        }
+        self.message.tries = 0;
+        self.message.look_at = Instant::now();
+        if answer == Answer::Taken {
+            self.telling.change(|status| status.failing_since_ms = None);
+        }
+        self.log.drop_message(message.number).await
+    }
+
+    /// Updates the status for operators, at most every `SHOW_EVERY`.
+    async fn show(&mut self) -> Result<(), MetadataError> {
+        let now = Instant::now();
+        if now < self.look_at {
+            return Ok(());
+        }
+        self.look_at = now + SHOW_EVERY;
+        let behind = self.log.backlog(self.window.read_to(), COUNTED).await?;
+        // After a short page, the only old rows that remain are those behind an open transaction.
+        let has_read_all = !self.more && self.window.len() < WINDOW;
+        let is_old = |at_ms: &u64| self.clock.now_ms().saturating_sub(*at_ms) > BLOCKED_AFTER_MS;
+        let blocked_since_ms = behind.oldest_ms.filter(is_old).filter(|_| has_read_all);
+        let letters = self.log.letter_count().await?;
+        self.letters.counted(letters);
+        self.telling.count_letters(letters);
+        let skipped = self.log.consumer().await?.map_or(0, |one| one.skipped);
+        let oldest = self.window.oldest().map(|event| event.at_ms);
+        let waiting = self.window.len() as u64 + behind.changes;
+        self.telling.change(|status| {
+            status.backlog = waiting;
+            status.backlog_is_more = behind.more;
+            status.oldest_unsent_ms = oldest.or(behind.oldest_ms);
+            status.skipped = skipped;
+            if blocked_since_ms.is_some() && status.blocked_since_ms.is_none() {
+                tracing::warn!(
+                    webhook = status.name,
+                    "events are blocked by an open transaction in the metadata database: find it \
+                     in pg_stat_activity or pg_prepared_xacts"
+                );
+            }
+            status.blocked_since_ms = blocked_since_ms;
+        });
+        Ok(())
+    }
+}
+
+/// Maximum number of events that are read ahead, plus at most one page. It limits a dead target's
+/// memory use to a few megabytes, and how far other keys can run ahead of a refused event.
+const WINDOW: usize = 1000;
+/// Rows of the log per read.
+const PAGE: usize = 250;
+/// Maximum number of keys with an event in flight.
+const AT_ONCE: usize = 32;
+/// The longest `Retry-After` that is honoured. A longer one is shortened to this.
+const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+/// Maximum number of cached rule sets.
+const MOST_RULES: usize = 1000;
+/// Interval between polls of the change log.
+const READ_EVERY: Duration = Duration::from_millis(250);
+/// Interval between saves of the cursor. A crash repeats at most this much of the delivery, plus
+/// the events behind an unfinished one.
+const SAVE_EVERY: Duration = Duration::from_millis(200);
+/// Interval between saves while nothing was posted. A crash would repeat nothing then, and each
+/// save is a commit.
+const IDLE_SAVE_EVERY: Duration = Duration::from_secs(5);
+/// Interval between polls for test messages.
+const MESSAGES_EVERY: Duration = Duration::from_secs(1);
+/// How long a test message is retried: a day.
+const MESSAGE_KEPT_MS: u64 = 24 * 3600 * 1000;
+/// Maximum age of the status that operators see.
+const SHOW_EVERY: Duration = Duration::from_secs(2);
+/// Age at which unread rows are reported as blocked. It exceeds the duration of a request's
+/// transaction.
+const BLOCKED_AFTER_MS: u64 = 5000;
+/// Maximum number of rows that are counted for the backlog beyond the window.
+const COUNTED: usize = 10_000;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,398 @@
+//! Converts a row of the change log to an event record in AWS's format.
+//!
+//! As at AWS, only events of writes and deletes have a `sequencer`. It is the bucket's number and
+//! the key's sequence in fixed-width hexadecimal. So a key's later event has the greater string,
+//! even if the bucket was deleted and recreated in between.
+
+use holdfast_metadata::events::{NotificationRule, Notifications, TestMessage, decode_filter};
+use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+
+use super::EventFacts;
+
+/// Returns the S3 name of an event, or `None` if S3 has no such event.
+pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
+    match event {
+        ChangeEvent::Put => Some("s3:ObjectCreated:Put"),
+        ChangeEvent::Post => Some("s3:ObjectCreated:Post"),
+        ChangeEvent::Copy => Some("s3:ObjectCreated:Copy"),
+        ChangeEvent::Complete => Some("s3:ObjectCreated:CompleteMultipartUpload"),
+        ChangeEvent::Delete => Some("s3:ObjectRemoved:Delete"),
+        ChangeEvent::Marker => Some("s3:ObjectRemoved:DeleteMarkerCreated"),
+        ChangeEvent::ExpireDelete => Some("s3:LifecycleExpiration:Delete"),
+        ChangeEvent::ExpireMarker => Some("s3:LifecycleExpiration:DeleteMarkerCreated"),
+        ChangeEvent::Transition => Some("s3:LifecycleTransition"),
+        ChangeEvent::PutTags => Some("s3:ObjectTagging:Put"),
+        ChangeEvent::DeleteTags => Some("s3:ObjectTagging:Delete"),
+        ChangeEvent::PutRetention | ChangeEvent::PutLegalHold => None,
+    }
+}
+
+/// Returns the rule that sends a change to this webhook. The S3 API refuses overlapping rules, so
+/// at most one matches.
+pub(super) fn rule_for<'n>(
+    notifications: &'n Notifications,
+    webhook: u64,
+    change: &Change,
+) -> Option<&'n NotificationRule> {
+    let name = name(change.event)?;
+    notifications
+        .rules
+        .iter()
+        .find(|rule| rule.webhook_number == webhook && fits(rule, name, &change.key))
+}
+
+/// Returns whether a rule matches. A filter matches in its URL-decoded form, as at AWS, and also
+/// literally, as it did before 0.5.0.
+fn fits(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
+    let prefix = rule.prefix.as_deref().unwrap_or_default();
+    let suffix = rule.suffix.as_deref().unwrap_or_default();
+    (key.starts_with(prefix.as_bytes()) || key.starts_with(&decode_filter(prefix)))
+        && (key.ends_with(suffix.as_bytes()) || key.ends_with(&decode_filter(suffix)))
+        && rule.events.iter().any(|pattern| covers(pattern, name))
+}
+
+/// `s3:ObjectCreated:*` covers `s3:ObjectCreated:Put`.
+fn covers(pattern: &str, name: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(group) => group.ends_with(':') && name.starts_with(group),
+        None => pattern == name,
+    }
+}
+
+/// Builds the JSON body that is posted for a change.
+pub(super) fn body(
+    facts: &EventFacts,
+    change: &Change,
+    bucket: &str,
+    rule: &NotificationRule,
+) -> String {
+    let name = name(change.event).unwrap_or_default();
+    // If no request caused the change, AWS gives its own name as the principal and the source
+    // address.
+    let who = change.principal.as_deref().unwrap_or(SERVICE);
+    let from = change.source_address.as_deref().unwrap_or(SERVICE);
+    let mut body = json!({
+        "Records": [{
+            "eventVersion": version(change.event),
+            "eventSource": "aws:s3",
+            "awsRegion": facts.region.as_str(),
+            "eventTime": time_text(change.at_ms),
+            "eventName": name.strip_prefix("s3:").unwrap_or(name),
+            "userIdentity": { "principalId": who },
+            "requestParameters": { "sourceIPAddress": from },
+            "responseElements": answered(change),
+            "s3": {
+                "s3SchemaVersion": "1.0",
+                "configurationId": rule.id,
+                "bucket": {
+                    "name": bucket,
+                    "ownerIdentity": { "principalId": facts.owner_id },
+                    "arn": format!("arn:aws:s3:::{bucket}"),
+                },
+                "object": object(change),
+            },
+        }],
+    });
+    if let Some(class) = &change.storage_class {
+        body["Records"][0]["lifecycleEventData"] =
+            json!({ "transitionEventData": { "destinationStorageClass": class } });
+    }
+    body.to_string()
+}
+
+/// Returns AWS's `eventVersion`, which is higher for the event types that AWS added later.
+const fn version(event: ChangeEvent) -> &'static str {
+    match event {
+        ChangeEvent::PutTags
+        | ChangeEvent::DeleteTags
+        | ChangeEvent::ExpireDelete
+        | ChangeEvent::ExpireMarker
+        | ChangeEvent::Transition => "2.3",
+        _ => WRITES,
+    }
+}
+
+/// The version of records about writes and deletes.
+const WRITES: &str = "2.1";
+
+/// Returns the `responseElements`, with the request id by which the request can be found in logs.
+fn answered(change: &Change) -> Value {
+    match &change.request_id {
+        Some(id) => json!({ "x-amz-request-id": id }),
+        None => json!({}),
+    }
+}
+
+fn object(change: &Change) -> Value {
+    let mut object = json!({ "key": key_text(&change.key) });
+    if version(change.event) == WRITES {
+        let sequencer = format!("{:016X}{:016X}", change.bucket.0, change.sequence);
+        object["sequencer"] = sequencer.into();
+    }
+    match change.kind {
+        ChangeKind::Put => {
+            object["size"] = change.size.into();
+            object["eTag"] = change.etag.clone().into();
+        }
+        ChangeKind::Update => object["eTag"] = change.etag.clone().into(),
+        ChangeKind::Marker => object["eTag"] = MD5_OF_NOTHING.into(),
+        ChangeKind::Delete => {}
+    }
+    if change.event == ChangeEvent::Transition {
+        object["size"] = change.size.into();
+    }
+    if !change.version_id.is_null() {
+        object["versionId"] = change.version_id.0.clone().into();
+    }
+    object
+}
+
+/// Builds AWS's test event, which is posted when a bucket begins to send events.
+pub(super) fn test_body(message: &TestMessage) -> String {
+    json!({
+        "Service": "Amazon S3",
+        "Event": "s3:TestEvent",
+        "Time": time_text(message.at_ms),
+        "Bucket": message.bucket_name,
+        "RequestId": message.request_id,
+        "HostId": "holdfast",
+    })
+    .to_string()
+}
+
+/// Encodes a key like a form value: a space becomes `+`. Slashes stay, as at AWS.
+fn key_text(key: &[u8]) -> String {
+    percent_encode(key, KEPT).to_string().replace("%20", "+")
+}
+
+fn time_text(ms: u64) -> String {
+    let nanos = i128::from(ms) * 1_000_000;
+    OffsetDateTime::from_unix_timestamp_nanos(nanos)
+        .ok()
+        .and_then(|time| time.format(TIME).ok())
+        .unwrap_or_default()
+}
+
+const TIME: &[BorrowedFormatItem<'static>] =
+    format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+
+const KEPT: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'*')
+    .remove(b'/');
+
+/// The ETag that AWS reports for a delete marker.
+const MD5_OF_NOTHING: &str = "d41d8cd98f00b204e9800998ecf8427e";
+
+/// The principal and source address, in AWS's records, of a change that no request caused.
+const SERVICE: &str = "s3.amazonaws.com";
+
+#[cfg(test)]
+mod tests {
+    use holdfast_metadata::model::{BucketId, ChangeCursor, VersionId};
+    use holdfast_types::Region;
+
+    use super::*;
+
+    fn change(event: ChangeEvent, key: &str) -> Change {
+        Change {
+            cursor: ChangeCursor::default(),
+            bucket: BucketId(3),
+            key: key.as_bytes().to_vec(),
+            sequence: 26,
+            kind: event.kind(),
+            event,
+            version_id: VersionId::null(),
+            size: 1024,
+            etag: "d41d8cd98f00b204e9800998ecf8427e".to_owned(),
+            storage_class: None,
+            principal: Some("AKIA".to_owned()),
+            source_address: Some("2001:db8::7".to_owned()),
+            request_id: Some("00C0FFEE00C0FFEE".to_owned()),
+            at_ms: 1_767_225_600_123,
+            notification: 1,
+        }
+    }
+
+    fn rule(events: &[&str], prefix: Option<&str>, suffix: Option<&str>) -> NotificationRule {
+        NotificationRule {
+            id: "mine".to_owned(),
+            webhook: "hook".to_owned(),
+            webhook_number: 7,
+            kind: "sqs".to_owned(),
+            arn: String::new(),
+            events: events.iter().map(|event| (*event).to_owned()).collect(),
+            prefix: prefix.map(str::to_owned),
+            suffix: suffix.map(str::to_owned),
+            is_capitalized: false,
+            author: None,
+        }
+    }
+
+    #[test]
+    fn a_record_is_as_aws_writes_it() {
+        let facts = EventFacts {
+            region: Region::parse("eu-1").unwrap(),
+            owner_id: "owner".to_owned(),
+        };
+        let mut put = change(ChangeEvent::Put, "films/red flower+é~.jpg");
+        put.version_id = VersionId("0123".to_owned());
+        let body = body(
+            &facts,
+            &put,
+            "b",
+            &rule(&["s3:ObjectCreated:*"], None, None),
+        );
+        let found: Value = serde_json::from_str(&body).unwrap();
+        assert_eq!(
+            found,
+            json!({"Records": [{
+                "eventVersion": "2.1",
+                "eventSource": "aws:s3",
+                "awsRegion": "eu-1",
+                "eventTime": "2026-01-01T00:00:00.123Z",
+                "eventName": "ObjectCreated:Put",
+                "userIdentity": {"principalId": "AKIA"},
+                "requestParameters": {"sourceIPAddress": "2001:db8::7"},
+                "responseElements": {"x-amz-request-id": "00C0FFEE00C0FFEE"},
+                "s3": {
+                    "s3SchemaVersion": "1.0",
+                    "configurationId": "mine",
+                    "bucket": {
+                        "name": "b",
+                        "ownerIdentity": {"principalId": "owner"},
+                        "arn": "arn:aws:s3:::b",
+                    },
+                    "object": {
+                        "key": "films/red+flower%2B%C3%A9%7E.jpg",
+                        "size": 1024,
+                        "eTag": "d41d8cd98f00b204e9800998ecf8427e",
+                        "versionId": "0123",
+                        "sequencer": "0000000000000003000000000000001A",
+                    },
+                },
+            }]})
+        );
+    }
+
+    #[test]
+    fn what_no_request_asked_for_is_the_services_own() {
+        let facts = EventFacts {
+            region: Region::parse("eu-1").unwrap(),
+            owner_id: "owner".to_owned(),
+        };
+        let expired = Change {
+            principal: None,
+            source_address: None,
+            request_id: None,
+            ..change(ChangeEvent::ExpireDelete, "k")
+        };
+        let rule = rule(&["s3:LifecycleExpiration:*"], None, None);
+        let found: Value = serde_json::from_str(&body(&facts, &expired, "b", &rule)).unwrap();
+        let record = &found["Records"][0];
+        assert_eq!(record["eventName"], "LifecycleExpiration:Delete");
+        assert_eq!(record["eventVersion"], "2.3");
+        assert_eq!(
+            record["userIdentity"],
+            json!({"principalId": "s3.amazonaws.com"})
+        );
+        assert_eq!(
+            record["requestParameters"],
+            json!({"sourceIPAddress": "s3.amazonaws.com"})
+        );
+        assert_eq!(record["responseElements"], json!({}));
+    }
+
+    #[test]
+    fn a_transition_names_its_storage_class() {
+        let facts = EventFacts {
+            region: Region::parse("eu-1").unwrap(),
+            owner_id: "owner".to_owned(),
+        };
+        let transition = Change {
+            storage_class: Some("GLACIER".to_owned()),
+            ..change(ChangeEvent::Transition, "k")
+        };
+        let rule = rule(&["s3:LifecycleTransition"], None, None);
+        let found: Value = serde_json::from_str(&body(&facts, &transition, "b", &rule)).unwrap();
+        let record = &found["Records"][0];
+        assert_eq!(record["eventName"], "LifecycleTransition");
+        assert_eq!(record["eventVersion"], "2.3");
+        assert_eq!(record["s3"]["object"]["size"], 1024);
+        assert_eq!(
+            record["lifecycleEventData"],
+            json!({"transitionEventData": {"destinationStorageClass": "GLACIER"}})
+        );
+    }
+
+    #[test]
+    fn each_kind_of_event_tells_what_aws_tells_of_it() {
+        for (event, expected) in [
+            (ChangeEvent::Delete, &["key", "sequencer"][..]),
+            (ChangeEvent::Marker, &["eTag", "key", "sequencer"]),
+            (ChangeEvent::ExpireDelete, &["key"]),
+            (ChangeEvent::ExpireMarker, &["eTag", "key"]),
+            (ChangeEvent::PutTags, &["eTag", "key"]),
+            (ChangeEvent::DeleteTags, &["eTag", "key"]),
+            (ChangeEvent::Put, &["eTag", "key", "sequencer", "size"]),
+        ] {
+            let shown = object(&change(event, "k"));
+            let fields: Vec<&String> = shown.as_object().unwrap().keys().collect();
+            assert_eq!(fields, expected, "{event:?}");
+        }
+    }
+
+    #[test]
+    fn rules_fit_by_event_prefix_and_suffix() {
+        let put = "s3:ObjectCreated:Put";
+        for (rule, name, key, expected) in [
+            (rule(&[put], None, None), put, "k", true),
+            (rule(&["s3:ObjectCreated:*"], None, None), put, "k", true),
+            (rule(&["s3:ObjectRemoved:*"], None, None), put, "k", false),
+            (
+                rule(&["s3:ObjectCreated:Copy", put], None, None),
+                put,
+                "k",
+                true,
+            ),
+            (rule(&[put], Some("a/"), None), put, "a/k", true),
+            (rule(&[put], Some("a/"), None), put, "b/a/k", false),
+            (rule(&[put], None, Some(".jpg")), put, "k.jpg", true),
+            (rule(&[put], None, Some(".jpg")), put, "k.jpg2", false),
+            (rule(&[put], Some("ab"), Some("bc")), put, "abc", true),
+            (rule(&[put], Some("abc"), Some("abcd")), put, "abc", false),
+            (rule(&[put], Some(""), Some("")), put, "", true),
+            (rule(&[put], Some("day%3D7/"), None), put, "day=7/a", true),
+            (rule(&[put], Some("day=7/"), None), put, "day=7/a", true),
+            (rule(&[put], None, Some("a+%C3%A9")), put, "ka é", true),
+            (rule(&[put], Some("a%2Bb"), None), put, "a b", false),
+            (rule(&[put], Some("c++/"), Some("9%")), put, "c++/9%", true),
+        ] {
+            assert_eq!(
+                fits(&rule, name, key.as_bytes()),
+                expected,
+                "{rule:?} {key}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_rule_is_for_its_webhook_only() {
+        let notifications = Notifications {
+            bucket_name: "b".to_owned(),
+            rules: vec![rule(&["s3:ObjectCreated:*"], None, None)],
+        };
+        let put = change(ChangeEvent::Put, "k");
+        assert!(rule_for(&notifications, 7, &put).is_some());
+        assert!(rule_for(&notifications, 8, &put).is_none());
+        let hold = change(ChangeEvent::PutLegalHold, "k");
+        assert!(rule_for(&notifications, 7, &hold).is_none());
+    }
+}

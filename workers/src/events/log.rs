@@ -1,0 +1,244 @@
+//! A delivery's interface to the metadata: the change log, the notification rules, its cursor and
+//! its dead letters.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_metadata::events::{
+    Backlog, ChangeConsumer, DeadLetter, DeadLetterRetry, LetterCount, Notifications, RetryOutcome,
+    TestMessage, Webhook,
+};
+use holdfast_metadata::identity::{Author, AuthoredKey, BucketContext};
+use holdfast_metadata::links::RuleAuthor;
+use holdfast_metadata::model::{BucketId, Change, ChangeCursor};
+use holdfast_metadata::{Metadata, MetadataError};
+use parking_lot::Mutex;
+
+/// The saved state from which a delivery starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Begin {
+    /// All changes up to this cursor are done.
+    pub(super) cursor: ChangeCursor,
+    /// The number of the webhook's dead letters.
+    pub(super) letters: LetterCount,
+}
+
+/// The metadata, as one delivery sees it. A write that returns `Ok` is durable.
+#[async_trait]
+pub(super) trait Log: Send + Sync + 'static {
+    /// The webhook's name.
+    fn webhook(&self) -> &str;
+
+    /// The webhook's number.
+    fn number(&self) -> u64;
+
+    /// Returns whether this is certainly the webhook's only delivery, without querying the
+    /// database. Nothing is posted otherwise.
+    fn may_post(&self) -> bool;
+
+    /// Reads the log after a cursor, without gaps. A key's rows are in the order of its changes.
+    async fn changes(
+        &self,
+        after: ChangeCursor,
+        limit: usize,
+    ) -> Result<Vec<Change>, MetadataError>;
+
+    /// Reads the rule set with this number.
+    async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError>;
+
+    /// Returns the reason to withhold a change's event, if its rule's author is certainly denied
+    /// listing the key.
+    async fn denial(
+        &self,
+        author: &RuleAuthor,
+        bucket_name: &str,
+        change: &Change,
+    ) -> Result<Option<String>, MetadataError>;
+
+    /// Records that all changes up to `cursor` are done.
+    async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError>;
+
+    /// Stores a dead letter.
+    async fn put_aside(&self, letter: DeadLetter) -> Result<(), MetadataError>;
+
+    /// Returns the first dead letter after a cursor whose retry an operator has requested.
+    async fn asked_letter(
+        &self,
+        after: ChangeCursor,
+    ) -> Result<Option<DeadLetterRetry>, MetadataError>;
+
+    /// Records the result of retrying a dead letter.
+    async fn settle_letter(
+        &self,
+        asked: DeadLetterRetry,
+        end: RetryOutcome,
+    ) -> Result<(), MetadataError>;
+
+    /// Counts the dead letters.
+    async fn letter_count(&self) -> Result<LetterCount, MetadataError>;
+
+    /// Counts the changes after a cursor, up to `limit` rows.
+    async fn backlog(&self, after: ChangeCursor, limit: usize) -> Result<Backlog, MetadataError>;
+
+    /// Returns this consumer's state, or `None` if the webhook was deleted.
+    async fn consumer(&self) -> Result<Option<ChangeConsumer>, MetadataError>;
+
+    /// Returns the oldest pending test message.
+    async fn message(&self) -> Result<Option<TestMessage>, MetadataError>;
+
+    /// Deletes a test message that is done.
+    async fn drop_message(&self, number: u64) -> Result<(), MetadataError>;
+}
+
+/// A webhook's view of the real metadata.
+pub(super) struct MetadataLog {
+    metadata: Metadata,
+    webhook: String,
+    number: u64,
+    consumer: String,
+    /// A cache of the authors' rights. It is refilled after each page of changes is read, so that a
+    /// Deny applies to every later change.
+    rights: Mutex<HashMap<(BucketId, String), Option<Rights>>>,
+}
+
+/// A rule's author, and its bucket unless that has been deleted.
+type Rights = (Author, Option<Arc<BucketContext>>);
+
+impl MetadataLog {
+    pub(super) fn new(metadata: Metadata, webhook: &Webhook) -> Self {
+        Self {
+            metadata,
+            webhook: webhook.name.clone(),
+            number: webhook.number,
+            consumer: webhook.consumer(),
+            rights: Mutex::default(),
+        }
+    }
+
+    async fn read_rights(
+        &self,
+        bucket: BucketId,
+        author: &RuleAuthor,
+        bucket_name: &str,
+    ) -> Result<Option<Rights>, MetadataError> {
+        let Some(author) = self.metadata.rule_author(bucket, author).await? else {
+            return Ok(None);
+        };
+        let context = self.metadata.request_context(None, Some(bucket_name));
+        Ok(Some((author, context.await?.bucket)))
+    }
+
+    /// Returns the state from which the delivery starts, or `None` if the webhook was deleted.
+    pub(super) async fn begin(&self) -> Result<Option<Begin>, MetadataError> {
+        let Some(consumer) = self.consumer().await? else {
+            return Ok(None);
+        };
+        Ok(Some(Begin {
+            cursor: consumer.cursor,
+            letters: self.metadata.dead_letter_count(&self.consumer).await?,
+        }))
+    }
+}
+
+#[async_trait]
+impl Log for MetadataLog {
+    fn webhook(&self) -> &str {
+        &self.webhook
+    }
+
+    fn number(&self) -> u64 {
+        self.number
+    }
+
+    fn may_post(&self) -> bool {
+        self.metadata.may_act()
+    }
+
+    async fn changes(
+        &self,
+        after: ChangeCursor,
+        limit: usize,
+    ) -> Result<Vec<Change>, MetadataError> {
+        self.rights.lock().clear();
+        self.metadata.changes(after, limit).await
+    }
+
+    async fn denial(
+        &self,
+        author: &RuleAuthor,
+        bucket_name: &str,
+        change: &Change,
+    ) -> Result<Option<String>, MetadataError> {
+        let (RuleAuthor::User(id) | RuleAuthor::Role(id)) = author else {
+            return Ok(None);
+        };
+        let id = (change.bucket, id.clone());
+        if !self.rights.lock().contains_key(&id) {
+            let rights = self.read_rights(change.bucket, author, bucket_name).await?;
+            self.rights.lock().insert(id.clone(), rights);
+        }
+        let rights = self.rights.lock();
+        Ok(rights[&id].as_ref().and_then(|(author, bucket)| {
+            let key = AuthoredKey {
+                author,
+                key: &String::from_utf8_lossy(&change.key),
+                tags: None,
+            };
+            key.listing_denial(bucket_name, bucket.as_deref())
+        }))
+    }
+
+    async fn rules(&self, number: u64) -> Result<Option<Arc<Notifications>>, MetadataError> {
+        let found = self.metadata.numbered_notifications(number).await?;
+        Ok(found.map(Arc::new))
+    }
+
+    async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError> {
+        self.metadata.pass_changes(&self.consumer, cursor).await
+    }
+
+    async fn put_aside(&self, letter: DeadLetter) -> Result<(), MetadataError> {
+        self.metadata.put_dead_letter(letter).await
+    }
+
+    async fn asked_letter(
+        &self,
+        after: ChangeCursor,
+    ) -> Result<Option<DeadLetterRetry>, MetadataError> {
+        self.metadata.asked_dead_letter(&self.consumer, after).await
+    }
+
+    async fn settle_letter(
+        &self,
+        asked: DeadLetterRetry,
+        end: RetryOutcome,
+    ) -> Result<(), MetadataError> {
+        self.metadata
+            .settle_dead_letter(&self.consumer, asked, end)
+            .await
+    }
+
+    async fn letter_count(&self) -> Result<LetterCount, MetadataError> {
+        self.metadata.dead_letter_count(&self.consumer).await
+    }
+
+    async fn backlog(&self, after: ChangeCursor, limit: usize) -> Result<Backlog, MetadataError> {
+        self.metadata.change_backlog(after, limit).await
+    }
+
+    async fn consumer(&self) -> Result<Option<ChangeConsumer>, MetadataError> {
+        self.metadata.change_consumer(&self.consumer).await
+    }
+
+    async fn message(&self) -> Result<Option<TestMessage>, MetadataError> {
+        let found = self.metadata.webhook_messages(&self.consumer, 1).await?;
+        Ok(found.into_iter().next())
+    }
+
+    async fn drop_message(&self, number: u64) -> Result<(), MetadataError> {
+        self.metadata
+            .drop_webhook_message(&self.consumer, number)
+            .await
+    }
+}

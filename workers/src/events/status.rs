@@ -1,0 +1,175 @@
+//! The status of webhooks for operators: delivered events, backlog and errors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_recursion::async_recursion as boxed;
+use holdfast_metadata::events::{LetterCount, TestMessage, Webhook};
+use holdfast_metadata::{Metadata, MetadataError};
+pub use holdfast_model::status::WebhookStatus;
+use holdfast_net::Net;
+use holdfast_types::Clock;
+use parking_lot::Mutex;
+
+use super::event::test_body;
+use super::target::{Answer, HttpTarget, Target};
+
+/// One webhook's status, written by its delivery.
+#[derive(Debug)]
+pub(super) struct StatusCell(Mutex<WebhookStatus>);
+
+impl StatusCell {
+    pub(super) fn new(webhook: &Webhook) -> Self {
+        Self(Mutex::new(WebhookStatus {
+            name: webhook.name.clone(),
+            url: webhook.detail.url.clone(),
+            ..WebhookStatus::default()
+        }))
+    }
+
+    pub(super) fn change(&self, change: impl FnOnce(&mut WebhookStatus)) {
+        change(&mut self.0.lock());
+    }
+
+    /// Sets the number of dead letters.
+    pub(super) fn count_letters(&self, count: LetterCount) {
+        self.change(|status| {
+            status.dead_letters = count.all;
+            status.dead_letters_asked = count.asked;
+        });
+    }
+
+    /// Records that an event was acknowledged.
+    pub(super) fn sent(&self, now_ms: u64) {
+        self.change(|status| {
+            status.sent += 1;
+            status.last_sent_ms = Some(now_ms);
+            if status.failing_since_ms.take().is_some() {
+                tracing::info!(webhook = status.name, "a webhook accepts events again");
+            }
+        });
+    }
+
+    /// Records that the target refused one event.
+    pub(super) fn refused(&self, why: &str) {
+        self.change(|status| {
+            status.failed += 1;
+            status.last_error = Some(why.to_owned());
+        });
+    }
+
+    /// Records a failure of the target. Only the first failure of a series is logged.
+    pub(super) fn failed(&self, why: &str, now_ms: u64) {
+        self.change(|status| {
+            status.failed += 1;
+            status.last_error = Some(why.to_owned());
+            if status.failing_since_ms.is_none() {
+                status.failing_since_ms = Some(now_ms);
+                tracing::warn!(webhook = status.name, "webhook delivery is failing: {why}");
+            }
+        });
+    }
+
+    pub(super) fn get(&self) -> WebhookStatus {
+        self.0.lock().clone()
+    }
+}
+
+/// The statuses of all webhooks, by name.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Board {
+    tellings: Arc<Mutex<BTreeMap<String, Arc<StatusCell>>>>,
+    paused: Arc<AtomicBool>,
+}
+
+impl Board {
+    /// Returns a new status for a webhook. If its delivery has already failed to start, returns the
+    /// existing status, so that the failure is not reported as new.
+    pub(super) fn of(&self, webhook: &Webhook) -> Arc<StatusCell> {
+        let mut board = self.tellings.lock();
+        let known = board.get(&webhook.name).filter(|telling| {
+            let status = telling.get();
+            status.failing_since_ms.is_some() && status.sent == 0
+        });
+        let telling = known.map_or_else(|| Arc::new(StatusCell::new(webhook)), Arc::clone);
+        board.insert(webhook.name.clone(), Arc::clone(&telling));
+        telling
+    }
+
+    pub(super) fn retain(&self, stays: impl Fn(&str) -> bool) {
+        let mut board = self.tellings.lock();
+        board.retain(|name, _| stays(name));
+    }
+
+    pub(super) fn list(&self) -> Vec<WebhookStatus> {
+        let paused = self.paused.load(Ordering::Relaxed);
+        let all = self.tellings.lock();
+        let shown = all.values().map(|telling| WebhookStatus {
+            paused,
+            ..telling.get()
+        });
+        shown.collect()
+    }
+
+    pub(super) fn set_paused(&self, paused: bool) {
+        self.paused.store(paused, Ordering::Relaxed);
+    }
+}
+
+/// A handle through which the rest of the process reads the webhooks' status and tests them.
+#[derive(Clone)]
+pub struct WebhookBoard {
+    board: Board,
+    metadata: Metadata,
+    net: Arc<dyn Net>,
+    clock: Arc<dyn Clock>,
+}
+
+impl WebhookBoard {
+    pub(super) fn new(
+        board: Board,
+        metadata: Metadata,
+        net: Arc<dyn Net>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            board,
+            metadata,
+            net,
+            clock,
+        }
+    }
+
+    /// Returns the status of each webhook, ordered by name.
+    #[must_use]
+    pub fn list(&self) -> Vec<WebhookStatus> {
+        self.board.list()
+    }
+
+    /// Posts a test event to a webhook now, bypassing its queue. The inner `Err` says why it was
+    /// not accepted.
+    ///
+    /// # Errors
+    /// If there is no such webhook, or the metadata can't be read.
+    #[boxed]
+    pub async fn test(&self, name: &str) -> Result<Result<(), String>, MetadataError> {
+        let webhooks = self.metadata.webhooks().await?;
+        let webhook = webhooks.iter().find(|webhook| webhook.name == name);
+        let webhook = webhook.ok_or(MetadataError::NotFound("webhook"))?;
+        let target = match HttpTarget::new(webhook, Arc::clone(&self.net)).await {
+            Ok(target) => target,
+            Err(why) => return Ok(Err(why)),
+        };
+        let message = TestMessage {
+            number: 0,
+            bucket_name: String::new(),
+            request_id: "test".to_owned(),
+            at_ms: self.clock.now_ms(),
+        };
+        Ok(match target.post(test_body(&message)).await {
+            Answer::Taken => Ok(()),
+            Answer::Poison(refusal) | Answer::Failing(refusal, _) => Err(refusal.to_string()),
+        })
+    }
+}

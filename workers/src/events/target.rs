@@ -1,0 +1,148 @@
+//! Posts events to a webhook, and classifies its responses.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_metadata::events::Webhook;
+use holdfast_net::{Allowance, HttpUrl, Net, Poster, Reply, Wire};
+use http::HeaderValue;
+
+/// The result of a POST.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// The target accepted the event with a 2xx.
+    Taken,
+    /// The target refuses this event, and a retry would not help.
+    Poison(Refusal),
+    /// The target is faulty or unreachable, so other events would fail too. Includes its
+    /// `Retry-After`, if any.
+    Failing(Refusal, Option<Duration>),
+}
+
+/// Why an event was not accepted, as a message for an operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal(pub(super) String);
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A destination for events.
+#[async_trait]
+pub(super) trait Target: Send + Sync + 'static {
+    /// Posts once, with a timeout. The target may have received the event even if the post fails.
+    async fn post(&self, body: String) -> Answer;
+}
+
+/// A webhook over HTTP.
+pub(super) struct HttpTarget(Poster);
+
+impl HttpTarget {
+    /// Creates the target of a webhook.
+    ///
+    /// # Errors
+    /// A message for an operator about why the webhook can't be used.
+    pub(super) async fn new(webhook: &Webhook, net: Arc<dyn Net>) -> Result<Self, String> {
+        let detail = &webhook.detail;
+        let url = HttpUrl::parse(&detail.url).map_err(|error| error.to_string())?;
+        let allowance = Allowance {
+            private: detail.allow_private,
+            loopback: detail.allow_loopback,
+            link_local: detail.allow_link_local,
+        };
+        let authorization = webhook
+            .token
+            .as_ref()
+            .map(|token| HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()))
+            .transpose()
+            .map_err(|_| "its token is not a valid header value".to_owned())?;
+        let wire = if url.is_tls() {
+            let host = url.host().to_owned();
+            // Reads the certificates that this machine trusts.
+            tokio::task::spawn_blocking(move || Wire::tls(&host))
+                .await
+                .map_err(|error| error.to_string())?
+                .map_err(|error| error.to_string())?
+        } else {
+            Wire::Plain
+        };
+        Ok(Self(Poster::new(
+            url,
+            wire,
+            allowance,
+            authorization,
+            net,
+            POST_DEADLINE,
+        )))
+    }
+}
+
+#[async_trait]
+impl Target for HttpTarget {
+    async fn post(&self, body: String) -> Answer {
+        match self.0.post(Bytes::from(body)).await {
+            Ok(reply) => meaning(reply),
+            Err(error) => Answer::Failing(Refusal(error.to_string()), None),
+        }
+    }
+}
+
+/// Classifies a response. A 4xx status blames the event, unless it means that access is denied, the
+/// address is wrong, or the target is temporarily unavailable.
+pub(super) fn meaning(reply: Reply) -> Answer {
+    let status = reply.status;
+    if status.is_success() {
+        return Answer::Taken;
+    }
+    let refusal = Refusal(format!("the target responded with {status}"));
+    let about_the_target = [401, 402, 403, 404, 405, 407, 408, 410, 421, 423, 425, 429];
+    if status.is_client_error() && !about_the_target.contains(&status.as_u16()) {
+        Answer::Poison(refusal)
+    } else {
+        Answer::Failing(refusal, reply.retry_after)
+    }
+}
+
+/// Timeout for one POST, from the name lookup to the response's head.
+const POST_DEADLINE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_is_about_the_event_or_about_the_target() {
+        for (status, taken, poison) in [
+            (200, true, false),
+            (204, true, false),
+            (299, true, false),
+            (301, false, false),
+            (307, false, false),
+            (400, false, true),
+            (401, false, false),
+            (403, false, false),
+            (404, false, false),
+            (408, false, false),
+            (413, false, true),
+            (415, false, true),
+            (422, false, true),
+            (429, false, false),
+            (500, false, false),
+            (503, false, false),
+        ] {
+            let answer = meaning(Reply {
+                status: StatusCode::from_u16(status).unwrap(),
+                retry_after: None,
+            });
+            assert_eq!(answer == Answer::Taken, taken, "{status}");
+            assert_eq!(matches!(answer, Answer::Poison(_)), poison, "{status}");
+        }
+    }
+}

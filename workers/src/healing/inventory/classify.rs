@@ -1,0 +1,127 @@
+//! Handles one fragment that is missing from a drive, or that no placement expects there.
+
+use holdfast_metadata::command::ReportDebts;
+use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::repair::inventory::{FoundFragment, FoundVerdict, NoteFound};
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{DriveId, FragmentId, StoreError};
+
+use super::{Inventory, InventoryReport};
+use crate::worker::WorkError;
+
+impl Inventory {
+    /// Returns whether an online drive reports that it lacks the fragment. Returns `None` if the
+    /// drive is offline or fails.
+    pub(super) async fn is_missing(&self, drive: DriveId, fragment: &FragmentId) -> Option<bool> {
+        match self.store.stat(drive, fragment).await {
+            Err(StoreError::NotFound { .. }) => self.is_online(drive).then_some(true),
+            // The fragment arrived after the listing, or it is corrupt, which the scrub reports.
+            Ok(_) | Err(StoreError::Corrupt { .. }) => Some(false),
+            Err(_) => None,
+        }
+    }
+
+    pub(super) async fn report_missing(
+        &self,
+        drive: DriveId,
+        fragment: &FragmentId,
+    ) -> Result<(), WorkError> {
+        let debt = Debt {
+            fragment: fragment.clone(),
+            drive: Some(drive),
+            kind: DebtKind::Missing,
+        };
+        // The debt is recorded only if the placement still names the drive.
+        let report = ReportDebts { debts: vec![debt] };
+        Ok(self.metadata.report_debts(report).await?)
+    }
+
+    /// Handles a fragment that no placement expected when the page was read.
+    pub(super) async fn judge(
+        &self,
+        drive: DriveId,
+        fragment: &FragmentId,
+        report: &mut InventoryReport,
+    ) -> Result<(), WorkError> {
+        if !self.is_old(fragment) {
+            report.young += 1;
+            return Ok(());
+        }
+        if mutant::active(Mutant::DeleteByAbsence) {
+            let _ = self.store.delete(drive, fragment).await;
+        }
+        let elsewhere = match self.note(drive, fragment, None, report).await? {
+            FoundVerdict::Surplus { elsewhere } => elsewhere,
+            _ => return Ok(()),
+        };
+        if let Some(other) = elsewhere
+            && self.is_online(other)
+            && self.is_whole(other, fragment).await
+            && !matches!(
+                self.note(drive, fragment, Some(other), report).await?,
+                FoundVerdict::Surplus { .. }
+            )
+        {
+            return Ok(());
+        }
+        report.surplus_kept += 1;
+        Ok(())
+    }
+
+    /// Returns whether the blob's id is old enough. An id without a timestamp is not ours, and one
+    /// from the future is not old.
+    fn is_old(&self, fragment: &FragmentId) -> bool {
+        let now_ms = self.metadata.trusted_ms();
+        fragment.blob.made_ms().is_some_and(|made_ms| {
+            now_ms.saturating_sub(made_ms) >= self.patience.unknown_age_ms && made_ms <= now_ms
+        })
+    }
+
+    async fn note(
+        &self,
+        drive: DriveId,
+        fragment: &FragmentId,
+        seen_on: Option<DriveId>,
+        report: &mut InventoryReport,
+    ) -> Result<FoundVerdict, WorkError> {
+        let note = NoteFound {
+            found: FoundFragment {
+                drive,
+                fragment: fragment.clone(),
+            },
+            seen_on,
+            quarantine_ms: self.patience.quarantine_ms,
+        };
+        let verdict = self.metadata.note_found(note).await?;
+        match verdict {
+            FoundVerdict::Noted => {
+                tracing::info!(%drive, %fragment, "quarantined an unreferenced fragment");
+                report.noted += 1;
+            }
+            FoundVerdict::Known => report.in_quarantine += 1,
+            FoundVerdict::Placed | FoundVerdict::Surplus { .. } => {}
+        }
+        Ok(verdict)
+    }
+
+    /// Returns whether the drive has the fragment with every block intact. If not, another copy may
+    /// be the only good one.
+    pub(super) async fn is_whole(&self, drive: DriveId, fragment: &FragmentId) -> bool {
+        let Ok(header) = self.store.stat(drive, fragment).await else {
+            return false;
+        };
+        let at_once = (READ_BYTES / u64::from(header.layout.block_len()).max(1)).max(1);
+        let mut first = 0;
+        while first < header.blocks() {
+            let count = at_once.min(header.blocks() - first);
+            match self.store.read(drive, &header, first, count).await {
+                Ok(read) if read.blocks.iter().all(Option::is_some) => first += count,
+                _ => return false,
+            }
+        }
+        true
+    }
+}
+
+/// Bytes per read when a fragment is verified.
+const READ_BYTES: u64 = 1 << 20;

@@ -1,0 +1,328 @@
+//! Records the fragments of lost drives as debts (pending repairs).
+//!
+//! A drive counts as lost when it has been unreadable for a configured time, for whatever reason
+//! (removed, wiped, faulty). Its placement sets are then walked, and each fragment on it becomes a
+//! debt. The repair rebuilds the fragment elsewhere, or clears the debt without copying if the
+//! drive is back by then. This process measures the time, so it starts over after a restart. The
+//! walk is repeated while a drive is lost, because writes that were in flight when it failed may
+//! commit after a walk has passed.
+//!
+//! There are three special cases:
+//!
+//! - If no node of a zone responds, the wait is longer, because a zone is more often cut off than
+//!   destroyed.
+//! - A draining drive that is unreadable counts as lost at once, because an operator wants it
+//!   removed.
+//! - A drive that an operator has removed counts as lost at once. It stays so until this process
+//!   completes a walk that finds nothing new, and that began after all transactions from the time
+//!   of the removal had ended. Later transactions record the debts for that drive themselves. No
+//!   timeout is involved, because a process may have been down for days.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::drives::{DriveDuty, Running};
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::command::ReportDebts;
+use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
+use holdfast_metadata::repair::OwedBlob;
+use holdfast_types::{Drive, DriveId, FragmentIndex, FragmentStore};
+use tokio::time::Instant;
+
+use crate::placement::moves::Selection;
+use crate::worker::{Progress, WorkError, Worker};
+
+/// The worker that notices lost drives.
+pub struct LostDrives {
+    metadata: Metadata,
+    store: Arc<dyn FragmentStore>,
+    gone_after: Duration,
+    /// The delay that replaces `gone_after` when a whole zone is offline.
+    zone_gone_after: Duration,
+    /// When each unreadable drive was first seen unreadable.
+    since: HashMap<DriveId, Instant>,
+    /// Removed drives that still need a complete walk, each with the transactions that were running
+    /// when its removal was seen.
+    removed: BTreeMap<DriveId, Running>,
+    /// Removed drives that no placement names without a debt.
+    searched: BTreeSet<DriveId>,
+    /// The drives of the current walk, or of the last one.
+    lost: BTreeSet<DriveId>,
+    walk: Option<Walk>,
+    /// When the same drives are walked again.
+    again: Instant,
+    found: u64,
+}
+
+struct Walk {
+    began: Instant,
+    selection: Selection,
+    /// Whether a set had a fragment on a lost drive without a debt, and whether debts were then reported.
+    has_found: bool,
+    has_reported: bool,
+    /// Removed drives for which this walk is final, because no transaction can add fragments to
+    /// them any more.
+    finds_all: BTreeSet<DriveId>,
+}
+
+impl LostDrives {
+    /// Creates a worker that treats drives as lost once they have been unreadable for `gone_after`.
+    #[must_use]
+    pub fn new(metadata: Metadata, store: Arc<dyn FragmentStore>, gone_after: Duration) -> Self {
+        Self {
+            metadata,
+            store,
+            gone_after,
+            zone_gone_after: gone_after,
+            since: HashMap::new(),
+            removed: BTreeMap::new(),
+            searched: BTreeSet::new(),
+            lost: BTreeSet::new(),
+            walk: None,
+            again: Instant::now(),
+            found: 0,
+        }
+    }
+
+    /// Sets the delay for a zone in which no node responds while other zones do.
+    #[must_use]
+    pub const fn with_zones(mut self, zone_gone_after: Duration) -> Self {
+        self.zone_gone_after = zone_gone_after;
+        self
+    }
+
+    /// Returns the drives that count as lost now.
+    async fn look(&mut self) -> Result<BTreeSet<DriveId>, WorkError> {
+        let mut lost = self.unreadable();
+        let records = self.metadata.drive_records().await?;
+        let draining = records
+            .iter()
+            .filter(|record| record.duty == DriveDuty::Draining)
+            .map(|record| record.id);
+        lost.extend(draining.filter(|drive| self.since.contains_key(drive)));
+        let removed = records
+            .into_iter()
+            .filter(|record| record.duty == DriveDuty::Removed)
+            .map(|record| record.id);
+        for drive in removed.filter(|drive| !self.searched.contains(drive)) {
+            if !self.removed.contains_key(&drive) {
+                self.removed.insert(drive, self.metadata.running().await?);
+            }
+            lost.insert(drive);
+        }
+        Ok(lost)
+    }
+
+    async fn begin(&self, lost: &BTreeSet<DriveId>) -> Result<Walk, WorkError> {
+        let mut finds_all = BTreeSet::new();
+        if !self.removed.is_empty() {
+            let now = self.metadata.running().await?;
+            let over = self
+                .removed
+                .iter()
+                .filter(|(_, then)| now.are_later_than(**then));
+            finds_all.extend(over.map(|(drive, _)| *drive));
+        }
+        Ok(Walk {
+            began: Instant::now(),
+            selection: Selection::new(SetFilter::OnDrives(lost.iter().copied().collect())),
+            has_found: false,
+            has_reported: false,
+            finds_all,
+        })
+    }
+
+    /// Finishes a walk. A blob that is repaired during a walk may change its set and be missed, so
+    /// only a walk that finds nothing proves that nothing is left.
+    async fn end(&mut self, walk: Walk) -> Result<Progress, WorkError> {
+        let pause = walk.began.elapsed() * 10;
+        if walk.has_reported {
+            self.again = Instant::now();
+            return Ok(Progress::Busy);
+        }
+        if walk.has_found || !walk.selection.sets.is_complete() {
+            self.again = Instant::now() + pause.min(AGAIN);
+            return Ok(Progress::Idle);
+        }
+        for drive in walk.finds_all {
+            // Drop the reservations that were made during the removal, because nothing can be
+            // deleted from that drive.
+            self.metadata.forget_strays_of(drive).await?;
+            self.removed.remove(&drive);
+            self.lost.remove(&drive);
+            self.searched.insert(drive);
+        }
+        self.again = Instant::now() + pause.max(AGAIN);
+        Ok(Progress::Idle)
+    }
+
+    fn unreadable(&mut self) -> BTreeSet<DriveId> {
+        let now = Instant::now();
+        let drives = self.store.drives();
+        // If another process can reach the drive, it is not lost: only this process is cut off from
+        // it.
+        let is_away = |drive: &&Drive| !drive.state.readable() && self.store.may_be_lost(drive.id);
+        let before = std::mem::take(&mut self.since);
+        let away: Vec<&Drive> = drives.iter().filter(is_away).collect();
+        self.since = away
+            .iter()
+            .map(|drive| (drive.id, before.get(&drive.id).copied().unwrap_or(now)))
+            .collect();
+        let there = drives
+            .iter()
+            .filter(|drive| !self.store.is_on_offline_node(drive.id));
+        let zones: BTreeSet<&str> = there.map(|drive| &*drive.zone).collect();
+        let is_lost = |drive: &&Drive| {
+            let is_zone = !zones.is_empty() && !zones.contains(&*drive.zone);
+            let after = match is_zone {
+                true => self.zone_gone_after.max(self.gone_after),
+                false => self.gone_after,
+            };
+            now.duration_since(self.since[&drive.id]) >= after
+        };
+        away.into_iter()
+            .filter(is_lost)
+            .map(|drive| drive.id)
+            .collect()
+    }
+
+    /// Returns whether a walk is due, because the set of lost drives has changed or the pause has
+    /// ended.
+    fn is_due(&self, lost: &BTreeSet<DriveId>) -> bool {
+        let long_ago = Instant::now() >= self.again;
+        !lost.is_empty() && (*lost != self.lost || long_ago)
+    }
+
+    /// Returns the debts that are still to be recorded for a blob's fragments on lost drives.
+    fn debts_of(&self, placed: &OwedBlob) -> Vec<Debt> {
+        let is_known = |index: FragmentIndex| placed.owed.iter().any(|debt| debt.index == index);
+        (placed.blob.fragments())
+            .filter(|(drive, id)| self.lost.contains(drive) && !is_known(id.index))
+            .map(|(drive, fragment)| Debt {
+                fragment,
+                drive: Some(drive),
+                kind: DebtKind::Missing,
+            })
+            .collect()
+    }
+
+    /// Reports the debts of a page of blobs, those with the fewest spares first.
+    async fn step(&mut self, walk: &mut Walk) -> Result<(), WorkError> {
+        let (lost, found, has_found) = (&self.lost, &mut self.found, &mut walk.has_found);
+        let rank = |set: &PlacementSet| {
+            let drives = set.sample.placement.drives.iter().flatten();
+            *found += set.blobs * drives.filter(|it| lost.contains(it)).count() as u64;
+            let lacks_debts = set.intact_drives().any(|it| lost.contains(&it));
+            *has_found |= lacks_debts;
+            lacks_debts.then(|| set.spares(|it| !lost.contains(&it)))
+        };
+        let page = walk.selection.next(&self.metadata, rank).await?;
+        let debts: Vec<Debt> = page.iter().flat_map(|it| self.debts_of(it)).collect();
+        for debts in debts.chunks(DEBTS_AT_ONCE) {
+            let debts = debts.to_vec();
+            self.metadata.report_debts(ReportDebts { debts }).await?;
+            walk.has_reported = true;
+        }
+        if !debts.is_empty() {
+            // Keep the index up to date with the debts, because it determines the order of repairs.
+            self.metadata.update_placement_index().await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Worker for LostDrives {
+    fn name(&self) -> &'static str {
+        "lost-drives"
+    }
+
+    fn is_regional(&self) -> bool {
+        true
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let lost = self.look().await?;
+        if self.walk.is_some() && lost != self.lost {
+            self.walk = None;
+        }
+        if self.walk.is_none() {
+            if !self.is_due(&lost) {
+                if lost.is_empty() {
+                    self.lost = lost;
+                }
+                return Ok(Progress::Idle);
+            }
+            let walk = self.begin(&lost).await?;
+            self.lost = lost;
+            self.found = 0;
+            self.walk = Some(walk);
+        }
+        // A walk whose step fails starts over, and skips the sets that already have their debts.
+        let Some(mut walk) = self.walk.take() else {
+            return Ok(Progress::Idle);
+        };
+        self.again = Instant::now();
+        self.step(&mut walk).await?;
+        if walk.selection.is_at_end() {
+            return self.end(walk).await;
+        }
+        self.walk = Some(walk);
+        Ok(Progress::Busy)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        let drives = self.store.known_drives();
+        let are_readable = self.since.is_empty() && drives.iter().all(|it| it.state.readable());
+        (are_readable && self.lost.is_empty()).then_some(Queue::LeavingDrives)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+
+    fn doing(&self) -> String {
+        let waited_for = self
+            .since
+            .iter()
+            .filter(|(drive, _)| !self.lost.contains(*drive) && !self.searched.contains(*drive));
+        let next = waited_for
+            .map(|(drive, since)| (self.gone_after.saturating_sub(since.elapsed()), drive))
+            .min();
+        if let Some((left, drive)) = next {
+            return format!(
+                "drive {:.8} is away: unless it is back within {} s, its fragments are rebuilt \
+                 on other drives",
+                drive.to_string(),
+                left.as_secs()
+            );
+        }
+        if self.lost.is_empty() {
+            return "no drive is lost".to_owned();
+        }
+        format!(
+            "{} drives are lost or removed; the last scan found {} fragments on them",
+            self.lost.len(),
+            self.found
+        )
+    }
+}
+
+/// Maximum debts per transaction. Each locks its blob.
+const DEBTS_AT_ONCE: usize = 256;
+/// Interval between checks for lost drives.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Pause between walks while a drive is lost, or ten times the duration of a walk if that is
+/// longer.
+const AGAIN: Duration = Duration::from_secs(600);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+//! Counts the repair backlog from the placement sets with debts, one page at a time.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_metadata::placement::index::{SetFilter, SetWalk};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::DriveId;
+
+use super::status::Owed;
+
+/// A count in progress.
+pub(super) struct Count {
+    walk: SetWalk,
+    began: Instant,
+    pages: u32,
+    pub(super) by_spares: BTreeMap<i16, Owed>,
+}
+
+impl Count {
+    pub(super) fn new() -> Self {
+        Self {
+            walk: SetWalk::new(SetFilter::Damaged),
+            began: Instant::now(),
+            pages: 0,
+            by_spares: BTreeMap::new(),
+        }
+    }
+
+    /// Reads a page. Returns whether it was the last.
+    pub(super) async fn step(
+        &mut self,
+        metadata: &Metadata,
+        is_readable: impl Fn(DriveId) -> bool + Send + Sync,
+    ) -> Result<bool, MetadataError> {
+        for set in metadata.next_sets(&mut self.walk).await? {
+            let debts = u64::from(set.damaged.count_ones());
+            let entry = self.by_spares.entry(set.spares(&is_readable));
+            let owed = entry.or_insert(Owed {
+                oldest_ms: set.oldest_ms,
+                ..Owed::default()
+            });
+            owed.blobs += set.blobs;
+            owed.fragments += set.blobs * debts;
+            owed.bytes += set.bytes * debts;
+            owed.oldest_ms = owed.oldest_ms.min(set.oldest_ms);
+        }
+        self.pages += 1;
+        Ok(self.walk.is_at_end())
+    }
+
+    /// Returns how long to wait before the next count. A single page needs no pause, even if a
+    /// database outage made it slow.
+    pub(super) fn pause(&self) -> Duration {
+        match self.pages {
+            0 | 1 => Duration::ZERO,
+            _ => self.began.elapsed() * 4,
+        }
+    }
+}

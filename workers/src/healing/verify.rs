@@ -1,0 +1,420 @@
+//! Checks that all stored data is present and that rows and fragments agree. Each finding names the
+//! violated invariant and the affected objects. On a live store, the verification also queues bad
+//! fragments for repair and records its result for the status (`record`).
+//!
+//! It runs either on a stopped store, opened read-only, or on a live store alongside requests. The
+//! rows of one page are read in one snapshot. A mismatch with a drive is rechecked before it is
+//! reported. Memory use is that of one page, regardless of the store's size. The idea comes from
+//! Dropbox and ShardStore: a program that is simpler than the production code checks the production
+//! state.
+
+pub(crate) mod content;
+mod fragments;
+mod intact;
+mod journal;
+mod judge;
+mod progress;
+mod record;
+mod rows;
+mod versions;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use holdfast_erasure::Blobs;
+use holdfast_metadata::cluster::drives::DriveDuty;
+use holdfast_metadata::model::{Attributes, BucketId, VersionId, VersionSelector};
+use holdfast_metadata::recovery::journal::FileStore;
+use holdfast_metadata::repair::audit::{OwnerName, VersionAudit, VersionCursor};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::{BlobId, Clock, FragmentStore, Region};
+use tokio_util::sync::CancellationToken;
+
+use self::content::{Content, Hashed, Reader};
+pub use self::intact::first_damage;
+use self::judge::Severity;
+pub use self::progress::{Phase, Progress, Watch};
+pub use self::record::Inconsistencies;
+pub use holdfast_model::verification::{
+    AffectedObject, Depth, DriveCheck, Finding, Findings, Invariant, KEPT, Looked, NotChecked,
+    Report,
+};
+
+/// Why a verification has no result.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum VerifyError {
+    /// A metadata query failed, or a column holds an invalid value.
+    #[error("the metadata can't be read: {0}")]
+    Metadata(#[from] MetadataError),
+    /// The verification was cancelled.
+    #[error("the verification was stopped")]
+    Stopped,
+}
+
+/// The inputs of a verification. Cheap to clone.
+#[derive(Clone)]
+pub struct Verifier {
+    /// The metadata database.
+    pub metadata: Metadata,
+    /// The read path.
+    pub blobs: Blobs,
+    /// The drives.
+    pub store: Arc<dyn FragmentStore>,
+    /// Returns each drive's file store for the metadata journal; empty if there is no journal.
+    pub journal: Arc<dyn Fn() -> Vec<Arc<dyn FileStore>> + Send + Sync>,
+    /// The source of the current time.
+    pub clock: Arc<dyn Clock>,
+    /// The region whose placements are checked.
+    pub region: Region,
+    /// A fragment without a row is reported only if its blob id is older than this, because the
+    /// inventory needs time to delete it.
+    pub grace_ms: u64,
+    /// Whether requests and workers run concurrently. If so, suspected problems are rechecked and
+    /// the work is throttled.
+    pub is_live: bool,
+    /// Total time that a verification of a live store may wait to recheck suspected problems.
+    pub patience: Duration,
+}
+
+impl Verifier {
+    /// The default total wait for rechecks.
+    pub const PATIENCE: Duration = Duration::from_secs(60);
+
+    /// Verifies the entire store.
+    ///
+    /// # Errors
+    /// See [`VerifyError`]. The findings up to that point are lost.
+    pub fn run<'v>(
+        &'v self,
+        depth: Depth,
+        watch: &'v Watch,
+        stop: &'v CancellationToken,
+    ) -> BoxFuture<'v, Result<Report, VerifyError>> {
+        Box::pin(self.look(depth, watch, stop))
+    }
+
+    async fn look(
+        &self,
+        depth: Depth,
+        watch: &Watch,
+        stop: &CancellationToken,
+    ) -> Result<Report, VerifyError> {
+        let is_reconciled = self.metadata.reconcile_pending().await?.is_none();
+        let mut run = Run {
+            of: self,
+            watch,
+            stop,
+            is_reconciled,
+            report: Report::new(depth, self.clock.now_ms()),
+            patience: self.patience,
+            worked_since: Instant::now(),
+            wrong_hashes: 0,
+            record_error: None,
+        };
+        let size = self.metadata.audit_size().await?;
+        watch.change(|progress| progress.is_total_estimated = size.is_estimate);
+        run.drives();
+        run.scope().await?;
+        run.database().await?;
+        run.journal().await?;
+        let of_versions = match depth {
+            Depth::Deep => size.bytes + size.versions,
+            Depth::Quick | Depth::Headers => size.versions,
+        };
+        run.versions(of_versions).await?;
+        run.rows().await?;
+        run.fragments(size.blobs).await?;
+        run.limits().await?;
+        run.report.skip(
+            Invariant::I19,
+            "account isolation is enforced on each request and can't be checked in stored data. \
+             A permitted copy may share data with its source, even across accounts",
+        );
+        if self.is_live {
+            run.record_result().await;
+        }
+        run.report.ended_ms = self.clock.now_ms();
+        watch.begin(Phase::Ended, 0);
+        Ok(run.report)
+    }
+}
+
+/// The state of a running verification.
+struct Run<'v> {
+    of: &'v Verifier,
+    watch: &'v Watch,
+    stop: &'v CancellationToken,
+    report: Report,
+    /// Whether the metadata records every write. Restored metadata does not until it is reconciled.
+    is_reconciled: bool,
+    /// Remaining time that may be spent waiting for rechecks.
+    patience: Duration,
+    worked_since: Instant,
+    /// Number of objects that were read completely and do not match their hashes.
+    wrong_hashes: u64,
+    /// The error from a failed attempt to record a debt.
+    record_error: Option<MetadataError>,
+}
+
+impl Run<'_> {
+    fn drives(&mut self) {
+        let drives = self.of.store.drives();
+        self.report.drives = drives
+            .into_iter()
+            .map(|drive| DriveCheck {
+                drive: drive.id.to_string(),
+                path: drive.path,
+                readable: drive.state.readable(),
+                reason: if drive.state.readable() {
+                    String::new()
+                } else {
+                    drive.reason
+                },
+            })
+            .collect();
+    }
+
+    async fn scope(&mut self) -> Result<(), VerifyError> {
+        let records = self.of.metadata.drive_records().await?.into_iter();
+        self.report.region = self.of.region.to_string();
+        self.report.other_regions = records
+            .filter(|it| it.duty != DriveDuty::Removed)
+            .filter_map(|it| it.drive)
+            .filter(|it| it.region != self.of.region)
+            .map(|it| it.region.to_string())
+            .collect();
+        Ok(())
+    }
+
+    async fn database(&mut self) -> Result<(), VerifyError> {
+        if self.report.depth == Depth::Quick {
+            return Ok(());
+        }
+        for what in self.of.metadata.audit_database(ROWS).await? {
+            self.rows_finding(
+                Invariant::Rows,
+                format!("the database reports: {what}"),
+                None,
+            );
+        }
+        Ok(())
+    }
+
+    async fn versions(&mut self, total: u64) -> Result<(), VerifyError> {
+        self.watch.begin(Phase::Versions, total);
+        if self.report.depth != Depth::Deep {
+            self.report.skip(
+                Invariant::I2,
+                "only a deep verification reads and hashes all bytes",
+            );
+        }
+        let elsewhere = match self.report.depth {
+            Depth::Deep => self.confined_elsewhere().await?,
+            _ => HashSet::new(),
+        };
+        if !elsewhere.is_empty() {
+            let why = "the data of some buckets is confined to other regions: verify there too";
+            self.report.skip(Invariant::I2, why);
+        }
+        let mut after: Option<VersionCursor> = None;
+        loop {
+            let page = self
+                .of
+                .metadata
+                .audit_versions(after.as_ref(), VERSIONS)
+                .await?;
+            let Some(last) = page.last() else {
+                return Ok(());
+            };
+            after = Some(last.at.clone());
+            for version in &page {
+                self.report.looked.versions += 1;
+                let now_ms = self.of.clock.now_ms();
+                for (invariant, what) in versions::judge(version, now_ms) {
+                    self.rows_finding(invariant, what, Some(name(version)));
+                }
+                let attributes: Option<Attributes> = match serde_json::from_str(&version.attributes)
+                {
+                    Ok(attributes) => Some(attributes),
+                    Err(error) => {
+                        let what = format!("its attributes can't be read: {error}");
+                        self.rows_finding(Invariant::Rows, what, Some(name(version)));
+                        None
+                    }
+                };
+                let mut done = 1;
+                if self.report.depth == Depth::Deep
+                    && !elsewhere.contains(&version.at.bucket)
+                    && !version.is_marker
+                    && let Some(attributes) = attributes
+                {
+                    done += version.size;
+                    self.hash(version, &attributes).await?;
+                }
+                self.watch.change(|progress| progress.done += done);
+                self.go_on().await?;
+            }
+        }
+    }
+
+    /// Returns the buckets whose data may not be read in this region.
+    async fn confined_elsewhere(&self) -> Result<HashSet<BucketId>, VerifyError> {
+        let metadata = &self.of.metadata;
+        let (mut found, mut after) = (HashSet::new(), None::<String>);
+        loop {
+            let page = metadata.buckets("", after.as_deref(), VERSIONS).await?;
+            let Some(last) = page.last() else {
+                return Ok(found);
+            };
+            after = Some(last.name.clone());
+            let confined = page.iter().filter(|it| !it.admits(metadata.region()));
+            found.extend(confined.map(|bucket| bucket.id));
+        }
+    }
+
+    async fn hash(
+        &mut self,
+        version: &VersionAudit,
+        attributes: &Attributes,
+    ) -> Result<(), VerifyError> {
+        let reader = Reader {
+            metadata: &self.of.metadata,
+            blobs: &self.of.blobs,
+        };
+        let content = Content::of_audit(version);
+        let hashed = reader.hash(&content, attributes).await?;
+        let has_wrong_hash = matches!(hashed, Hashed::Other(_));
+        let wrong = match hashed {
+            Hashed::Same { bytes } => {
+                self.report.looked.hashed += 1;
+                self.report.looked.hashed_bytes += bytes;
+                return Ok(());
+            }
+            Hashed::Nothing => {
+                self.report.looked.unhashable += 1;
+                return Ok(());
+            }
+            Hashed::Encrypted => {
+                self.report.looked.encrypted += 1;
+                return Ok(());
+            }
+            Hashed::Other(wrong) => wrong,
+            Hashed::Unreadable(why) => vec![format!("its bytes can't be read: {why}")],
+        };
+        // The version and its data may have been deleted since its row was read.
+        if self.of.is_live && self.is_gone(version).await? {
+            return Ok(());
+        }
+        self.wrong_hashes += u64::from(has_wrong_hash);
+        if versions::is_locked(version, self.of.clock.now_ms()) {
+            let what = format!("it is locked, and {}", wrong.join("; "));
+            self.rows_finding(Invariant::I17, what, Some(name(version)));
+        }
+        for what in wrong {
+            self.rows_finding(Invariant::I2, what, Some(name(version)));
+        }
+        Ok(())
+    }
+
+    async fn is_gone(&self, version: &VersionAudit) -> Result<bool, VerifyError> {
+        let exact = VersionSelector::Exact(VersionId(version.version_id.clone()));
+        let now = self
+            .of
+            .metadata
+            .version(version.at.bucket, &version.at.key, &exact)
+            .await;
+        match now {
+            Ok(now) => Ok(now.uid != version.uid),
+            Err(MetadataError::NoSuchKey | MetadataError::NoSuchVersion) => Ok(true),
+            // A damaged row still exists.
+            Err(MetadataError::Corrupt(_)) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn rows_finding(&mut self, invariant: Invariant, what: String, object: Option<AffectedObject>) {
+        let finding = Finding {
+            invariant,
+            what,
+            objects: object.into_iter().collect(),
+            blob: None,
+            drive: None,
+            fragment: None,
+        };
+        self.add(Severity::Broken, finding);
+    }
+
+    fn add(&mut self, severity: Severity, finding: Finding) {
+        match severity {
+            Severity::Broken => self.report.broken.add(finding),
+            Severity::Degraded => self.report.degraded.add(finding),
+        }
+        let (broken, degraded) = (self.report.broken.total(), self.report.degraded.total());
+        self.watch.change(|progress| {
+            progress.broken = broken;
+            progress.degraded = degraded;
+        });
+    }
+
+    /// Returns a few of the objects that use a blob.
+    async fn concerned(&self, blob: BlobId) -> Result<Vec<AffectedObject>, VerifyError> {
+        let owners = self.of.metadata.audit_owners(blob, OWNERS).await?;
+        Ok(owners.iter().map(concerned).collect())
+    }
+
+    /// Called between units of work. Fails if the verification was cancelled. On a live store,
+    /// rests as long as it worked.
+    async fn go_on(&mut self) -> Result<(), VerifyError> {
+        if self.stop.is_cancelled() {
+            return Err(VerifyError::Stopped);
+        }
+        let worked = self.worked_since.elapsed();
+        if self.of.is_live && worked >= WORK {
+            tokio::time::sleep(worked.min(LONGEST_REST)).await;
+            self.worked_since = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Waits before a recheck, unless the total wait is used up. Returns whether it waited.
+    async fn may_wait(&mut self, pause: Duration) -> bool {
+        let Some(left) = self.patience.checked_sub(pause) else {
+            return false;
+        };
+        self.patience = left;
+        tokio::time::sleep(pause).await;
+        true
+    }
+}
+
+fn name(version: &VersionAudit) -> AffectedObject {
+    concerned(&OwnerName {
+        bucket: version.bucket.as_ref().map(|bucket| bucket.0.clone()),
+        key: version.at.key.clone(),
+        version_id: Some(version.version_id.clone()),
+    })
+}
+
+fn concerned(owner: &OwnerName) -> AffectedObject {
+    AffectedObject {
+        bucket: owner.bucket.clone().unwrap_or_else(|| "?".to_owned()),
+        key: String::from_utf8_lossy(&owner.key).into_owned(),
+        version: owner.version_id.clone(),
+    }
+}
+
+/// Versions per page.
+const VERSIONS: usize = 200;
+/// Maximum number of problems taken from the database's own integrity check.
+const ROWS: usize = 1000;
+/// Maximum number of objects named in a finding.
+const OWNERS: usize = 3;
+/// Time worked between two rests on a live store.
+const WORK: Duration = Duration::from_millis(50);
+/// Maximum duration of one rest.
+const LONGEST_REST: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests;

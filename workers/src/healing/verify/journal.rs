@@ -1,0 +1,73 @@
+//! Verifies the metadata journal on the drives by reading all of it.
+
+use std::sync::Arc;
+
+use holdfast_metadata::recovery::journal::{CheckPace, FileStore, JournalCheck, check};
+use holdfast_model::verification::{Depth, Finding, Invariant};
+use holdfast_types::DriveId;
+
+use super::judge::Severity;
+use super::{Run, VerifyError};
+
+impl Run<'_> {
+    /// Checks each drive's journal. A damaged file counts only as degraded while another drive has
+    /// an intact image.
+    pub(super) async fn journal(&mut self) -> Result<(), VerifyError> {
+        if self.report.depth == Depth::Quick {
+            return Ok(());
+        }
+        let mut found: Vec<(DriveId, JournalCheck)> = Vec::new();
+        for shelf in (self.of.journal)() {
+            let drive = shelf.drive();
+            // An unreadable drive is already reported in the list of drives.
+            if let Some(check) = self.read(shelf).await {
+                found.push((drive, check));
+            }
+            self.go_on().await?;
+        }
+        let is_whole = |check: &JournalCheck| check.has_image && check.damaged.is_empty();
+        let severity = match found.iter().any(|(_, check)| is_whole(check)) {
+            true => Severity::Degraded,
+            false => Severity::Broken,
+        };
+        let remedy = match self.of.is_live {
+            true => "the server is replacing it",
+            false => "the next start replaces it",
+        };
+        for (drive, check) in found {
+            if self.of.is_live && !check.damaged.is_empty() {
+                let damage = check.damaged.join("; ");
+                self.of.metadata.report_journal_damage(drive, damage);
+            }
+            for what in check.damaged {
+                let finding = Finding {
+                    invariant: Invariant::Journal,
+                    what: format!("{what} ({remedy})"),
+                    objects: Vec::new(),
+                    blob: None,
+                    drive: Some(drive.to_string()),
+                    fragment: None,
+                };
+                self.add(severity, finding);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read(&self, shelf: Arc<dyn FileStore>) -> Option<JournalCheck> {
+        let (pace, until_dropped) = match self.of.is_live {
+            true => {
+                let (pace, guard) = CheckPace::beside_requests();
+                (pace, Some(guard))
+            }
+            false => (CheckPace::default(), None),
+        };
+        let reading = tokio::task::spawn_blocking(move || check(&*shelf, &pace).ok());
+        let found = tokio::select! {
+            found = reading => found.ok().flatten(),
+            () = self.stop.cancelled() => None,
+        };
+        drop(until_dropped);
+        found
+    }
+}

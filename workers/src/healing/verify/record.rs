@@ -1,0 +1,136 @@
+//! Records the results of a live verification in the metadata, for repair and for the status.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_metadata::command::ReportDebts;
+use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::repair::audit::BlobAudit;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::{FragmentId, Region};
+use serde::{Deserialize, Serialize};
+
+use super::judge::{self, Held, Seen};
+use super::{Depth, Invariant, Run};
+
+/// Broken items that a verification found in this region, and that rebuilding fragments does not fix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inconsistencies {
+    /// Number of broken items.
+    pub count: u64,
+    /// The verification's depth. Only a verification that is at least as deep replaces the result.
+    pub depth: Depth,
+}
+
+impl Inconsistencies {
+    /// Reads the recorded result.
+    ///
+    /// # Errors
+    /// The metadata can't be read.
+    #[boxed]
+    pub async fn read(metadata: &Metadata) -> Result<Self, MetadataError> {
+        let text = metadata.setting(&setting(metadata)).await?;
+        let recorded = text.and_then(|text| serde_json::from_str(&text).ok());
+        Ok(recorded.unwrap_or_default())
+    }
+
+    async fn save(self, metadata: &Metadata) -> Result<(), MetadataError> {
+        if !self.replaces(Self::read(metadata).await?) {
+            return Ok(());
+        }
+        let text = serde_json::to_string(&self).expect("a number and a name are valid JSON");
+        metadata.put_setting(&setting(metadata), &text).await
+    }
+
+    fn replaces(self, recorded: Self) -> bool {
+        match recorded.count {
+            0 => self.count > 0,
+            _ => self.depth as u8 >= recorded.depth as u8,
+        }
+    }
+}
+
+fn setting(metadata: &Metadata) -> String {
+    format!("verification {}", metadata.region())
+}
+
+impl Run<'_> {
+    /// Queues repairs. If the database rejects writes, the verification continues and its report
+    /// mentions the failure.
+    pub(super) async fn record_debts(&mut self, debts: Vec<Debt>) {
+        if !debts.is_empty()
+            && let Err(error) = self.of.metadata.report_debts(ReportDebts { debts }).await
+        {
+            self.record_error = Some(error);
+        }
+    }
+
+    pub(super) async fn record_result(&mut self) {
+        let counts = &self.report.broken.count;
+        let of_rows: u64 = OF_ROWS.iter().filter_map(|it| counts.get(it)).sum();
+        let result = Inconsistencies {
+            count: of_rows + self.wrong_hashes,
+            depth: self.report.depth,
+        };
+        let saved = result.save(&self.of.metadata).await;
+        if let Some(error) = self.record_error.take().or(saved.err()) {
+            let why = format!(
+                "some results did not reach repair and the status ({error}): verify again when \
+                 the metadata accepts writes"
+            );
+            self.report.skip(Invariant::I1, &why);
+        }
+    }
+}
+
+/// Returns debts for the blob's missing and damaged fragments that have none yet. `lost-drives`
+/// handles offline drives.
+pub(super) fn new_debts(blob: &BlobAudit, held: &[Held], region: &Region) -> Vec<Debt> {
+    let Some((placement, _)) = judge::current(blob) else {
+        return Vec::new();
+    };
+    let generation = placement.generation;
+    let debt = |held: &Held| {
+        let kind = match held.seen {
+            Seen::Missing => DebtKind::Missing,
+            Seen::Bad(_) | Seen::Another(_) => DebtKind::Corrupt,
+            Seen::Good | Seen::Unreadable(_) => return None,
+        };
+        let mut known = blob.debts.iter();
+        let is_known = known.any(|it| it.generation == generation && it.index == held.index);
+        (!is_known).then(|| Debt {
+            fragment: FragmentId {
+                blob: blob.blob,
+                region: region.clone(),
+                generation,
+                index: held.index,
+            },
+            drive: Some(held.drive),
+            kind,
+        })
+    };
+    held.iter().filter_map(debt).collect()
+}
+
+/// The invariants on rows. Bad fragments and a damaged journal have their own findings, which clear
+/// once they are repaired.
+const OF_ROWS: [Invariant; 5] = [
+    Invariant::I5,
+    Invariant::I6,
+    Invariant::I7,
+    Invariant::I12,
+    Invariant::Rows,
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_verification_as_deep_clears_a_result() {
+        let result = |count, depth| Inconsistencies { count, depth };
+        assert!(result(1, Depth::Quick).replaces(result(0, Depth::Deep)));
+        assert!(!result(0, Depth::Deep).replaces(result(0, Depth::Quick)));
+        assert!(!result(0, Depth::Headers).replaces(result(1, Depth::Deep)));
+        assert!(result(0, Depth::Headers).replaces(result(1, Depth::Headers)));
+    }
+}

@@ -1,0 +1,286 @@
+//! Checks the rows that are not part of a version: orphaned rows, usage totals, the change log and
+//! queues. Each page is one snapshot of the metadata, so no recheck is needed.
+
+use holdfast_erasure::MemoryUse;
+use holdfast_metadata::model::BucketId;
+use holdfast_metadata::repair::audit::{ChangeAudit, OwnerName, Totals, UsageAudit};
+use holdfast_model::verification::{AffectedObject, Invariant};
+
+use super::progress::Phase;
+use super::{Run, VerifyError, concerned};
+use crate::cleanup::change_log::CHANGE_LOG_BOUNDS;
+
+/// Number of versions that one statement sums in a large bucket.
+const SUMMED_AT_ONCE: usize = 10_000;
+
+impl Run<'_> {
+    /// Runs all row checks.
+    pub(super) async fn rows(&mut self) -> Result<(), VerifyError> {
+        self.watch.begin(Phase::Rows, 0);
+        self.ownerless_slices().await?;
+        self.ownerless_parts().await?;
+        self.parts().await?;
+        self.totals().await?;
+        self.change_log().await
+    }
+
+    async fn ownerless_slices(&mut self) -> Result<(), VerifyError> {
+        let mut after = None;
+        loop {
+            self.go_on().await?;
+            let metadata = &self.of.metadata;
+            let (found, next) = metadata.audit_ownerless_slices(after, PAGE).await?;
+            for (owner, blob) in found {
+                let what = format!("a reference to blob {blob} has the missing owner {owner}");
+                self.rows_finding(Invariant::Rows, what, None);
+            }
+            match next {
+                Some(_) => after = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    async fn ownerless_parts(&mut self) -> Result<(), VerifyError> {
+        let mut after = None;
+        loop {
+            self.go_on().await?;
+            let metadata = &self.of.metadata;
+            let (found, next) = metadata.audit_ownerless_parts(after, PAGE).await?;
+            for owner in found {
+                let what = format!("parts belong to the missing version {owner}");
+                self.rows_finding(Invariant::Rows, what, None);
+            }
+            match next {
+                Some(_) => after = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    async fn parts(&mut self) -> Result<(), VerifyError> {
+        let mut after = None;
+        loop {
+            self.go_on().await?;
+            let metadata = &self.of.metadata;
+            let (found, next) = metadata.audit_bad_parts(after, PAGE).await?;
+            for part in found {
+                let state = part.state.as_deref().unwrap_or("missing");
+                let what = format!(
+                    "part {} of upload {}, which is {state}, has {} bytes, but its slices have \
+                     {} bytes and {} gaps",
+                    part.part_number,
+                    part.upload.simple(),
+                    part.size,
+                    part.slices.bytes,
+                    part.slices.gaps
+                );
+                self.rows_finding(Invariant::Rows, what, None);
+            }
+            match next {
+                Some(_) => after = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Compares the usage counters, on which quotas rely, with the actual contents. Both come from
+    /// one snapshot, so they must match exactly.
+    async fn totals(&mut self) -> Result<(), VerifyError> {
+        let mut after = BucketId(i64::MIN);
+        loop {
+            self.go_on().await?;
+            let Some(mut usage) = self.of.metadata.audit_usage(after, 1).await?.pop() else {
+                return Ok(());
+            };
+            after = usage.bucket;
+            if usage.is_large && !self.count_large(&mut usage).await? {
+                let why = format!(
+                    "the usage counters of bucket {} were not checked, because it is large and was \
+                     written to meanwhile",
+                    usage.name
+                );
+                self.report.skip(Invariant::Rows, &why);
+            } else if usage.told != usage.counted {
+                let what = format!(
+                    "the usage counters of bucket {} show {}, but it has {}",
+                    usage.name,
+                    words(usage.told),
+                    words(usage.counted)
+                );
+                self.rows_finding(Invariant::Rows, what, None);
+            }
+        }
+    }
+
+    /// Counts a bucket in pages. Returns whether the count can be trusted. The pages are not one
+    /// snapshot, so a mismatch must occur twice while the counters stay unchanged.
+    async fn count_large(&mut self, usage: &mut UsageAudit) -> Result<bool, VerifyError> {
+        let first = self.count_in_pages(usage).await?;
+        usage.counted = first;
+        if first == usage.told {
+            return Ok(true);
+        }
+        Ok(self.is_unchanged(usage).await?
+            && self.count_in_pages(usage).await? == first
+            && self.is_unchanged(usage).await?)
+    }
+
+    async fn count_in_pages(&mut self, usage: &UsageAudit) -> Result<Totals, VerifyError> {
+        let (mut versions, mut bytes, mut next) = (0, 0, Some(Vec::new()));
+        while let Some(after) = next {
+            self.go_on().await?;
+            let metadata = &self.of.metadata;
+            let page = metadata
+                .audit_usage_page(usage.bucket, &after, SUMMED_AT_ONCE)
+                .await?;
+            (versions, bytes, next) = (versions + page.versions, bytes + page.bytes, page.next);
+        }
+        Ok(Totals {
+            versions,
+            bytes,
+            ..usage.counted
+        })
+    }
+
+    async fn is_unchanged(&mut self, usage: &UsageAudit) -> Result<bool, VerifyError> {
+        let before = BucketId(usage.bucket.0 - 1);
+        let now = self.of.metadata.audit_usage(before, 1).await?.pop();
+        Ok(now.is_some_and(|now| now.bucket == usage.bucket && now.told == usage.told))
+    }
+
+    async fn change_log(&mut self) -> Result<(), VerifyError> {
+        let mut after = 0;
+        loop {
+            self.go_on().await?;
+            let page = self.of.metadata.audit_changes(after, PAGE).await?;
+            self.report.looked.changes += page.rows;
+            for change in page.bad {
+                self.change(&change);
+            }
+            match page.next {
+                Some(next) => after = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn change(&mut self, change: &ChangeAudit) {
+        let row = format!(
+            "change log row {} records `{}` of version {} at sequence {}",
+            change.number, change.kind, change.version_id, change.sequence
+        );
+        let whom = whom(change);
+        if change.is_contradicted() {
+            let now = match (change.version_sequence, change.head_sequence) {
+                (_, Some(head)) if head < change.sequence => {
+                    format!("its key's last sequence is {head}")
+                }
+                (version, _) => {
+                    let version = version.unwrap_or(0);
+                    format!("the version is still at sequence {version}")
+                }
+            };
+            let what = format!("{row}, and {now}");
+            self.rows_finding(Invariant::I12, what, Some(whom.clone()));
+        }
+        if change.is_vanished {
+            let what = format!("{row}, but the version is missing and no removal was logged");
+            let invariant = match change.in_locked_bucket {
+                true => Invariant::I17,
+                false => Invariant::I12,
+            };
+            self.rows_finding(invariant, what, Some(whom.clone()));
+        }
+        if let Some(lock) = change.forbidden {
+            let what = format!("{row}, but the removed version had {lock}");
+            self.rows_finding(Invariant::I17, what, Some(whom));
+        }
+    }
+
+    /// Checks the limits on the queues in the metadata, and on the memory buffers of a live
+    /// process.
+    pub(super) async fn limits(&mut self) -> Result<(), VerifyError> {
+        let queues = self.of.metadata.audit_limits(CHANGE_LOG_BOUNDS, PAGE);
+        for queue in queues.await? {
+            let what = format!(
+                "{}: {} rows, above the limit of {}",
+                queue.what, queue.found, queue.limit
+            );
+            self.rows_finding(Invariant::I21, what, None);
+        }
+        if !self.of.is_live {
+            self.report.skip(
+                Invariant::I21,
+                "no server is running, so only the queues in the metadata were checked, not \
+                 memory buffers",
+            );
+            return Ok(());
+        }
+        for what in too_much_memory(self.of.blobs.memory_use()) {
+            self.rows_finding(Invariant::I21, what, None);
+        }
+        Ok(())
+    }
+}
+
+fn whom(change: &ChangeAudit) -> AffectedObject {
+    concerned(&OwnerName {
+        bucket: None,
+        key: change.key.clone(),
+        version_id: Some(change.version_id.clone()),
+    })
+}
+
+fn words(totals: Totals) -> String {
+    format!(
+        "{} versions of {} bytes and {} bytes of parts",
+        totals.versions, totals.bytes, totals.part_bytes
+    )
+}
+
+/// Returns a message for each memory budget that is exceeded.
+fn too_much_memory(memory: MemoryUse) -> Vec<String> {
+    [
+        ("writes", memory.writes_bytes),
+        ("reads", memory.reads_bytes),
+    ]
+    .into_iter()
+    .filter(|(_, used)| *used > memory.limit_bytes)
+    .map(|(what, used)| {
+        format!(
+            "{what} use {used} bytes of memory, above their limit of {}",
+            memory.limit_bytes
+        )
+    })
+    .collect()
+}
+
+/// Rows per page.
+const PAGE: usize = 1000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_above_its_limit_is_told() {
+        let memory = |writes_bytes, reads_bytes| MemoryUse {
+            documents_bytes: 0,
+            writes_bytes,
+            reads_bytes,
+            limit_bytes: 100,
+        };
+        assert!(too_much_memory(memory(100, 100)).is_empty());
+        let told = too_much_memory(memory(101, 0));
+        assert_eq!(
+            told,
+            ["writes use 101 bytes of memory, above their limit of 100"]
+        );
+        let told = too_much_memory(memory(3, 102));
+        assert_eq!(
+            told,
+            ["reads use 102 bytes of memory, above their limit of 100"]
+        );
+    }
+}

@@ -1,0 +1,164 @@
+//! Processes a region's queue of layout checks. A blob is queued when an owner gets another storage
+//! class, by a transition or a copy, or when it has too little redundancy for an owner.
+//!
+//! A check is removed only after its blob has the right layout, so a crash repeats it. A failed
+//! check is postponed and blocks no other. Its blob stays readable in the old layout meanwhile.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, stream};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::placement::reencode::{BlobOwners, LayoutCheck, SettleLayoutChecks};
+use holdfast_runtime::Backoff;
+use holdfast_types::{BlobId, BlobLocation, Drive, Scheme};
+
+use super::reencode_blob::{Move, Outcome};
+use super::target::Policies;
+use super::{AT_ONCE, Reencoder, STEP_BLOBS, STEP_BYTES};
+use crate::worker::Progress;
+
+/// The due checks of one blob.
+struct Checked {
+    placed: BlobLocation,
+    checks: Vec<LayoutCheck>,
+}
+
+impl Checked {
+    /// Returns the scheme that the blob should move to next. Sufficient redundancy takes priority.
+    fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
+        // A stored owner may have been deleted since, or got another key or policy.
+        let named = self.checks.iter().flat_map(|check| {
+            match check.is_underprotected && !owners.is_truncated {
+                true => owners.known.as_slice(),
+                false => check.owner.as_slice(),
+            }
+        });
+        let needs = named.filter_map(|owner| policies.to_protect(&self.placed, owner, drives));
+        let is_open = self.checks.iter().any(|it| it.owner.is_none());
+        let preferred = || policies.of_owners(&self.placed, owners, drives);
+        needs
+            .max_by_key(|it| it.layout.m())
+            .or_else(|| preferred().filter(|_| is_open))
+    }
+}
+
+impl Reencoder {
+    /// Does the next checks that are due.
+    pub(super) async fn check_layouts(&mut self) -> Result<Progress, MetadataError> {
+        let pending = self.metadata.pending_layout_checks().await?;
+        self.handle.set_pending_checks(pending);
+        if pending == 0 {
+            self.check_failure = None;
+            return Ok(Progress::Idle);
+        }
+        let due = self.metadata.due_layout_checks(PAGE).await?;
+        if due.is_empty() {
+            return Ok(Progress::Idle);
+        }
+        let mut settle = SettleLayoutChecks::default();
+        let moves = self.plan_moves(due, &mut settle).await?;
+        for (blob, outcome) in self.move_all(moves).await {
+            match self.failure(&blob, outcome) {
+                // Checks that name an owner stay queued, because one move may not satisfy them all.
+                None if blob.checks.iter().any(|it| it.owner.is_some()) => {}
+                None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
+                Some(reason) => {
+                    settle.postponed.extend(blob.checks.iter().map(postponed));
+                    self.check_failure = Some(reason);
+                }
+            }
+        }
+        self.metadata.settle_layout_checks(settle).await?;
+        Ok(Progress::Busy)
+    }
+
+    /// Plans the moves of this step. Checks that need none go into `settle`, and those beyond the
+    /// step's limits stay due.
+    async fn plan_moves(
+        &self,
+        due: Vec<LayoutCheck>,
+        settle: &mut SettleLayoutChecks,
+    ) -> Result<Vec<(Checked, Scheme)>, MetadataError> {
+        let mut blobs = BTreeMap::new();
+        for mut check in due {
+            match check.placed.take() {
+                Some(placed) => {
+                    let (id, checks) = (placed.blob, Vec::new());
+                    let blob = blobs.entry(id).or_insert(Checked { placed, checks });
+                    blob.checks.push(check);
+                }
+                // The pending copy to this region may be written in the layout of the former class.
+                None if check.is_owed => settle.postponed.push(postponed(&check)),
+                None => settle.done.push(check.number),
+            }
+        }
+        let ids: Vec<BlobId> = blobs.keys().copied().collect();
+        let owners = self.metadata.blob_owners(&ids).await?;
+        let policies = Policies::read(&self.metadata).await?;
+        let drives = self.blobs.drives();
+        let (mut moves, mut bytes) = (Vec::new(), 0);
+        for (blob, owners) in blobs.into_values().zip(owners) {
+            match blob.target(&policies, &owners, &drives) {
+                None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
+                Some(_) if moves.len() >= STEP_BLOBS || bytes >= STEP_BYTES => {}
+                Some(target) => {
+                    bytes += blob.placed.len;
+                    moves.push((blob, target));
+                }
+            }
+        }
+        Ok(moves)
+    }
+
+    async fn move_all(
+        &self,
+        moves: Vec<(Checked, Scheme)>,
+    ) -> Vec<(Checked, Result<Outcome, MetadataError>)> {
+        let one = &Move {
+            metadata: &self.metadata,
+            blobs: &self.blobs,
+            region: &self.region,
+            job: 0,
+        };
+        stream::iter(moves)
+            .map(|(blob, target)| async move {
+                let outcome = one.run(&blob.placed, &target).await;
+                (blob, outcome)
+            })
+            .buffer_unordered(AT_ONCE)
+            .collect()
+            .await
+    }
+
+    /// Counts an outcome, and returns why the blob must be tried again, if it must.
+    fn failure(&self, blob: &Checked, outcome: Result<Outcome, MetadataError>) -> Option<String> {
+        match outcome {
+            Ok(Outcome::Moved { stored_bytes }) => {
+                self.handle.moved(blob.placed.len, stored_bytes);
+                None
+            }
+            // The next attempt finds out whether it was deleted or got another placement.
+            Ok(Outcome::Passed) => Some("the blob changed meanwhile".to_owned()),
+            Ok(Outcome::Blocked(reason)) => Some(reason),
+            Ok(Outcome::Unreadable(reason) | Outcome::Refused(reason)) => {
+                let blob = blob.placed.blob;
+                tracing::warn!(%blob, reason, "a blob could not be re-encoded for its owners");
+                self.handle.failed();
+                Some(reason)
+            }
+            Err(error) => Some(error.to_string()),
+        }
+    }
+}
+
+/// The check's number, and a delay that doubles with each attempt.
+fn postponed(check: &LayoutCheck) -> (u64, u64) {
+    let delay = RETRY.pause(check.attempts.saturating_add(1));
+    (check.number, delay.as_millis() as u64)
+}
+
+/// Number of checks that one step reads.
+const PAGE: usize = 64;
+/// Backoff for failed checks. A class that needs more drives than exist may wait for weeks, with
+/// millions of blobs.
+const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);

@@ -1,0 +1,85 @@
+//! Finds objects whose blobs have less redundancy than their policy requires. The scan runs once,
+//! in a store created by an earlier release.
+//!
+//! Earlier releases allow a copied object to share such blobs. Once its source is deleted, the copy
+//! can't be distinguished from an object that predates its policy, so both kinds are queued. The
+//! scan starts when no gateway can create such a copy any more.
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::model::Bucket;
+use holdfast_metadata::objects::protection::{Scan, Strengthen, Underprotected, WeakBlob};
+use holdfast_metadata::placement::reencode::{BlobOwner, Cursor};
+
+use super::Reencoder;
+use super::target::Policies;
+use crate::worker::Progress;
+
+/// Number of blobs scanned per step.
+const PAGE: usize = 2000;
+
+impl Reencoder {
+    /// Scans the next page.
+    pub(super) async fn scan(&mut self) -> Result<Progress, MetadataError> {
+        if self.is_scan_done {
+            return Ok(Progress::Idle);
+        }
+        let scan = self.metadata.protection_scan().await?;
+        self.is_scan_done = scan == Scan::Done;
+        if self.is_scan_done
+            || !self.metadata.is_upgraded().await?
+            || self.metadata.underprotected().await?.blobs >= Underprotected::MAX_COUNTED
+        {
+            return Ok(Progress::Idle);
+        }
+        let next = match scan {
+            Scan::At(name, Some(cursor)) => match self.metadata.bucket(&name).await {
+                Err(MetadataError::NoSuchBucket) => Scan::At(name, None),
+                bucket => self.scan_page(bucket?, Some(&cursor)).await?,
+            },
+            Scan::At(name, None) => self.scan_next_bucket(Some(&name)).await?,
+            Scan::Due | Scan::Done => self.scan_next_bucket(None).await?,
+        };
+        self.metadata.save_protection_scan(&next).await?;
+        Ok(Progress::Busy)
+    }
+
+    async fn scan_next_bucket(&self, after: Option<&str>) -> Result<Scan, MetadataError> {
+        match self.metadata.buckets("", after, 1).await?.pop() {
+            Some(bucket) => self.scan_page(bucket, None).await,
+            None => Ok(Scan::Done),
+        }
+    }
+
+    async fn scan_page(
+        &self,
+        bucket: Bucket,
+        after: Option<&Cursor>,
+    ) -> Result<Scan, MetadataError> {
+        let page = self.metadata.met_blobs(bucket.id, b"", after, PAGE).await?;
+        let policies = Policies::read(&self.metadata).await?;
+        let (drives, mut blobs, mut cursor) = (self.blobs.drives(), Vec::new(), None);
+        for met in page {
+            cursor = Some(met.cursor);
+            let owner = BlobOwner {
+                key: met.key,
+                storage_class: met.storage_class,
+                bucket_policy: bucket.policy.clone(),
+            };
+            if policies.to_protect(&met.blob, &owner, &drives).is_some() {
+                blobs.push(WeakBlob {
+                    blob: met.blob.blob,
+                    region: self.region.clone(),
+                    owner,
+                });
+            }
+        }
+        if !blobs.is_empty() {
+            let command = Strengthen {
+                blobs,
+                are_owners_stored: true,
+            };
+            self.metadata.strengthen(command).await?;
+        }
+        Ok(Scan::At(bucket.name, cursor))
+    }
+}

@@ -1,0 +1,63 @@
+//! Writes a blob as a new generation, for a re-encode or for a copy from another region.
+//!
+//! The target drives are reserved before the first byte is written, and the generation is committed once it is durable
+//! on its write quorum. A failed attempt abandons the reservation, so its fragments are deleted as strays.
+
+use async_trait::async_trait;
+use holdfast_erasure::{PutSpec, Receipt};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
+use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Placement};
+
+use crate::placement::moves::Targets;
+
+pub(crate) type Result<T, E = MetadataError> = std::result::Result<T, E>;
+/// The drive for each fragment.
+pub(crate) type Drives = [Option<DriveId>];
+/// The fragments that were not written, and their intended drives.
+pub(crate) type Debts = Vec<(FragmentIndex, Option<DriveId>)>;
+
+/// How a rewrite ended, unless its write failed.
+pub(crate) enum End {
+    NotReserved,
+    NotCommitted,
+    Committed { stored_bytes: u64 },
+}
+
+/// The steps of rewriting a blob `B`, with an outcome of type `O`.
+#[async_trait]
+pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
+    async fn reserve(&self, blob: &B, targets: Targets) -> Result<Begun>;
+    async fn write(&self, blob: &B, spec: PutSpec, drives: &Drives) -> Result<Receipt, O>;
+    async fn commit(&self, blob: &B, to: Placement, debts: Debts) -> Result<SwitchOutcome>;
+    async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()>;
+    async fn outcome(&self, blob: &B, end: End) -> Result<O>;
+
+    async fn rewrite(&self, blob: &B, mut spec: PutSpec, drives: &Drives) -> Result<O> {
+        let targets: Targets = ((0..).map(FragmentIndex).zip(drives))
+            .filter_map(|(index, drive)| Some((index, (*drive)?)))
+            .collect();
+        let Begun::Generation(generation) = self.reserve(blob, targets).await? else {
+            return self.outcome(blob, End::NotReserved).await;
+        };
+        spec.generation = generation;
+        let id = spec.blob;
+        match self.write(blob, spec, drives).await {
+            Ok(receipt) => self.switch(blob, receipt).await,
+            Err(failure) => self.abandon(id, generation).await.map(|()| failure),
+        }
+    }
+
+    /// Commits a generation that was written, or abandons it.
+    async fn switch(&self, blob: &B, receipt: Receipt) -> Result<O> {
+        let (generation, to) = (receipt.placement.generation, receipt.placement);
+        let written = to.drives.iter().flatten().count() as u64;
+        let stored_bytes = written * to.layout.fragment_len(receipt.len);
+        let debts = Vec::from_iter(receipt.debts.iter().map(|it| (it.index, it.drive)));
+        if let SwitchOutcome::Made = self.commit(blob, to, debts).await? {
+            return self.outcome(blob, End::Committed { stored_bytes }).await;
+        }
+        self.abandon(receipt.blob, generation).await?;
+        self.outcome(blob, End::NotCommitted).await
+    }
+}

@@ -1,0 +1,236 @@
+//! Chooses the drives of a journal file, and writes it to them.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use holdfast_metadata::recovery::row_journal::{FileName, FileSink, Survey};
+use holdfast_types::{Drive, DriveId, DriveState};
+use tokio::time::{Instant, timeout};
+
+use super::JournalDrives;
+
+/// After this time without progress, other drives get the file too.
+const STALL_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Timeout for storing a file. PostgreSQL ends the snapshot of a segment after 30 s without a
+/// statement.
+const DEADLINE: Duration = Duration::from_secs(20);
+/// How long a drive that failed or was slow is the last choice.
+const AVOIDED_FOR: Duration = Duration::from_secs(60);
+
+/// Returns whether a drive may store journal files. A full drive stores them in its reserve,
+/// because nothing could be deleted otherwise.
+pub(super) fn may_hold(drive: &Drive) -> bool {
+    drive.state == DriveState::Online || drive.is_full()
+}
+
+/// Adds drives to `chosen` until there are `copies`, on as many nodes and zones as possible. Ties
+/// go to the `preferred` drives, and then always to the same ones, so that fewer combinations of
+/// lost drives break a chain.
+pub(super) fn choose<'d>(
+    mut chosen: Vec<&'d Drive>,
+    candidates: &[&'d Drive],
+    preferred: &[DriveId],
+    copies: usize,
+) -> Vec<&'d Drive> {
+    while chosen.len() < copies {
+        let free = candidates
+            .iter()
+            .filter(|drive| chosen.iter().all(|it| it.id != drive.id));
+        let best = free.min_by_key(|drive| {
+            let on_node = chosen.iter().filter(|it| it.node == drive.node).count();
+            let in_zone = chosen.iter().filter(|it| it.zone == drive.zone).count();
+            let is_new = !preferred.contains(&drive.id);
+            // A reserve is used only to reach a second node, or when no drive has free space.
+            (
+                on_node == chosen.len(),
+                is_new && drive.is_full(),
+                on_node,
+                in_zone,
+                is_new,
+                drive.id,
+            )
+        });
+        let Some(&best) = best else { break };
+        chosen.push(best);
+    }
+    chosen
+}
+
+/// Returns whether copies on `holders` survive the loss of one node, or of one drive if there is
+/// only one node. A region with two nodes or drives continues if only one of them is writable.
+pub(super) fn is_enough(holders: &[&Drive], drives: &[Drive]) -> bool {
+    let staying = Vec::from_iter(drives.iter().filter(|it| it.state != DriveState::Draining));
+    let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
+    let nodes = |drives: &[&Drive]| BTreeSet::from_iter(drives.iter().map(|it| &it.node)).len();
+    let needed = |all: usize, writable: usize| if all > 2 { 2 } else { writable.max(1) };
+    nodes(holders) >= needed(nodes(&staying), nodes(&writable))
+        && holders.len() >= needed(staying.len(), writable.len())
+}
+
+/// Writes each file to `copies` drives, or to fewer if that [`is_enough`]. The maintenance worker
+/// adds missing copies later.
+pub(super) struct Holders {
+    region: JournalDrives,
+    pub(super) copies: usize,
+    avoided: HashMap<DriveId, Instant>,
+    /// The copies of a segment whose last file is not stored yet.
+    unfinished: Vec<(DriveId, String)>,
+}
+
+impl Holders {
+    pub(super) fn new(region: JournalDrives) -> Self {
+        Self {
+            region,
+            copies: 2,
+            avoided: HashMap::new(),
+            unfinished: Vec::new(),
+        }
+    }
+
+    /// Whether the next file would stay out of the reserves of full drives.
+    pub(super) fn have_room(&self, drives: &[Drive]) -> bool {
+        let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
+        !self.next(&[], &writable).iter().any(|it| it.is_full())
+    }
+
+    /// Removes the files of a failed attempt, so that repeated ones don't fill the drives.
+    pub(super) async fn discard_unfinished(&mut self) {
+        while let Some((drive, name)) = self.unfinished.pop() {
+            if !matches!(
+                timeout(STALL_TIMEOUT, self.region.files.remove(drive, &name)).await,
+                Ok(Ok(()))
+            ) {
+                // The maintenance worker deletes this drive's files later.
+                self.unfinished.retain(|it| it.0 != drive);
+            }
+        }
+    }
+
+    /// Returns the drives to write to in addition to `counted`.
+    fn next<'d>(&self, counted: &[&'d Drive], untried: &[&'d Drive]) -> Vec<&'d Drive> {
+        let mut good = untried.to_vec();
+        good.retain(|it| !self.avoided.contains_key(&it.id));
+        let mut chosen = choose(counted.to_vec(), &good, &[], self.copies);
+        if chosen.len() < self.copies || chosen.iter().all(|it| it.node == chosen[0].node) {
+            let good: Vec<DriveId> = good.iter().map(|it| it.id).collect();
+            chosen = choose(counted.to_vec(), untried, &good, self.copies);
+        }
+        chosen.split_off(counted.len())
+    }
+}
+
+#[async_trait]
+impl FileSink for Holders {
+    async fn survey(&mut self) -> Survey {
+        self.region.survey().await
+    }
+
+    async fn store(&mut self, name: &FileName, file: Bytes) -> io::Result<()> {
+        let (began, is_last, name) = (Instant::now(), name.is_last, name.to_string());
+        self.avoided
+            .retain(|_, since| since.elapsed() < AVOIDED_FOR);
+        let (drives, files) = (self.region.drives.drives(), self.region.files.clone());
+        let mut untried: Vec<&Drive> = drives.iter().filter(|it| may_hold(it)).collect();
+        let mut failure = io::Error::other("too few nodes or drives are writable");
+        if !is_enough(&untried, &drives) {
+            return Err(failure);
+        }
+        // `counted` are the drives that have the file or are expected to.
+        let (mut counted, mut stored) = (Vec::new(), Vec::new());
+        let mut writes = FuturesUnordered::new();
+        loop {
+            for drive in self.next(&counted, &untried) {
+                untried.retain(|it| it.id != drive.id);
+                counted.push(drive);
+                let (id, write) = (drive.id, files.write(drive.id, &name, file.clone()));
+                writes.push(async move { (id, write.await) });
+            }
+            let is_safe = is_enough(
+                &Vec::from_iter(drives.iter().filter(|it| stored.contains(&it.id))),
+                &drives,
+            );
+            let is_over = writes.is_empty() || began.elapsed() > DEADLINE;
+            if is_safe && (is_over || counted.iter().all(|it| stored.contains(&it.id))) {
+                self.unfinished.retain(|_| !is_last);
+                return Ok(());
+            } else if is_over {
+                return Err(failure);
+            }
+            let given_up: Vec<DriveId> = match timeout(STALL_TIMEOUT, writes.next()).await {
+                Ok(Some((drive, Ok(())))) => {
+                    stored.push(drive);
+                    self.unfinished.push((drive, name.clone()));
+                    continue;
+                }
+                Ok(Some((drive, Err(error)))) => {
+                    failure = io::Error::other(format!("drive {drive}: {error}"));
+                    vec![drive]
+                }
+                // While no drive has responded, the delay is more likely in this process or its
+                // network.
+                Ok(None) | Err(_) if stored.is_empty() && began.elapsed() < 3 * STALL_TIMEOUT => {
+                    continue;
+                }
+                Ok(None) | Err(_) => {
+                    failure = io::Error::other("the drives do not respond");
+                    counted
+                        .iter()
+                        .map(|it| it.id)
+                        .filter(|it| !stored.contains(it))
+                        .collect()
+                }
+            };
+            counted.retain(|it| !given_up.contains(&it.id));
+            self.avoided
+                .extend(given_up.into_iter().map(|it| (it, Instant::now())));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{DriveClass, Region};
+
+    use super::*;
+
+    #[test]
+    fn copies_spread_over_nodes_and_zones_before_existing_ones_count() {
+        let drive = |number: u8| Drive {
+            id: DriveId::from_bytes([number; 16]),
+            region: Region::parse("here").unwrap(),
+            zone: (number / 4).to_string(),
+            node: (number / 2).to_string(),
+            class: DriveClass::default(),
+            state: DriveState::Online,
+            reason: String::new(),
+            path: String::new(),
+            capacity_bytes: 0,
+            free_bytes: 0,
+            reserve_bytes: 0,
+        };
+        let drives: Vec<Drive> = (0..12).map(drive).collect();
+        let chosen = |count: usize, have: &[u8]| {
+            let have: Vec<DriveId> = have.iter().map(|it| drive(*it).id).collect();
+            let chosen = choose(Vec::new(), &Vec::from_iter(&drives[..count]), &have, 3);
+            Vec::from_iter(chosen.iter().map(|it| it.id.as_bytes()[0]))
+        };
+        assert_eq!(chosen(12, &[]), [0, 4, 8]);
+        assert_eq!(chosen(12, &[1, 3, 11]), [1, 11, 4]);
+        assert_eq!(chosen(4, &[]), [0, 2, 1]);
+        assert_eq!(chosen(1, &[]), [0]);
+
+        let mut cut_off = drives.clone();
+        cut_off[2..]
+            .iter_mut()
+            .for_each(|it| it.state = DriveState::NotResponding);
+        let one_node = [&drives[0], &drives[1]];
+        assert!(is_enough(&[&drives[0], &drives[2]], &drives));
+        assert!(!is_enough(&one_node, &cut_off) && !is_enough(&one_node, &drives[..4]));
+        assert!(is_enough(&one_node, &cut_off[..4]) && !is_enough(&one_node[..1], &drives[..2]));
+    }
+}

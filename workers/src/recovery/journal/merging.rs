@@ -1,0 +1,60 @@
+//! Replaces runs of small journal files by merged ones on the drives.
+
+use std::io;
+
+use holdfast_metadata::recovery::row_journal::{JournalError, MergedFile, Run, Survey};
+use holdfast_types::DriveId;
+
+use super::JournalDrives;
+use super::holders::{choose, is_enough, may_hold};
+
+/// Minimum age for merging. Younger segments stay separate, so that a recent mistake can be undone
+/// to the second.
+pub(super) const MERGE_AGE_MS: u64 = 3 * 3_600_000;
+
+impl JournalDrives {
+    /// Merges a run of files. Deletes the originals only after all copies of their replacement were
+    /// read back. Any originals that remain are a side branch of the chain, which the maintenance
+    /// worker deletes.
+    pub(super) async fn merge(&self, mut run: Run, survey: &Survey) -> Result<(), JournalError> {
+        let (copies, drives) = (self.wanted_copies().await?, self.drives.drives());
+        let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
+        while let Some(merged) = run.merge_next(&*self.files, survey).await? {
+            let holders = choose(
+                Vec::new(),
+                &writable,
+                &survey.files[&merged.replaces[0]],
+                copies,
+            );
+            if !is_enough(&holders, &drives) {
+                return Err(io::Error::other("too few nodes or drives are writable").into());
+            }
+            for drive in holders {
+                self.store_merged(drive.id, &merged).await?;
+            }
+            for name in merged.replaces.iter().rev() {
+                for &drive in &survey.files[name] {
+                    self.files.remove(drive, &name.to_string()).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_merged(&self, drive: DriveId, merged: &MergedFile) -> io::Result<()> {
+        let name = merged.name.to_string();
+        self.files
+            .write(drive, &name, merged.content.clone())
+            .await?;
+        if self.files.read(drive, &name).await? == merged.content {
+            return Ok(());
+        }
+        self.files.remove(drive, &name).await?;
+        Err(io::Error::other(format!(
+            "drive {drive} returned other bytes than were written"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,127 @@
+//! Records restore points on the drives, where a recovery finds them without the database.
+
+use std::io;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::recovery::restore_points::RestorePoint;
+use holdfast_metadata::recovery::row_journal::{JournalError, Survey};
+use holdfast_types::DriveId;
+use tokio::time::timeout;
+
+use super::JournalDrives;
+use super::holders::{choose, may_hold};
+
+const WRITES_AT_ONCE: usize = 64;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Number of drives whose marks are requested, so that one dead node causes no delay.
+const MARKS_READ: usize = 4;
+
+impl JournalDrives {
+    /// Writes the records of `points` to all drives of the region. The maintenance worker adds
+    /// missing ones later.
+    ///
+    /// # Errors
+    /// If no drive could store one of the records.
+    #[boxed]
+    pub async fn publish(&self, points: &[RestorePoint]) -> io::Result<()> {
+        for point in points {
+            if self.write_record(point, self.writable_drives()).await == 0 {
+                return Err(io::Error::other(format!(
+                    "no drive can store the record of restore point {}",
+                    point.name()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the database is current, and records its open restore points on the drives.
+    /// Otherwise a segment of a database that has lost rows would hide the better state.
+    pub(super) async fn prepare_to_write(&self) -> Result<(), JournalError> {
+        if !self.is_database_current().await? {
+            return Err(io::Error::other("the drives are not assigned to this database").into());
+        }
+        let mut points = self.metadata.restore_points().await?;
+        points.retain(|it| it.is_open);
+        Ok(self.publish(&points).await?)
+    }
+
+    /// Returns whether the database is current. False after a rollback, even before the marker has
+    /// noticed it.
+    pub(super) async fn is_database_current(&self) -> io::Result<bool> {
+        let Some(marks) = &self.marks else {
+            return Ok(true);
+        };
+        let drives = self.drives.known_drives();
+        let readable = Vec::from_iter(drives.iter().filter(|it| it.state.readable()));
+        let chosen = Vec::from_iter(
+            choose(Vec::new(), &readable, &[], MARKS_READ)
+                .iter()
+                .map(|it| it.id),
+        );
+        marks.is_database_current(chosen).await
+    }
+
+    /// Gives the database and the drives the newest record of each point. Returns the points that are kept.
+    pub(super) async fn exchange_points(
+        &self,
+        survey: &Survey,
+    ) -> Result<Vec<RestorePoint>, MetadataError> {
+        let mut points = self.metadata.update_restore_points(survey).await?;
+        let mut is_stored = true;
+        for point in &points {
+            let mut lacking = self.writable_drives();
+            let all = lacking.len();
+            lacking.retain(|it| !survey.point_records.contains(&(*it, *point)));
+            let had = all - lacking.len();
+            is_stored &= had + self.write_record(point, lacking).await > all / 2;
+        }
+        for (drive, record) in &survey.point_records {
+            if is_stored
+                && !points.contains(record)
+                && let Err(error) = self.files.remove(*drive, &record.file_name()).await
+            {
+                tracing::debug!(%drive, "can't delete an outdated record of a restore point: {error}");
+            }
+        }
+        points.retain(|it| it.is_kept(self.metadata.trusted_ms()));
+        // A point can become incomplete: its drives may be lost, or a worker of an older release
+        // may delete its files.
+        if !points.is_empty() {
+            let incomplete = points.iter().filter(|it| !survey.can_recover(it));
+            let names = Vec::from_iter(incomplete.map(RestorePoint::name));
+            self.metadata.note_incomplete_restore_points(&names).await?;
+        }
+        Ok(points)
+    }
+
+    fn writable_drives(&self) -> Vec<DriveId> {
+        let drives = self.drives.known_drives();
+        drives
+            .iter()
+            .filter(|it| may_hold(it))
+            .map(|it| it.id)
+            .collect()
+    }
+
+    /// Writes a point's record to `drives`. Returns how many of them have it.
+    async fn write_record(&self, point: &RestorePoint, drives: Vec<DriveId>) -> usize {
+        let name = &point.file_name();
+        let write = |drive: DriveId| async move {
+            match timeout(WRITE_TIMEOUT, self.files.write(drive, name, Bytes::new())).await {
+                Ok(Err(error)) => error.kind() == io::ErrorKind::AlreadyExists,
+                written => written.is_ok(),
+            }
+        };
+        let stored: Vec<bool> = stream::iter(drives)
+            .map(write)
+            .buffer_unordered(WRITES_AT_ONCE)
+            .collect()
+            .await;
+        stored.into_iter().filter(|it| *it).count()
+    }
+}

@@ -1,0 +1,336 @@
+//! Copies one blob to this region: chooses drives, records them, reads the source, writes the
+//! fragments and commits the placement.
+//!
+//! Recording the drives takes five round trips to the database, so a large blob is read ahead
+//! meanwhile. Nothing is written before the drives are recorded.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
+use holdfast_metadata::Metadata;
+use holdfast_metadata::model::Policy;
+use holdfast_metadata::placement::reencode::{Begun, BlobOwners, SwitchOutcome};
+use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::regions::demand::DEMAND_QUEUE;
+use holdfast_metadata::regions::{BeginCopy, SettleCopy, Turn};
+use holdfast_types::{BlobId, DriveId, Generation, Placement, Scheme};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, watch};
+use tokio::time::sleep;
+
+use super::batch::Batches;
+use super::lane::{Lane, LaneId, Slot};
+use super::pause::Pause;
+use super::source::{Source, out_of_reach};
+use super::throttle::Throttles;
+use crate::placement::moves::{Role, Targets};
+use crate::placement::reencode::target::{Policies, scheme_of};
+use crate::placement::rewrite::{Debts, Drives, End, Result, Rewrite};
+
+/// Interval between renewals. A reservation lasts at least an hour.
+const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The outcome of one attempt to copy a blob.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Copied {
+    /// The blob is now stored in this region.
+    Whole {
+        /// The blob's size.
+        bytes: u64,
+    },
+    /// The blob was already here, was deleted, or is no longer wanted in this region.
+    Needless,
+    /// The attempt failed for this reason and will be retried.
+    Not(String),
+    /// Like `Not`, but bytes had already crossed the link.
+    Discarded(String),
+    /// The worker lost its lease or was paused for too long. This does not count as a failure of
+    /// the copy.
+    Suspended,
+}
+
+impl Copied {
+    pub(super) const fn has_failed(&self) -> bool {
+        matches!(self, Self::Not(_) | Self::Discarded(_))
+    }
+}
+
+/// The state that all copies of one worker share.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The metadata handle for the lease's current term, if the lease is held.
+    pub(super) leased: watch::Sender<Option<Metadata>>,
+    pub(super) pause: Pause,
+    pub(super) batches: Arc<Batches>,
+    pub(super) throttles: Arc<Throttles>,
+    policies: Arc<Policies>,
+}
+
+impl Shared {
+    /// Reads the policies and bandwidth limits.
+    pub(super) async fn refresh(&mut self, metadata: &Metadata) -> Result<()> {
+        let (policies, limits) =
+            tokio::try_join!(metadata.policies(), metadata.bandwidth_limits())?;
+        self.policies = Arc::new(Policies::new(policies));
+        self.throttles.set_limits(metadata.region(), limits);
+        Ok(())
+    }
+
+    /// Returns the bandwidth limit for a lane's source, in bytes per second.
+    pub(super) fn limit(&self, lane: &Lane, metadata: &Metadata) -> Option<u64> {
+        self.throttles.rate(lane.source()?, metadata.now_ms())
+    }
+
+    /// Admits the lease holder's first attempt at a blob of `len` bytes.
+    pub(super) fn admit(
+        &self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+        lane: &Arc<Lane>,
+        turn: Turn,
+        len: u64,
+    ) -> Copying {
+        let round_trip = lane.source().map(|from| blobs.round_trip(from));
+        Copying {
+            metadata: metadata.clone(),
+            leased: self.leased.subscribe(),
+            pause: self.pause.clone(),
+            blobs: blobs.clone(),
+            policies: Arc::clone(&self.policies),
+            batches: Arc::clone(&self.batches),
+            throttles: Arc::clone(&self.throttles),
+            slot: lane.admit(turn, len, round_trip.unwrap_or_default()),
+            turn,
+            role: Role::Holder,
+            failures: 0,
+        }
+    }
+}
+
+pub(super) struct Copying {
+    pub(super) metadata: Metadata,
+    /// The metadata handle for the lease's current term, which may be later than that of
+    /// `metadata`.
+    pub(super) leased: watch::Receiver<Option<Metadata>>,
+    pub(super) pause: Pause,
+    pub(super) blobs: Blobs,
+    pub(super) policies: Arc<Policies>,
+    pub(super) batches: Arc<Batches>,
+    pub(super) throttles: Arc<Throttles>,
+    pub(super) slot: Slot,
+    pub(super) turn: Turn,
+    pub(super) role: Role,
+    /// Number of earlier attempts that were discarded.
+    pub(super) failures: u32,
+}
+
+impl Copying {
+    pub(super) async fn run(&self, owed: &OwedCopy) -> Result<Copied> {
+        if !owed.is_needed {
+            return self.forget(owed).await;
+        }
+        let region = self.metadata.region();
+        let policy = self.policies.named(&owed.policy);
+        let names_region = |policy: &&Policy| match owed.bucket {
+            DEMAND_QUEUE => policy.demand_in(region).is_some(),
+            _ => policy.names(region) || owed.is_named_by_bucket,
+        };
+        let Some(policy) = policy.filter(names_region) else {
+            return self.forget(owed).await;
+        };
+        let places = &owed.places;
+        if places.is_empty() || places.iter().any(|it| it.placement.region == *region) {
+            return self.forget(owed).await;
+        }
+        if *self.slot.lane() == LaneId::NoSource
+            || LaneId::of(owed, &self.blobs) == LaneId::NoSource
+        {
+            return Ok(Copied::Not(out_of_reach(owed)));
+        }
+        match self.plan(owed, policy) {
+            Ok((spec, drives)) => {
+                let attempt = Attempt {
+                    copying: self,
+                    source: Mutex::new(Some(Source::new(self, owed))),
+                };
+                attempt.rewrite(owed, spec, &drives).await
+            }
+            Err(why) => Ok(Copied::Not(why)),
+        }
+    }
+
+    /// Returns the handle for commands. Without the lease it belongs to an old term, so its
+    /// commands are rejected.
+    fn fenced(&self) -> Metadata {
+        self.leased
+            .borrow()
+            .as_ref()
+            .unwrap_or(&self.metadata)
+            .clone()
+    }
+
+    async fn forget(&self, owed: &OwedCopy) -> Result<Copied> {
+        self.batches
+            .single(self.fenced().forget_owed(owed.blob))
+            .await?;
+        Ok(Copied::Needless)
+    }
+
+    /// Chooses the blob's layout and drives in this region, or returns why that is impossible.
+    /// `policy` is the policy that queued the copy. It applies if the blob is not shared or belongs
+    /// only to overwritten versions.
+    fn plan(
+        &self,
+        owed: &OwedCopy,
+        policy: &Policy,
+    ) -> Result<(PutSpec, Vec<Option<DriveId>>), String> {
+        let region = self.metadata.region();
+        let of_debt = || scheme_of(policy, &owed.key, region, owed.len);
+        let of_owners = |owners: &BlobOwners| self.policies.of_new(region, owed.len, owners);
+        let place = |scheme: Scheme| {
+            let spec = PutSpec::new(owed.blob, owed.len, scheme);
+            let drives = self.blobs.choose(&spec).map_err(|few| few.to_string());
+            drives.map(|drives| (spec, drives))
+        };
+        place(of_owners(&owed.owners).unwrap_or_else(of_debt)).or_else(|_| {
+            // An owner that is not replicated here must not block the copy with a layout that is
+            // too wide for this region.
+            let mut sent = owed.owners.clone();
+            sent.known
+                .retain(|owner| self.policies.sends(owner, region));
+            let (of_debt, of_sent) = (of_debt(), of_owners(&sent));
+            let stronger = of_sent.filter(|it| it.layout.m() >= of_debt.layout.m());
+            place(stronger.unwrap_or(of_debt))
+        })
+    }
+
+    async fn transfer(
+        &self,
+        owed: &OwedCopy,
+        mut source: Source<'_>,
+        spec: PutSpec,
+        drives: &Drives,
+    ) -> Result<Receipt, Copied> {
+        if !self.pause.ends_in_time().await {
+            return Err(Copied::Suspended);
+        }
+        source.prefetch().await;
+        tokio::select! {
+            biased;
+            () = source.await_permit() => {}
+            () = self.lane_changes(owed) => return Err(Copied::Not("its nearest source has changed".to_owned())),
+        }
+        // Boxed, so that the thousands of waiting copies stay small.
+        let why = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
+            Ok(receipt) => return Ok(receipt),
+            Err(PutError::Body(_)) if source.was_suspended() => return Err(Copied::Suspended),
+            Err(PutError::Body(read)) => read.to_string(),
+            Err(error) => error.to_string(),
+        };
+        Err(match source.has_begun() {
+            true => Copied::Discarded(why),
+            false => Copied::Not(why),
+        })
+    }
+
+    /// Returns once the blob belongs in another lane, so that it does not stay queued behind copies
+    /// from an offline region.
+    async fn lane_changes(&self, owed: &OwedCopy) {
+        while LaneId::of(owed, &self.blobs) == *self.slot.lane() {
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    async fn keep_reserved(&self, blob: BlobId, generation: Generation) -> ! {
+        let mut renewed_ms = self.metadata.now_ms();
+        loop {
+            sleep(CHECK_EVERY).await;
+            let now_ms = self.metadata.now_ms();
+            if now_ms.abs_diff(renewed_ms) < RENEW_EVERY_MS {
+                continue;
+            }
+            match self
+                .batches
+                .single(self.fenced().renew_copy(blob, generation))
+                .await
+            {
+                Ok(()) => renewed_ms = now_ms,
+                Err(error) => {
+                    tracing::debug!(%blob, "can't renew a copy's reservation: {error}")
+                }
+            }
+        }
+    }
+}
+
+/// One attempt to copy a blob.
+struct Attempt<'c> {
+    copying: &'c Copying,
+    /// The write takes the source, so that its permit is released before the copy is committed.
+    source: Mutex<Option<Source<'c>>>,
+}
+
+#[async_trait]
+impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
+    async fn reserve(&self, copy: &OwedCopy, targets: Targets) -> Result<Begun> {
+        let begin = BeginCopy {
+            blob: copy.blob,
+            len: copy.len,
+            region: self.copying.metadata.region().clone(),
+            targets,
+        };
+        let read_ahead = async {
+            if let Some(source) = &mut *self.source.lock().await {
+                source.read_ahead().await;
+            }
+            pending().await
+        };
+        let fenced = self.copying.fenced();
+        tokio::select! {
+            biased;
+            begun = self.copying.batches.begin(&fenced, begin) => begun,
+            never = read_ahead => never,
+        }
+    }
+
+    async fn write(&self, copy: &OwedCopy, spec: PutSpec, to: &Drives) -> Result<Receipt, Copied> {
+        let source = self.source.lock().await.take();
+        let source = source.expect("an attempt writes once");
+        tokio::select! {
+            never = self.copying.keep_reserved(spec.blob, spec.generation) => match never {},
+            written = self.copying.transfer(copy, source, spec, to) => written,
+        }
+    }
+
+    async fn commit(&self, copy: &OwedCopy, to: Placement, debts: Debts) -> Result<SwitchOutcome> {
+        let blob = copy.blob;
+        let settle = SettleCopy { blob, to, debts };
+        self.copying
+            .batches
+            .settle(&self.copying.fenced(), settle)
+            .await
+    }
+
+    async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()> {
+        self.copying
+            .batches
+            .single(self.copying.fenced().abandon_move(blob, generation))
+            .await
+    }
+
+    async fn outcome(&self, copy: &OwedCopy, end: End) -> Result<Copied> {
+        Ok(match end {
+            End::Committed { .. } => Copied::Whole { bytes: copy.len },
+            End::NotReserved => Copied::Needless,
+            End::NotCommitted => Copied::Discarded(
+                "the blob was deleted, a target drive was removed, or the new fragments were \
+                 discarded meanwhile"
+                    .to_owned(),
+            ),
+        })
+    }
+}

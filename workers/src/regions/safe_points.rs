@@ -1,0 +1,377 @@
+//! The worker that maintains a safe point of each replicated bucket in each of its regions. A safe
+//! point is the newest snapshot of which a region has every object.
+//!
+//! `metadata/src/snapshots/safe_points.rs` has the rules. This worker adds the facts that the
+//! database lacks: which regions are offline, and which pools are full.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::{StreamExt as _, stream};
+use holdfast_erasure::Blobs;
+use holdfast_erasure::forecast::what_if::{WhatIf, Writes};
+use holdfast_metadata::cluster::queues::Queue;
+use holdfast_metadata::model::{BucketId, Policy};
+use holdfast_metadata::snapshots::{Arrival, DuePoints, Reach, SafePoint};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::{Drive, Region};
+use tokio::time::Instant;
+
+use crate::worker::{Progress, WorkError, Worker};
+
+/// Pause between two rounds while a point is being replicated, and when none is.
+const BUSY_PAUSE: Duration = Duration::from_secs(1);
+const IDLE_PAUSE: Duration = Duration::from_secs(2);
+
+/// Maximum checks per round, and how many run concurrently to hide the latency of a remote
+/// database.
+const CHECKS_PER_ROUND: usize = 64;
+const CHECKS_AT_ONCE: usize = 4;
+
+/// A pending point is rechecked after a tenth of its age, but at least this often.
+const MAX_RECHECK: Duration = Duration::from_secs(30);
+
+/// Interval between checks of the free space and of the regions that are declared down.
+const SPACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Minimum age of a point that may be dropped. A younger point will soon be replaced, which frees
+/// its space anyway.
+const DROPPED_AFTER_MS: u64 = 60_000;
+
+/// Time within which a nearly full drive frees the space of a dropped point.
+const FREED_WITHIN_MS: u64 = 120_000;
+
+/// Minimum time before a dropped point is recreated. Otherwise the pool would fill up again before
+/// the operator notices.
+const DROPPED_FOR_MS: u64 = 10 * 60_000;
+
+/// The `safe-points` worker.
+pub struct SafePoints {
+    metadata: Metadata,
+    blobs: Blobs,
+    /// The settings token and regions for which all buckets were last found to have the required
+    /// points.
+    aligned: Option<(String, Reach)>,
+    /// The time of the next check, keyed by point and the start time of its cut.
+    rechecks: BTreeMap<(BucketId, Region, u64), Instant>,
+    space_checked: Option<Instant>,
+    arriving: usize,
+    advanced: u64,
+}
+
+impl SafePoints {
+    /// Creates the worker. `blobs` must know the drives of all regions.
+    #[must_use]
+    pub const fn new(metadata: Metadata, blobs: Blobs) -> Self {
+        Self {
+            metadata,
+            blobs,
+            aligned: None,
+            rechecks: BTreeMap::new(),
+            space_checked: None,
+            arriving: 0,
+            advanced: 0,
+        }
+    }
+
+    /// Derives the regions and their state from the drives, ignoring the operator's declarations.
+    fn seen(&self) -> Reach {
+        let mut balances = BTreeMap::<_, i64>::new();
+        for drive in self.blobs.known_drives().iter() {
+            *balances.entry(drive.region.clone()).or_default() +=
+                if drive.state.readable() { 1 } else { -1 };
+        }
+        let offline = balances.iter().filter(|(_, balance)| **balance <= 0);
+        Reach {
+            offline: offline.map(|(region, _)| region.clone()).collect(),
+            regions: balances.into_keys().collect(),
+        }
+    }
+
+    async fn with_declared(&self, seen: &Reach) -> Result<Reach, MetadataError> {
+        let mut reach = seen.clone();
+        reach.offline.extend(
+            self.metadata
+                .regions_down()
+                .await?
+                .into_iter()
+                .map(|it| it.0),
+        );
+        Ok(reach)
+    }
+
+    /// Adjusts the buckets' points to the current settings and regions. Returns whether more
+    /// buckets may need adjusting.
+    async fn align(&mut self, token: &str, seen: &Reach) -> Result<bool, MetadataError> {
+        let state = (token.to_owned(), seen.clone());
+        // A process that has not seen the drives yet would consider every point unwanted.
+        if self.aligned.as_ref() == Some(&state) || seen.regions.is_empty() {
+            return Ok(false);
+        }
+        let reach = self.with_declared(seen).await?;
+        let was_right = self.metadata.align_safe_points(&reach).await?;
+        // Don't cache the result while a region is declared down, because lifting the declaration
+        // changes neither the token nor the drives.
+        self.aligned = (was_right && reach == *seen).then_some(state);
+        Ok(!was_right)
+    }
+
+    /// Checks the points that are due. Returns whether one of them has more keys to check.
+    async fn check(&mut self, due: &DuePoints, seen: &Reach) -> Result<bool, MetadataError> {
+        let now = Instant::now();
+        let known = std::mem::take(&mut self.rechecks);
+        let reachable = due
+            .arriving
+            .iter()
+            .filter(|it| !seen.offline.contains(&it.1));
+        self.rechecks = reachable
+            .map(|it| (it.clone(), known.get(it).copied().unwrap_or(now)))
+            .collect();
+        let mut next = Vec::from_iter(
+            self.rechecks
+                .iter()
+                .filter(|it| *it.1 <= now)
+                .map(|(point, at)| (*at, point.clone())),
+        );
+        next.sort();
+        let mut has_more = next.len() > CHECKS_PER_ROUND;
+        next.truncate(CHECKS_PER_ROUND);
+        let metadata = &self.metadata;
+        let check = |(_, point): (Instant, (BucketId, Region, u64))| async move {
+            let arrival = metadata.check_safe_point(point.0, &point.1).await;
+            (point, arrival)
+        };
+        let checks: Vec<_> = stream::iter(next)
+            .map(check)
+            .buffer_unordered(CHECKS_AT_ONCE)
+            .collect()
+            .await;
+        let mut failure = None;
+        for (point, arrival) in checks {
+            let age = Duration::from_millis(metadata.now_ms().saturating_sub(point.2));
+            let mut pause = (age / 10).clamp(BUSY_PAUSE, MAX_RECHECK);
+            match arrival {
+                Ok(Arrival::Complete) => self.advanced += 1,
+                Ok(Arrival::Unchecked) => (has_more, pause) = (true, Duration::ZERO),
+                Ok(Arrival::Waiting) => {}
+                Err(error) => failure = Some(error),
+            }
+            self.rechecks.insert(point, now + pause);
+        }
+        failure.map_or(Ok(has_more), Err)
+    }
+
+    /// Drops old points whose data prevents a pool from accepting writes, and allows them to
+    /// restart later.
+    async fn follow_space(&mut self, due: &DuePoints, seen: &Reach) -> Result<(), MetadataError> {
+        let drives = self.blobs.known_drives();
+        let is_due = self
+            .space_checked
+            .is_none_or(|at| at.elapsed() >= SPACE_PERIOD);
+        if !is_due || !(due.has_dropped || drives.iter().any(is_full)) {
+            return Ok(());
+        }
+        self.space_checked = Some(Instant::now());
+        let (reach, policies) = (
+            self.with_declared(seen).await?,
+            self.metadata.policies().await?,
+        );
+        let full = policies
+            .iter()
+            .map(|it| (it.name.as_str(), full_drives(it, &reach, &drives)));
+        let full = BTreeMap::from_iter(full.filter(|it| !it.1.is_empty()));
+        let (points, now_ms) = (self.metadata.safe_points().await?, self.metadata.now_ms());
+        for point in &points {
+            let is_due = point
+                .dropped_ms
+                .is_some_and(|it| now_ms.abs_diff(it) >= DROPPED_FOR_MS);
+            if is_due
+                && !full.contains_key(&*point.policy)
+                && !reach.offline.contains(&point.region)
+            {
+                self.metadata
+                    .set_safe_point_dropped(point.bucket_id, &point.region, false)
+                    .await?;
+            }
+        }
+        let drives =
+            BTreeMap::from_iter(full.values().flatten().map(|it| (it.id, useful_bytes(it))));
+        let in_full_pools =
+            Vec::from_iter(points.iter().filter(|it| full.contains_key(&*it.policy)));
+        for point in to_drop(&in_full_pools, drives.values().sum(), &reach, now_ms) {
+            let SafePoint { bucket, region, .. } = point;
+            self.metadata
+                .set_safe_point_dropped(point.bucket_id, region, true)
+                .await?;
+            tracing::warn!(bucket, %region, bytes = point.kept.bytes, "dropped a safe point to free space");
+        }
+        Ok(())
+    }
+}
+
+fn is_full(drive: &Drive) -> bool {
+    drive.reason.starts_with(Drive::FULL)
+}
+
+/// Returns the minimum amount of freed space that justifies dropping a point.
+fn useful_bytes(drive: &Drive) -> u64 {
+    (drive.capacity_bytes / 100).min(1 << 30)
+}
+
+/// Returns the full drives in those of the policy's pools that reject writes, in online regions.
+fn full_drives<'a>(policy: &Policy, reach: &Reach, drives: &'a [Drive]) -> Vec<&'a Drive> {
+    let online = reach.regions.difference(&reach.offline);
+    let mut schemes = Vec::from_iter(online.flat_map(|region| policy.schemes_in(region)));
+    schemes.retain(|scheme| WhatIf::new(drives, scheme).writes() == Writes::Blocked);
+    let is_in_pool = |drive| schemes.iter().any(|it| it.pool.admits(drive));
+    Vec::from_iter(drives.iter().filter(|it| is_full(it) && is_in_pool(it)))
+}
+
+/// Returns the old points of the fewest buckets that together hold `wanted_bytes`. Returns nothing
+/// if all of them together hold less, because the pool would stay full, or while an earlier drop
+/// may still free space.
+fn to_drop<'a>(
+    points: &[&'a SafePoint],
+    wanted_bytes: u64,
+    reach: &Reach,
+    now_ms: u64,
+) -> Vec<&'a SafePoint> {
+    let mut drops = points.iter().filter_map(|it| it.dropped_ms);
+    if drops.any(|it| now_ms.abs_diff(it) < FREED_WITHIN_MS) {
+        return Vec::new();
+    }
+    let may_drop = |point: &&SafePoint| {
+        // While another region is offline, this point may be the bucket's only remaining state.
+        let is_source_offline = reach.offline.iter().any(|it| *it != point.region);
+        let since_ms = point.as_of_ms.or(point.next_since_ms);
+        since_ms.is_some_and(|it| it + DROPPED_AFTER_MS <= now_ms) && !is_source_offline
+    };
+    let mut old = Vec::from_iter(points.iter().copied().filter(may_drop));
+    old.sort_by_key(|it| (Reverse(it.kept.bytes), it.bucket_id));
+    let (mut chosen, mut bytes) = (Vec::new(), 0);
+    // Each point of a bucket reports the same bucket-wide total, so count it once.
+    for of_bucket in old.chunk_by(|a, b| a.bucket_id == b.bucket_id) {
+        chosen.extend(of_bucket);
+        bytes += of_bucket[0].kept.bytes;
+        if bytes >= wanted_bytes.max(1) {
+            return chosen;
+        }
+    }
+    Vec::new()
+}
+
+#[async_trait]
+impl Worker for SafePoints {
+    fn name(&self) -> &'static str {
+        "safe-points"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let (due, seen) = (self.metadata.due_safe_points().await?, self.seen());
+        self.arriving = due.arriving.len() + due.to_cut.len();
+        // A bucket that is corrupt or stays locked must not block the other steps.
+        let aligned = self.align(&due.settings_token, &seen).await;
+        let begun = match due.to_cut.is_empty() {
+            true => Ok(()),
+            false => self.metadata.begin_safe_points(due.to_cut.clone()).await,
+        };
+        let checked = self.check(&due, &seen).await;
+        self.follow_space(&due, &seen).await?;
+        begun?;
+        Ok(match (aligned?, checked?) {
+            (false, false) => Progress::Idle,
+            _ => Progress::Busy,
+        })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::Copies)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(if self.arriving > 0 {
+            BUSY_PAUSE
+        } else {
+            IDLE_PAUSE
+        })
+        .await;
+    }
+
+    /// Runs with little rest, because the age of a point determines how much data is lost with a
+    /// region.
+    fn usual_pace(&self) -> u8 {
+        90
+    }
+
+    fn doing(&self) -> String {
+        format!(
+            "{} safe points advanced, {} on their way",
+            self.advanced, self.arriving
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_metadata::snapshots::Kept;
+
+    use super::*;
+
+    fn reach(offline: &[&str]) -> Reach {
+        let regions = |names: &[&str]| names.iter().map(|it| Region::parse(it).unwrap()).collect();
+        Reach {
+            regions: regions(&["east", "west"]),
+            offline: regions(offline),
+        }
+    }
+
+    fn point(bucket: i64, bytes: u64) -> SafePoint {
+        SafePoint {
+            bucket: bucket.to_string(),
+            bucket_id: BucketId(bucket),
+            policy: "both".to_owned(),
+            region: Region::parse("west").unwrap(),
+            as_of_ms: Some(0),
+            next_since_ms: Some(5000),
+            waits_for: None,
+            is_outdated: false,
+            dropped_ms: None,
+            kept: Kept { versions: 1, bytes },
+            changes: 1,
+            lost: 0,
+        }
+    }
+
+    #[test]
+    fn only_the_largest_old_points_are_dropped_and_only_if_that_frees_enough() {
+        let mut points = [point(1, 10), point(2, 500), point(3, 700), point(4, 0)];
+        let dropped = |points: &[SafePoint], wanted_bytes, offline: &[&str], now_ms| {
+            let chosen = to_drop(
+                &Vec::from_iter(points),
+                wanted_bytes,
+                &reach(offline),
+                now_ms,
+            );
+            String::from_iter(chosen.iter().map(|it| it.bucket.as_str()))
+        };
+        assert_eq!(dropped(&points, 600, &["west"], DROPPED_AFTER_MS), "3");
+        assert_eq!(dropped(&points, 1000, &[], DROPPED_AFTER_MS), "32");
+        assert_eq!(dropped(&points, 2000, &[], DROPPED_AFTER_MS), "");
+        assert_eq!(dropped(&points, 600, &["east"], DROPPED_AFTER_MS), "");
+        assert_eq!(dropped(&points, 600, &[], DROPPED_AFTER_MS - 1), "");
+
+        (
+            points[2].as_of_ms,
+            points[2].next_since_ms,
+            points[2].dropped_ms,
+        ) = (None, None, Some(0));
+        assert_eq!(dropped(&points, 400, &[], FREED_WITHIN_MS - 1), "");
+        assert_eq!(dropped(&points, 400, &[], FREED_WITHIN_MS), "2");
+    }
+}

@@ -1,0 +1,391 @@
+//! This process's leases. The runner acquires a lease before a worker's step. Leases are renewed in
+//! the background and released at shutdown.
+//!
+//! A lease ensures that only one process at a time runs a worker that changes anything. If the
+//! holder dies, another process takes over when the lease expires, within [`Terms::term`] of its
+//! last renewal. If the holder froze in a transaction, that can take up to 30 s longer, the
+//! database's transaction timeout. The frozen process's later writes are refused: see
+//! [`holdfast_metadata::cluster::lease`].
+//!
+//! Only one process at a time uses the embedded database, so its leases are never waited for and
+//! rarely renewed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_metadata::cluster::lease::{Fence, LeaseAnswer, TakeLease, WorkerLease};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::Region;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, OnceCell};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The timing of leases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Terms {
+    /// How long a lease lasts after each renewal.
+    pub term: Duration,
+    /// Interval between renewals, which is also how soon another process notices a released lease.
+    pub renew_every: Duration,
+}
+
+impl Terms {
+    /// For a shared database. Two renewals may be lost before a lease expires.
+    pub const SHARED: Self = Self {
+        term: Duration::from_secs(20),
+        renew_every: Duration::from_secs(5),
+    };
+
+    /// For the embedded database, where no process waits for an expiry and each renewal costs a
+    /// commit.
+    pub const EMBEDDED: Self = Self {
+        term: Duration::from_secs(24 * 3600),
+        renew_every: Duration::from_secs(8 * 3600),
+    };
+
+    fn term_ms(self) -> u64 {
+        self.term.as_millis().try_into().unwrap_or(u64::MAX)
+    }
+}
+
+/// The leases of a process. Cheap to clone; clones share their state.
+#[derive(Debug, Clone)]
+pub struct Leases(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    metadata: Metadata,
+    holder: Uuid,
+    holder_name: String,
+    terms: Terms,
+    /// Ensures that the leases of the embedded database's previous processes are ended once, before
+    /// any lease is acquired.
+    dead_are_ended: OnceCell<()>,
+    /// The region whose drives this process's workers maintain. `None` for the first region.
+    region: Option<Region>,
+    all: Mutex<BTreeMap<String, Lease>>,
+    /// The leases of all processes, and when they were read. The workers on standby share one read.
+    listed: tokio::sync::Mutex<Option<(Instant, Vec<WorkerLease>)>>,
+}
+
+/// A handle to one lease. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Lease {
+    name: Arc<str>,
+    state: Arc<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    term: Mutex<Option<Term>>,
+    lost: Notify,
+    /// Serialises acquisition. Otherwise, workers that share the lease would each begin a term and
+    /// end the previous one.
+    settling: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Clone)]
+struct Term {
+    fence: Fence,
+    generation: u64,
+    since_ms: u64,
+}
+
+/// Which process holds a lease.
+#[derive(Debug)]
+pub(crate) enum Standing {
+    /// This process holds it, and must make its changes under this fence.
+    Ours {
+        fence: Fence,
+        generation: u64,
+        since_ms: u64,
+    },
+    /// Another process holds it.
+    Theirs {
+        holder_name: String,
+        since_ms: u64,
+        ask_again: Duration,
+    },
+}
+
+impl Leases {
+    /// Creates an empty set of leases. `holder_name` identifies this process to an operator.
+    #[must_use]
+    pub fn new(metadata: Metadata, holder_name: impl Into<String>) -> Self {
+        let terms = if metadata.is_embedded() {
+            Terms::EMBEDDED
+        } else {
+            Terms::SHARED
+        };
+        Self::begin(metadata, holder_name, terms, OnceCell::new(), None)
+    }
+
+    /// Like `new`, for a process that maintains the drives of a region other than the first.
+    #[must_use]
+    pub fn in_region(metadata: Metadata, holder_name: impl Into<String>, region: Region) -> Self {
+        let is_ended = OnceCell::new_with(Some(()));
+        Self::begin(metadata, holder_name, Terms::SHARED, is_ended, Some(region))
+    }
+
+    /// Like `new`, with custom terms, for a shared database.
+    #[must_use]
+    pub fn with_terms(metadata: Metadata, holder_name: impl Into<String>, terms: Terms) -> Self {
+        let is_ended = OnceCell::new_with(Some(()));
+        Self::begin(metadata, holder_name, terms, is_ended, None)
+    }
+
+    fn begin(
+        metadata: Metadata,
+        holder_name: impl Into<String>,
+        terms: Terms,
+        dead_are_ended: OnceCell<()>,
+        region: Option<Region>,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            metadata,
+            holder: Uuid::new_v4(),
+            holder_name: holder_name.into(),
+            terms,
+            dead_are_ended,
+            region,
+            all: Mutex::default(),
+            listed: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    pub(crate) fn metadata(&self) -> &Metadata {
+        &self.0.metadata
+    }
+
+    pub(crate) fn holder_name(&self) -> &str {
+        &self.0.holder_name
+    }
+
+    pub(crate) fn renew_every(&self) -> Duration {
+        self.0.terms.renew_every
+    }
+
+    /// Returns the cluster-wide name of `lease`. If it `is_regional`, each region has its own.
+    pub(crate) fn name(&self, lease: &str, is_regional: bool) -> String {
+        Self::regional_name(lease, self.0.region.as_ref().filter(|_| is_regional))
+    }
+
+    /// Returns the name of a lease in a region. `None` means the first region.
+    #[must_use]
+    pub fn regional_name(lease: &str, region: Option<&Region>) -> String {
+        match region {
+            Some(region) => format!("{lease}@{region}"),
+            None => lease.to_owned(),
+        }
+    }
+
+    /// Returns the handle of a lease, without acquiring it.
+    pub(crate) fn of(&self, name: &str) -> Lease {
+        let mut all = self.0.all.lock();
+        let lease = all.entry(name.to_owned()).or_insert_with(|| Lease {
+            name: name.into(),
+            state: Arc::default(),
+        });
+        lease.clone()
+    }
+
+    /// Keeps a lease that this process holds, or acquires it if it is free.
+    pub(crate) async fn settle(&self, lease: &Lease) -> Result<Standing, MetadataError> {
+        let _settling = lease.state.settling.lock().await;
+        let had = lease.term().clone();
+        if let Some(term) = &had
+            && term.fence.is_good()
+        {
+            return Ok(term.ours());
+        }
+        let dead_are_ended = &self.0.dead_are_ended;
+        dead_are_ended
+            .get_or_try_init(|| self.0.metadata.end_leases_of_the_dead())
+            .await?;
+        if had.is_none()
+            && let Some(theirs) = self.held_by_another(lease).await?
+        {
+            return Ok(theirs);
+        }
+        // Count the term from before the request, because the database starts it later.
+        let asked = Instant::now();
+        let take = TakeLease {
+            name: lease.name.to_string(),
+            holder: self.0.holder,
+            holder_name: self.0.holder_name.clone(),
+            kept: had.as_ref().map(|term| term.generation),
+            term_ms: self.0.terms.term_ms(),
+        };
+        let good_until = asked + self.0.terms.term;
+        match self.0.metadata.take_lease(take).await? {
+            LeaseAnswer::Ours {
+                generation,
+                since_ms,
+            } => {
+                if let Some(had) = had {
+                    if had.generation == generation {
+                        had.fence.prolong(good_until);
+                        return Ok(had.ours());
+                    }
+                    had.fence.let_go();
+                }
+                tracing::debug!(
+                    worker = &*lease.name,
+                    generation,
+                    "acquired a worker's lease"
+                );
+                let term = Term {
+                    fence: Fence::held(&*lease.name, generation, good_until),
+                    generation,
+                    since_ms,
+                };
+                *lease.term() = Some(term.clone());
+                Ok(term.ours())
+            }
+            LeaseAnswer::Theirs {
+                holder_name,
+                since_ms,
+                left_ms,
+            } => {
+                lease.lose();
+                let left = Duration::from_millis(left_ms);
+                Ok(Standing::Theirs {
+                    holder_name,
+                    since_ms,
+                    ask_again: left.min(self.0.terms.renew_every).max(SOONEST),
+                })
+            }
+        }
+    }
+
+    /// Returns the other holder of a lease, according to a recent read, unless its term has
+    /// expired.
+    async fn held_by_another(&self, lease: &Lease) -> Result<Option<Standing>, MetadataError> {
+        let Terms { term, renew_every } = self.0.terms;
+        let mut listed = self.0.listed.lock().await;
+        let recent = listed
+            .take()
+            .filter(|(read, _)| read.elapsed() < renew_every / 5);
+        let (read, all) = match recent {
+            Some(recent) => listed.insert(recent),
+            None => {
+                let all = self.0.metadata.worker_leases().await?;
+                listed.insert((Instant::now(), all))
+            }
+        };
+        let Some(row) = all.iter().find(|it| *it.name == *lease.name) else {
+            return Ok(None);
+        };
+        let (left, age) = (Duration::from_millis(row.left_ms), read.elapsed());
+        // A lease with more than a term left was renewed before the clock went back.
+        let is_theirs = row.holder != self.0.holder && age < left && left <= term;
+        Ok(is_theirs.then(|| Standing::Theirs {
+            holder_name: row.holder_name.clone(),
+            since_ms: row.since_ms,
+            // Counted from the read, so that all workers retry together.
+            ask_again: left.min(renew_every).saturating_sub(age).max(SOONEST),
+        }))
+    }
+
+    /// Renews the held leases, and notifies the workers whose lease was lost.
+    pub(crate) async fn renew(&self) -> Result<(), MetadataError> {
+        let held: Vec<(Lease, Term)> = {
+            let all = self.0.all.lock();
+            let held = all.values().map(|lease| (lease, lease.term().clone()));
+            held.filter_map(|(lease, term)| Some((lease.clone(), term?)))
+                .collect()
+        };
+        if held.is_empty() {
+            return Ok(());
+        }
+        let good_until = Instant::now() + self.0.terms.term;
+        let term_ms = self.0.terms.term_ms();
+        let renewed = self.0.metadata.renew_leases(self.0.holder, term_ms).await?;
+        for (lease, term) in held {
+            let is_ours = |(name, generation): &(String, u64)| {
+                **name == *lease.name && *generation == term.generation
+            };
+            if renewed.iter().any(is_ours) {
+                term.fence.prolong(good_until);
+            } else if lease.generation() == Some(term.generation) {
+                tracing::warn!(
+                    worker = &*lease.name,
+                    "another process took over a worker whose lease had expired"
+                );
+                lease.lose();
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends this process's term, so that another process can take the lease at once.
+    pub(crate) async fn release(&self, lease: &Lease) -> Result<(), MetadataError> {
+        if let Some(generation) = lease.generation() {
+            self.0
+                .metadata
+                .raise_lease(&lease.name, generation + 1)
+                .await?;
+            lease.lose();
+        }
+        Ok(())
+    }
+
+    /// Releases all leases, so that no process has to wait for their expiry.
+    pub(crate) async fn end(&self) {
+        self.0.all.lock().values().for_each(Lease::lose);
+        let end = self.0.metadata.end_leases(self.0.holder);
+        match tokio::time::timeout(END_DEADLINE, end).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                tracing::debug!("can't release the workers' leases, so they will expire: {error}")
+            }
+            Err(_) => {
+                tracing::debug!("timed out releasing the workers' leases, so they will expire")
+            }
+        }
+    }
+}
+
+impl Lease {
+    /// Drops the current term, if any, and signals the loss.
+    pub(crate) fn lose(&self) {
+        if let Some(term) = self.term().take() {
+            term.fence.let_go();
+            self.state.lost.notify_one();
+        }
+    }
+
+    /// Waits until the lease is lost. A loss since the previous call counts too.
+    pub(crate) async fn lost(&self) {
+        self.state.lost.notified().await;
+    }
+
+    /// Returns the generation of the current term, if the lease is held.
+    pub(crate) fn generation(&self) -> Option<u64> {
+        self.term().as_ref().map(|term| term.generation)
+    }
+
+    fn term(&self) -> MutexGuard<'_, Option<Term>> {
+        self.state.term.lock()
+    }
+}
+
+impl Term {
+    fn ours(&self) -> Standing {
+        Standing::Ours {
+            fence: self.fence.clone(),
+            generation: self.generation,
+            since_ms: self.since_ms,
+        }
+    }
+}
+
+/// How long a shutdown waits for the release of its leases.
+const END_DEADLINE: Duration = Duration::from_secs(5);
+/// Minimum interval between attempts to acquire a lease.
+const SOONEST: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! The two workers for snapshots and forks. Cuts (consistent states of a bucket) have their own
+//! worker, so that a long restore or pruning never delays one.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::queues::Queue;
+
+use crate::worker::{Progress, WorkError, Worker};
+
+/// Takes the cuts of history windows and the snapshots of schedules.
+pub struct HistoryCuts {
+    metadata: Metadata,
+    taken: usize,
+    is_any_timed: bool,
+}
+
+impl HistoryCuts {
+    /// The worker `history-cuts`.
+    #[must_use]
+    pub const fn new(metadata: Metadata) -> Self {
+        Self {
+            metadata,
+            taken: 0,
+            is_any_timed: false,
+        }
+    }
+}
+
+#[async_trait]
+impl Worker for HistoryCuts {
+    fn name(&self) -> &'static str {
+        "history-cuts"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let taken = self.metadata.take_due_cuts().await?;
+        self.is_any_timed = taken.is_some();
+        self.taken += taken.unwrap_or(0);
+        Ok(if taken > Some(0) {
+            Progress::Busy
+        } else {
+            Progress::Idle
+        })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        (!self.is_any_timed).then_some(Queue::Histories)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(Duration::from_millis(if self.is_any_timed {
+            200
+        } else {
+            1000
+        }))
+        .await;
+    }
+
+    fn doing(&self) -> String {
+        format!("{} cuts taken", self.taken)
+    }
+}
+
+/// Runs restores, detaches and deletes forks, copies snapshots to regions, and frees the data that
+/// no snapshot needs.
+pub struct HistoryJobs {
+    metadata: Metadata,
+    steps: usize,
+}
+
+impl HistoryJobs {
+    /// The worker `history`.
+    #[must_use]
+    pub const fn new(metadata: Metadata) -> Self {
+        Self { metadata, steps: 0 }
+    }
+}
+
+#[async_trait]
+impl Worker for HistoryJobs {
+    fn name(&self) -> &'static str {
+        "history"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        let steps = self.metadata.maintain_history().await?;
+        self.steps += steps;
+        Ok(if steps > 0 {
+            Progress::Busy
+        } else {
+            Progress::Idle
+        })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::Histories)
+    }
+
+    async fn wait(&mut self) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    fn doing(&self) -> String {
+        format!(
+            "{} steps of pruning, restores, forks and snapshot copies done",
+            self.steps
+        )
+    }
+}
