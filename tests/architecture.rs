@@ -38,7 +38,8 @@ const MAY_IMPORT: &[(&str, &str)] = &[
         "digest erasure iam identity metadata model net s3 sealing types",
     ),
     ("iam", "identity metadata model net sealing types"),
-    ("metadata", "identity model sealing types"),
+    ("metadata", "identity metadata-macros model sealing types"),
+    ("metadata-macros", ""),
     // The crates from here on are not rebuilt after a change to the metadata or gateway crates.
     (
         "admin-cli",

@@ -1,9 +1,12 @@
 //! The handle through which all code uses the metadata. It is cheap to clone, and has one async
-//! method for each command or query.
+//! method for each command or query. Most are declared at their SQL, with `#[query]` or `#[command]`.
 //!
 //! A command runs to completion even if its caller is cancelled, unless it is a client's command.
 //! Dropping the future never cancels a commit. `Ok` means committed and durable. A query sees
 //! everything that was committed before it began.
+//!
+//! Every method can fail with `Unavailable`, `Database` or `Corrupt`. Its documentation names only
+//! its other errors.
 
 mod cached_contexts;
 mod clients;
@@ -293,12 +296,21 @@ impl Metadata {
         outcome
     }
 
-    pub(crate) fn run_fn<T: Send + 'static, F>(&self, command: F) -> BoxFuture<'_, Result<T>>
+    /// Runs a function as a command. The two constants are those of [`Apply`].
+    pub(crate) fn run_fn<const MAY_CHANGE_SETTINGS: bool, const SHAPES_NEW_BYTES: bool, T, F>(
+        &self,
+        command: F,
+    ) -> BoxFuture<'_, Result<T>>
     where
+        T: Send + 'static,
         F: for<'a> FnOnce(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>>,
         F: Clone + Send + Sync + 'static,
     {
-        Box::pin(self.run(FnCommand(command)))
+        Box::pin(
+            self.run(FnCommand::<MAY_CHANGE_SETTINGS, SHAPES_NEW_BYTES, F>(
+                command,
+            )),
+        )
     }
 
     /// Returns the row called `name` from the engine's cache, or runs `query` on a miss.
@@ -345,15 +357,19 @@ fn surroundings(
 }
 
 /// A function with its arguments, which are cloned for each attempt.
-struct FnCommand<F>(F);
+struct FnCommand<const SETTINGS: bool, const NEW_BYTES: bool, F>(F);
 
 #[async_trait]
-impl<T: Send + 'static, F> Apply for FnCommand<F>
+impl<const SETTINGS: bool, const NEW_BYTES: bool, T, F> Apply for FnCommand<SETTINGS, NEW_BYTES, F>
 where
+    T: Send + 'static,
     F: for<'a> FnOnce(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>>,
     F: Clone + Send + Sync + 'static,
 {
     type Outcome = T;
+
+    const MAY_CHANGE_SETTINGS: bool = SETTINGS;
+    const SHAPES_NEW_BYTES: bool = NEW_BYTES;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<T> {
         self.0.clone()(tx).await
@@ -366,9 +382,9 @@ where
 ///
 /// A query is a `BoxFuture`. With a plain `Box::pin` the compiler would prove it `Send` again for
 /// each caller's future, all the way up to the gateway.
-macro_rules! query {
+macro_rules! run_query {
     ($self:ident . $how:ident, $($query:tt)+) => {
-        query!($self.$how(Any), $($query)+)
+        run_query!($self.$how(Any), $($query)+)
     };
     ($self:ident . $how:ident ($extent:ident), $($query:ident)::+ ( $($argument:expr),* )) => {{
         let query: futures::future::BoxFuture<'_, crate::error::Result<_>> = Box::pin(async {
@@ -394,14 +410,14 @@ macro_rules! query {
 /// Runs an `async fn(&mut Tx, ..)` as one transaction, with the defaults of [`Apply`]. A command
 /// that needs other values implements the trait itself. The function gets owned copies of the
 /// arguments, because it may outlive its caller.
-macro_rules! command {
+macro_rules! run_command {
     ($self:ident, $command:ident ( $($argument:ident),* )) => {{
         $(let $argument = $argument.to_owned();)*
-        $self.run_fn(move |tx| Box::pin($command(tx, $($argument),*))).await
+        $self.run_fn::<true, false, _, _>(move |tx| Box::pin($command(tx, $($argument),*))).await
     }};
 }
 
-pub(crate) use {command, query};
+pub(crate) use {run_command, run_query};
 
 pub(crate) fn unpack_blob(
     numbers: &DriveNumbers,

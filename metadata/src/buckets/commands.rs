@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use holdfast_identity::AccountId;
+use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
 use crate::buckets::mode::{BucketMode, Capability};
@@ -137,13 +138,15 @@ pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
     Ok(())
 }
 
-/// Enables or suspends versioning. A bucket can't return to the unversioned state.
-pub(crate) async fn set_versioning(
-    tx: &mut Tx<'_>,
-    name: String,
-    versioning: Versioning,
-) -> Result<()> {
-    let bucket = lock_alone(tx, &name).await?;
+/// Enables or suspends versioning.
+///
+/// # Errors
+/// `NoSuchBucket`; `PreconditionFailed` for `Unversioned` if versioning was ever enabled;
+/// `HasObjectLock` for any state but `Enabled` if the bucket has object lock; `Unavailable`,
+/// `Database`.
+#[command]
+pub async fn set_versioning(tx: &mut Tx<'_>, name: &str, versioning: Versioning) -> Result<()> {
+    let bucket = lock_alone(tx, name).await?;
     let now = bucket.versioning;
     if versioning != now {
         bucket.check_allows(Capability::Versioning)?;
@@ -159,7 +162,7 @@ pub(crate) async fn set_versioning(
     }
     tx.execute(
         "UPDATE buckets SET versioning = $2 WHERE name = $1",
-        values![&name, versioning_text(versioning)],
+        values![name, versioning_text(versioning)],
     )
     .await?;
     Ok(())
@@ -198,31 +201,30 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
     backfill::begin_anew_in(tx, &bucket.name).await
 }
 
-/// Sets a bucket's default encryption. A write in progress may still use the previous setting.
-pub(crate) struct SetDefaultEncryption {
-    pub(crate) bucket: String,
-    pub(crate) value: Option<String>,
-}
-
-#[async_trait]
-impl Apply for SetDefaultEncryption {
-    type Outcome = ();
-    const SHAPES_NEW_BYTES: bool = true;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.fetch_in_turn(&[Lock::bucket(&self.bucket).alone()])
-            .await?;
-        let changed = tx
-            .execute(
-                "UPDATE buckets SET encryption = $2 WHERE name = $1",
-                values![&self.bucket, self.value.as_deref()],
-            )
-            .await?;
-        if changed == 0 {
-            return Err(MetadataError::NoSuchBucket);
-        }
-        Ok(())
+/// Sets a bucket's default encryption, for writes that do not specify any. Only the S3 layer
+/// interprets `value`. `None` means no encryption.
+///
+/// A write in progress may still use the previous setting.
+///
+/// # Errors
+/// `NoSuchBucket`; `Unavailable`, `Database`.
+#[command(shapes_new_bytes)]
+pub async fn set_default_encryption(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    value: Option<String>,
+) -> Result<()> {
+    tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;
+    let changed = tx
+        .execute(
+            "UPDATE buckets SET encryption = $2 WHERE name = $1",
+            values![bucket, value.as_deref()],
+        )
+        .await?;
+    if changed == 0 {
+        return Err(MetadataError::NoSuchBucket);
     }
+    Ok(())
 }
 
 /// The columns of a bucket, in the order of [`read`].

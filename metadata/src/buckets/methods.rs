@@ -6,16 +6,13 @@ use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
 
 use super::queries;
-use crate::buckets::commands::{delete_bucket, set_versioning};
-use crate::buckets::quota::account::{self, SetAccountQuota};
-use crate::buckets::quota::{self, SetQuota};
+use crate::buckets::commands::delete_bucket;
 use crate::buckets::settings::SetBucketSetting;
 use crate::command::CreateBucket;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, command, query};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
 use crate::identity::NewBucketAccess;
-use crate::model::{AccountUsage, Bucket, BucketId, DefaultRetention, Quota, Usage, Versioning};
-use crate::objects::object_lock::set_object_lock;
+use crate::model::{Bucket, BucketId};
 
 /// Buckets.
 impl Metadata {
@@ -73,19 +70,6 @@ impl Metadata {
         .await
     }
 
-    /// Enables object lock on a bucket permanently, and sets the default retention of new versions.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `VersioningNotEnabled`; `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn set_object_lock(
-        &self,
-        bucket: &str,
-        default: Option<DefaultRetention>,
-    ) -> Result<()> {
-        command!(self, set_object_lock(bucket, default))
-    }
-
     /// Deletes a bucket that has no versions or delete markers, and aborts its open uploads. Very
     /// many or very large uploads are removed in later steps (`expire_uploads`).
     ///
@@ -93,7 +77,7 @@ impl Metadata {
     /// `NoSuchBucket`, `BucketNotEmpty`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn delete_bucket(&self, name: &str) -> Result<()> {
-        command!(self, delete_bucket(name))
+        run_command!(self, delete_bucket(name))
     }
 
     /// The bucket of this name.
@@ -102,70 +86,9 @@ impl Metadata {
     /// `NoSuchBucket`; `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn bucket(&self, name: &str) -> Result<Bucket> {
-        let query = async { query!(self.reader(Lookup), queries::bucket(name)).map(Some) };
+        let query = async { run_query!(self.reader(Lookup), queries::bucket(name)).map(Some) };
         let found = self.cached(name, query).await?;
         found.ok_or(crate::MetadataError::NoSuchBucket)
-    }
-
-    /// Enables or suspends versioning.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`; `PreconditionFailed` for `Unversioned` if versioning was ever enabled;
-    /// `HasObjectLock` for any state but `Enabled` if the bucket has object lock; `Unavailable`,
-    /// `Database`.
-    #[boxed]
-    pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<()> {
-        command!(self, set_versioning(name, versioning))
-    }
-
-    /// Sets a bucket's quota. The default `Quota` removes it. Existing objects are kept.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn set_quota(&self, bucket: &str, quota: Quota) -> Result<()> {
-        self.run(SetQuota {
-            bucket: bucket.to_owned(),
-            quota,
-        })
-        .await
-    }
-
-    /// Replaces the quota of an account, which holds for all its buckets together.
-    ///
-    /// # Errors
-    /// `NotFound`; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn set_account_quota(&self, account: AccountId, quota: Quota) -> Result<()> {
-        self.run(SetAccountQuota { account, quota }).await
-    }
-
-    /// Returns an account's quota and usage.
-    ///
-    /// # Errors
-    /// `NotFound`; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn account_usage(&self, account: AccountId) -> Result<AccountUsage> {
-        query!(self.reader, account::usage(account))
-    }
-
-    /// Returns the usage that counts against a bucket's quota: the number of versions, and the
-    /// bytes of the versions and of the parts of open uploads.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn bucket_stored(&self, bucket: BucketId) -> Result<Usage> {
-        query!(self.reader, quota::stored(bucket))
-    }
-
-    /// Returns the value of a bucket's setting, as the S3 layer wrote it.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn bucket_setting(&self, bucket: BucketId, name: &str) -> Result<Option<String>> {
-        query!(self.reader, queries::setting(bucket, name))
     }
 
     /// Whether a bucket accepts a PutObject of unknown length.
@@ -221,7 +144,7 @@ impl Metadata {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Bucket>> {
-        query!(
+        run_query!(
             self.reader,
             queries::buckets(None, prefix, after, limit.min(MAX_ROWS))
         )
@@ -239,7 +162,7 @@ impl Metadata {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Bucket>> {
-        query!(
+        run_query!(
             self.reader,
             queries::buckets(Some(owner), prefix, after, limit.min(MAX_ROWS))
         )

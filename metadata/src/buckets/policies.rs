@@ -1,4 +1,3 @@
 //! Storage policies, and their assignment to buckets.
 
 pub(crate) mod commands;
-mod methods;

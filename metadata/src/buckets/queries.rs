@@ -1,6 +1,7 @@
 //! Queries for buckets and their settings.
 
 use holdfast_identity::AccountId;
+use holdfast_metadata_macros::query;
 
 use crate::buckets::commands::{bucket_columns, by_id, by_name, read};
 use crate::error::{MetadataError, Result};
@@ -51,8 +52,12 @@ pub(crate) async fn buckets(
     Ok(buckets)
 }
 
-/// Returns the value of a bucket's setting.
-pub(crate) async fn setting(
+/// Returns the value of a bucket's setting, as the S3 layer wrote it.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn bucket_setting(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     name: &str,
@@ -88,8 +93,13 @@ pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket
     row.as_ref().map(read).transpose()
 }
 
-/// Returns the buckets with replication settings, such as rules or waived regions, ordered by name.
-pub(crate) async fn with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>> {
+/// Returns the buckets that have replication rules or accept writes without some region, in
+/// name order.
+///
+/// # Errors
+/// See above; `Corrupt`.
+#[query]
+pub async fn buckets_with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>> {
     let sql = concat!(
         "SELECT ",
         bucket_columns!(),

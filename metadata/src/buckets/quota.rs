@@ -13,12 +13,11 @@ pub(crate) mod account;
 pub(crate) mod fold;
 mod reservations;
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 
 pub(crate) use self::reservations::{Ledger, Reservations};
 use self::reservations::{Needed, sum};
 use super::queries;
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::identity::AUDIT_LOG_SETTING;
 use crate::model::{AccountRoom, Bucket, BucketId, Quota, Usage};
@@ -112,7 +111,7 @@ pub(crate) fn is_unlimited(bucket: &Bucket) -> bool {
 async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
     match check_quotas(tx, bucket, needed).await {
         Err(over @ MetadataError::OverQuota(_)) => {
-            let mark = queries::setting(tx, bucket.id, AUDIT_LOG_SETTING).await?;
+            let mark = queries::bucket_setting(tx, bucket.id, AUDIT_LOG_SETTING).await?;
             mark.map(drop).ok_or(over)
         }
         result => result,
@@ -121,7 +120,7 @@ async fn check_room(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<
 
 async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Result<()> {
     if !bucket.quota.is_none() {
-        let used = stored(tx, bucket.id).await?;
+        let used = bucket_stored(tx, bucket.id).await?;
         if let Some(over) = bucket.quota.exceeded_by("bucket", used, needed.in_bucket) {
             return Err(MetadataError::OverQuota(over));
         }
@@ -138,8 +137,13 @@ async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Resul
     account::check(tx, bucket.owner, needed.in_account).await
 }
 
-/// Returns the usage that counts against a bucket's quota.
-pub(crate) async fn stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
+/// Returns the usage that counts against a bucket's quota: the number of versions, and the
+/// bytes of the versions and of the parts of open uploads.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn bucket_stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
         .fetch_one(
             "SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT), \
@@ -158,28 +162,21 @@ pub(crate) async fn stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     })
 }
 
-/// Sets or removes a bucket's quota. Existing objects are kept.
-pub(crate) struct SetQuota {
-    pub(crate) bucket: String,
-    pub(crate) quota: Quota,
-}
-
-#[async_trait]
-impl Apply for SetQuota {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.fetch_in_turn(&[Lock::bucket(&self.bucket).alone()])
-            .await?;
-        let changed = tx
-            .execute(
-                "UPDATE buckets SET quota_bytes = $2, quota_objects = $3 WHERE name = $1",
-                values![&self.bucket, self.quota.bytes, self.quota.objects],
-            )
-            .await?;
-        match changed {
-            0 => Err(MetadataError::NoSuchBucket),
-            _ => Ok(()),
-        }
+/// Sets a bucket's quota. The default `Quota` removes it. Existing objects are kept.
+///
+/// # Errors
+/// `NoSuchBucket`; `Unavailable`, `Database`.
+#[command]
+pub async fn set_quota(tx: &mut Tx<'_>, bucket: &str, quota: Quota) -> Result<()> {
+    tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;
+    let changed = tx
+        .execute(
+            "UPDATE buckets SET quota_bytes = $2, quota_objects = $3 WHERE name = $1",
+            values![bucket, quota.bytes, quota.objects],
+        )
+        .await?;
+    match changed {
+        0 => Err(MetadataError::NoSuchBucket),
+        _ => Ok(()),
     }
 }

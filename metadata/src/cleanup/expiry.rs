@@ -2,6 +2,7 @@
 //! published. Each call does a bounded amount of work and returns how much it did.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::buckets;
@@ -116,9 +117,15 @@ fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {
     rows.iter().map(|row| row.uuid(0)).collect()
 }
 
+/// Deletes old outcome rows and old blob ids. Returns their number.
+///
 /// Deletes the rows of operations and blob ids that were decided so long ago that no COMMIT can
 /// still be in flight.
-pub(crate) async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let before = tx
         .trusted_ms()
         .saturating_sub(OUTCOME_KEPT.as_millis() as u64);

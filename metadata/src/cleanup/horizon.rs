@@ -7,6 +7,7 @@
 //! later than the moment it was freed. A single timestamp therefore separates the data that the
 //! backup may need from the rest. The same holds for the last segment of PostgreSQL's journal.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::error::{MetadataError, Result};
@@ -79,9 +80,13 @@ fn freed_before_ms(tx: &Tx<'_>, age_ms: u64) -> u64 {
     not_before_ms.saturating_sub(age_ms + margin_ms)
 }
 
-/// Returns the time since which restored metadata has awaited reconciliation, or `None` if none is
-/// pending.
-pub(crate) async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
+/// Returns the time since which restored metadata has been waiting to be reconciled with the
+/// drives, or `None` if it is not waiting. No data is deleted while it waits.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     let row = tx
         .fetch_one(
             "SELECT value FROM meta WHERE name = 'reconcile_pending'",
@@ -96,8 +101,12 @@ pub(crate) async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     .transpose()
 }
 
-/// Returns all backups, newest first.
-pub(crate) async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
+/// All backups, newest first.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
     let rows = tx
         .fetch(
             "SELECT backup_id, taken_ms, expires_ms, place, bytes FROM backups \

@@ -9,15 +9,12 @@ use uuid::Uuid;
 
 use super::queries;
 use crate::buckets::quota::fold::fold_usage;
-use crate::cleanup::expiry::{ExpireUploads, expire_outcomes};
+use crate::cleanup::expiry::ExpireUploads;
 use crate::cleanup::sweep::{BeginSweeps, BegunSweep, FinishSweeps};
-use crate::cluster::statistics::totals;
 use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, command, query};
-use crate::model::{
-    BucketId, Change, ChangeCursor, Debt, Garbage, MOST_COUNTED, OpId, Reclaimed, Totals, Usage,
-};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
+use crate::model::{Change, ChangeCursor, Debt, Garbage, MOST_COUNTED, OpId, Reclaimed, Totals};
 use crate::objects::heads::reclaim::ReclaimHeads;
 use crate::objects::outcomes::{Condemn, Resolve};
 use crate::placement::debts;
@@ -43,7 +40,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn debts(&self, after: Option<&Debt>, limit: usize) -> Result<Vec<Debt>> {
-        let numbered = query!(self.reader, debts::page(after, limit.min(MAX_ROWS)))?;
+        let numbered = run_query!(self.reader, debts::page(after, limit.min(MAX_ROWS)))?;
         self.named(|numbers| {
             numbered
                 .iter()
@@ -85,7 +82,7 @@ impl Metadata {
         sooner_ms: i64,
     ) -> Result<Vec<(Garbage, bool)>> {
         let (floor, limit) = (self.time_floors().garbage, limit.min(MAX_ROWS));
-        query!(
+        run_query!(
             self.reader,
             queries::due_garbage(&self.inner.region, floor, after, limit, sooner_ms)
         )
@@ -102,7 +99,7 @@ impl Metadata {
         last: &Garbage,
         versions: &BTreeSet<Uuid>,
     ) -> Result<BTreeSet<BlobId>> {
-        let rows = query!(self.reader, queries::garbage_owners(first, last))?;
+        let rows = run_query!(self.reader, queries::garbage_owners(first, last))?;
         let rows = rows
             .into_iter()
             .filter(|(_, owner)| versions.contains(owner));
@@ -201,15 +198,6 @@ impl Metadata {
         self.run(ExpireUploads { limit }).await
     }
 
-    /// Deletes old outcome rows and old blob ids. Returns their number.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn expire_outcomes(&self, limit: usize) -> Result<u64> {
-        command!(self, expire_outcomes(limit))
-    }
-
     /// Takes one step towards deleting the rows that deleted keys leave behind.
     ///
     /// # Errors
@@ -227,7 +215,7 @@ impl Metadata {
     #[boxed]
     pub async fn fold_usage(&self, limit: usize) -> Result<u64> {
         let floor = self.queue_floors().usage_deltas;
-        command!(self, fold_usage(floor, limit))
+        run_command!(self, fold_usage(floor, limit))
     }
 
     /// The totals, with each queue counted up to [`MOST_COUNTED`].
@@ -239,40 +227,13 @@ impl Metadata {
         self.totals_up_to(MOST_COUNTED).await
     }
 
-    /// Like `totals`, with each queue counted up to `most`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn totals_up_to(&self, most: u64) -> Result<Totals> {
-        query!(self.reader, totals::totals(most))
-    }
-
-    /// Returns a bucket's usage.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn bucket_usage(&self, bucket: BucketId) -> Result<Usage> {
-        query!(self.reader, queries::bucket_usage(bucket))
-    }
-
-    /// Returns the name and usage of the first `limit` buckets, in name order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn usage_by_bucket(&self, limit: usize) -> Result<Vec<(String, Usage)>> {
-        query!(self.reader, queries::usage_by_bucket(limit))
-    }
-
     /// The change log after a cursor, without gaps.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn changes(&self, after: ChangeCursor, limit: usize) -> Result<Vec<Change>> {
-        query!(self.reader, queries::changes(after, limit.min(MAX_ROWS)))
+        run_query!(self.reader, queries::changes(after, limit.min(MAX_ROWS)))
     }
 
     /// Determines the outcome of an attempt and makes that outcome final.

@@ -1,5 +1,6 @@
 //! Queries for garbage, strays, bucket usage and the change log.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, DriveId, FragmentId, Region};
@@ -110,8 +111,12 @@ pub(crate) async fn doomed_strays(
     }
 }
 
-/// Returns a bucket's version count and bytes.
-pub(crate) async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
+/// Returns a bucket's usage.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
         .fetch_one(
             "SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT), \
@@ -128,8 +133,12 @@ pub(crate) async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Us
     })
 }
 
-/// Returns the usage of the first `limit` buckets, ordered by name.
-pub(crate) async fn usage_by_bucket(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<(String, Usage)>> {
+/// Returns the name and usage of the first `limit` buckets, in name order.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn usage_by_bucket(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<(String, Usage)>> {
     let rows = tx
         .fetch(
             "SELECT name, CAST(COALESCE(SUM(versions), 0) AS BIGINT), \

@@ -1,17 +1,20 @@
 //! Adds and removes storage nodes, and records the heartbeats of processes.
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::cluster::master_keys::wrapping_key;
 use crate::cluster::{ClusterProcess, MasterKeysInUse, ReadsReport, StorageNode};
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::objects::locks::Lock;
 use crate::sql::{Reads, Statement, Tx, values};
 
-/// Adds a node, or updates its record.
-pub(crate) async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
+/// Adds or updates a node.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
     let detail = crate::engine::apply::json(&node)?;
     tx.execute(
         "INSERT INTO nodes (name, detail) VALUES ($1, $2) \
@@ -22,10 +25,14 @@ pub(crate) async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
     Ok(())
 }
 
-/// Removes a node, and returns whether it existed. The caller must deal with its drives.
-pub(crate) async fn remove_node(tx: &mut Tx<'_>, name: String) -> Result<bool> {
+/// Removes a node, and returns whether it existed. None of its drives may still be in use.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn remove_node(tx: &mut Tx<'_>, name: &str) -> Result<bool> {
     let removed = tx
-        .execute("DELETE FROM nodes WHERE name = $1", values![&name])
+        .execute("DELETE FROM nodes WHERE name = $1", values![name])
         .await?;
     Ok(removed > 0)
 }
@@ -56,27 +63,29 @@ pub(crate) async fn announce(
     Ok((facts.for_process(&process), facts.better().is_some()))
 }
 
-/// Replaces the report on running reads of a gateway that has sent a heartbeat.
-pub(crate) struct ReportReads(pub(crate) Uuid, pub(crate) ReadsReport);
-
-#[async_trait]
-impl Apply for ReportReads {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let report = crate::engine::apply::json(&self.1)?;
-        tx.execute(
-            "UPDATE processes SET reads = $2 WHERE id = $1",
-            values![&self.0, &report],
-        )
-        .await?;
-        Ok(())
-    }
+/// Records the reads in progress of a gateway. To be called after each [`Metadata::announce`].
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn report_reads(tx: &mut Tx<'_>, gateway: Uuid, report: ReadsReport) -> Result<()> {
+    let report = crate::engine::apply::json(&report)?;
+    tx.execute(
+        "UPDATE processes SET reads = $2 WHERE id = $1",
+        values![&gateway, &report],
+    )
+    .await?;
+    Ok(())
 }
 
-/// Probes whether writes work. Takes the table lock that every object write needs, and commits a
-/// row that is not journalled.
-pub(crate) async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
+/// Checks that PostgreSQL commits a write of this registered process. No value changes.
+///
+/// Takes the table lock that every object write needs, and commits a row that is not journalled.
+///
+/// # Errors
+/// The error that a write would get.
+#[command]
+pub async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     tx.execute("LOCK TABLE versions IN ROW EXCLUSIVE MODE", values![])
         .await?;
     tx.execute(
@@ -87,8 +96,12 @@ pub(crate) async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     Ok(())
 }
 
-/// Removes the record of a process that is shutting down.
-pub(crate) async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
+/// Removes the record of a process that is stopping.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     tx.execute("DELETE FROM processes WHERE id = $1", values![&process])
         .await?;
     Ok(())

@@ -1,27 +1,43 @@
 //! Queries for the cluster's storage nodes and processes.
 
+use holdfast_metadata_macros::query;
+
 use crate::cluster::{ClusterProcess, GatewayReads, ProcessRole, SeenProcess, StorageNode};
 use crate::error::Result;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
-/// Returns all nodes, ordered by name.
-pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
+/// The storage nodes, by name.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
     let rows = tx
         .fetch("SELECT detail FROM nodes ORDER BY name", values![])
         .await?;
     rows.iter().map(|row| row.json(0)).collect()
 }
 
-/// Returns all processes seen in the last day.
-pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
+/// The processes that were seen within a day.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
     let mut reads = Reads::new();
     let rows = reads.add(Statement::new(PROCESSES, &[]));
     let (mut fetched, now_ms) = tx.fetch_batch_and_time(reads).await?;
     read_processes(&fetched.take(rows), now_ms)
 }
 
+/// Checks that object versions can be read.
+///
 /// Probes the database by looking up a version that does not exist.
-pub(crate) async fn probe_read(tx: &mut Tx<'_>) -> Result<()> {
+///
+/// # Errors
+/// The error that a read would get.
+#[query]
+pub async fn probe_read(tx: &mut Tx<'_>) -> Result<()> {
     let uid = uuid::Uuid::nil();
     tx.fetch("SELECT size FROM versions WHERE uid = $1", values![&uid])
         .await?;
@@ -42,8 +58,12 @@ pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProces
         .collect()
 }
 
-/// Returns the read reports of all gateways seen in the last day.
-pub(crate) async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>> {
+/// The last report of each gateway that was seen within a day.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>> {
     let rows = tx
         .fetch(
             "SELECT detail, reads, seen_ms FROM processes ORDER BY id",

@@ -4,6 +4,7 @@
 //! Features that the previous release would mishandle wait for [`is_finished`]. From then on, that
 //! release refuses to open the store.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::release::{OURS, at_least};
 
 use super::queries;
@@ -15,15 +16,24 @@ use crate::sql::{Tx, values};
 /// silent process may only be hung.
 pub(crate) const SILENT_COUNTS_MS: u64 = 3_600_000;
 
-/// The oldest release that may open the metadata.
-pub(crate) async fn oldest_release(tx: &mut Tx<'_>) -> Result<String> {
+/// The oldest release that can start with this store.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn oldest_release(tx: &mut Tx<'_>) -> Result<String> {
     let sql = "SELECT value FROM meta WHERE name = 'oldest_binary'";
     let row = tx.fetch_one(sql, values![]).await?;
     Ok(row.map(|row| row.text(0)).transpose()?.unwrap_or_default())
 }
 
-/// Whether older releases are locked out.
-pub(crate) async fn is_finished(tx: &mut Tx<'_>) -> Result<bool> {
+/// Returns whether older releases are locked out. Features that they would mishandle wait for
+/// this.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn is_upgraded(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(at_least(&oldest_release(tx).await?, OURS))
 }
 
@@ -31,7 +41,7 @@ pub(crate) async fn is_finished(tx: &mut Tx<'_>) -> Result<bool> {
 pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
     // Processes register under this lock. So one that is starting is either seen here, or refused by the trigger of schema 22.
     tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
-    if is_finished(tx).await? {
+    if is_upgraded(tx).await? {
         return Ok(true);
     }
     let mut older = queries::processes(tx).await?;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 
 use crate::buckets;
 use crate::engine::apply::Apply;
@@ -14,8 +15,13 @@ use crate::events::{NotificationRule, Webhook, webhook_consumer};
 use crate::model::BucketId;
 use crate::sql::{Tx, oldest_running, values};
 
-/// Creates a webhook, which reads the change log from now on. Returns the webhook's number.
-pub(crate) async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
+/// Creates a webhook and returns its number. The webhook is notified of changes committed from
+/// now on.
+///
+/// # Errors
+/// `Exists`; `Unavailable`, `Database`.
+#[command]
+pub async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
     let detail = crate::engine::apply::json(&webhook.detail)?;
     let made = tx
         .fetch_one(
@@ -46,23 +52,27 @@ pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Deletes a webhook and all its pending events. If a bucket still sends events to the webhook,
+/// Deletes a webhook and its pending events. If a bucket still sends events to the webhook,
 /// deletes nothing and returns that bucket's name.
-pub(crate) async fn delete_webhook(tx: &mut Tx<'_>, name: String) -> Result<Option<String>> {
+///
+/// # Errors
+/// `NotFound`; `Unavailable`, `Database`.
+#[command]
+pub async fn delete_webhook(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     let found = tx
         .fetch_one(
             "SELECT webhook_number FROM webhooks WHERE name = $1 FOR UPDATE",
-            values![&name],
+            values![name],
         )
         .await?;
     let found = found.ok_or(MetadataError::NotFound("webhook"))?;
-    let consumer = webhook_consumer(&name, found.number(0)?);
+    let consumer = webhook_consumer(name, found.number(0)?);
     let user = tx
         .fetch_one(
             "SELECT bucket_name FROM notification_uses JOIN notifications \
              ON notifications.notification_number = notification_uses.notification_number \
              WHERE webhook = $1 ORDER BY notification_uses.notification_number LIMIT 1",
-            values![&name],
+            values![name],
         )
         .await?;
     if let Some(user) = user {
@@ -75,7 +85,7 @@ pub(crate) async fn delete_webhook(tx: &mut Tx<'_>, name: String) -> Result<Opti
     ] {
         tx.execute(sql, values![&consumer]).await?;
     }
-    tx.execute("DELETE FROM webhooks WHERE name = $1", values![&name])
+    tx.execute("DELETE FROM webhooks WHERE name = $1", values![name])
         .await?;
     Ok(None)
 }
@@ -208,11 +218,15 @@ pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<()> {
     Ok(())
 }
 
-/// Deletes a message that was delivered.
-pub(crate) async fn drop_message(tx: &mut Tx<'_>, webhook: String, number: u64) -> Result<()> {
+/// Records that a message was delivered.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn drop_webhook_message(tx: &mut Tx<'_>, webhook: &str, number: u64) -> Result<()> {
     tx.execute(
         "DELETE FROM webhook_messages WHERE webhook = $1 AND message_number = $2",
-        values![&webhook, number],
+        values![webhook, number],
     )
     .await?;
     Ok(())

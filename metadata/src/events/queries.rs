@@ -1,15 +1,24 @@
 //! Queries for webhooks, notification rules and the cursors of change log consumers.
 
+use holdfast_metadata_macros::query;
+
 use crate::error::{MetadataError, Result};
 use crate::events::change_log::read_consumer;
 use crate::events::{
     Backlog, ChangeConsumer, NotificationRule, Notifications, TestMessage, Webhook,
 };
+use crate::handle::MAX_ROWS;
 use crate::model::{BucketId, ChangeCursor};
 use crate::sql::{Tx, values};
 
-/// Returns all webhooks, ordered by name. Operators create them manually, so there are few.
-pub(crate) async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
+/// All webhooks, by name.
+///
+/// Operators create them manually, so there are few.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
     let rows = tx
         .fetch(
             "SELECT name, webhook_number, detail, token FROM webhooks ORDER BY name",
@@ -28,8 +37,12 @@ pub(crate) async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
         .collect()
 }
 
-/// Returns a bucket's current notification rules.
-pub(crate) async fn of_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<NotificationRule>> {
+/// Returns a bucket's notification rules.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn notifications(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<NotificationRule>> {
     let row = tx
         .fetch_one(
             "SELECT rules FROM notifications WHERE notification_number = \
@@ -40,7 +53,12 @@ pub(crate) async fn of_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<N
     Ok(row.map(|row| row.json(0)).transpose()?.unwrap_or_default())
 }
 
-pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
+/// The current rules of each bucket that has any.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn all_notifications(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
     let sql = "SELECT buckets.name, notifications.rules FROM buckets \
                JOIN notifications ON notification_number = buckets.notification ORDER BY buckets.name";
     let rows = tx.fetch(sql, values![]).await?;
@@ -54,9 +72,15 @@ pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
         .collect()
 }
 
-/// Returns the rule set with this number. A set exists until the last change that refers to it is
-/// trimmed from the log.
-pub(crate) async fn numbered(tx: &mut Tx<'_>, number: u64) -> Result<Option<Notifications>> {
+/// Returns the rules with the number that a row of the change log carries. Numbered rules never
+/// change.
+///
+/// A set exists until the last change that refers to it is trimmed from the log.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn numbered_notifications(tx: &mut Tx<'_>, number: u64) -> Result<Option<Notifications>> {
     let row = tx
         .fetch_one(
             "SELECT bucket_name, rules FROM notifications WHERE notification_number = $1",
@@ -72,8 +96,12 @@ pub(crate) async fn numbered(tx: &mut Tx<'_>, number: u64) -> Result<Option<Noti
     .transpose()
 }
 
-/// Returns the named consumer of the change log.
-pub(crate) async fn consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<ChangeConsumer>> {
+/// Returns a consumer of the change log, with its position.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn change_consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<ChangeConsumer>> {
     let row = tx
         .fetch_one(
             "SELECT name, transaction_id, change_number, skipped, skipped_ms \
@@ -84,8 +112,13 @@ pub(crate) async fn consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<Chang
     row.as_ref().map(read_consumer).transpose()
 }
 
-/// Measures the backlog after a cursor, reading at most `limit` rows.
-pub(crate) async fn backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) -> Result<Backlog> {
+/// Measures the backlog of changes after a cursor, reading at most `limit` rows.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn change_backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) -> Result<Backlog> {
+    let limit = limit.min(MAX_ROWS);
     let row = tx
         .fetch_one(
             "SELECT COUNT(CASE WHEN notification <> 0 THEN 1 END), COUNT(*), \
@@ -105,11 +138,16 @@ pub(crate) async fn backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) 
 }
 
 /// Returns a webhook's pending test messages, oldest first.
-pub(crate) async fn messages(
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn webhook_messages(
     tx: &mut Tx<'_>,
     webhook: &str,
     limit: usize,
 ) -> Result<Vec<TestMessage>> {
+    let limit = limit.min(MAX_ROWS);
     let rows = tx
         .fetch(
             "SELECT message_number, bucket_name, request_id, at_ms FROM webhook_messages \

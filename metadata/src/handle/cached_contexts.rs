@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
-use super::{Metadata, query};
+use super::{Metadata, run_query};
 use crate::engine::requester::Requester;
 use crate::error::{MetadataError, Result};
 use crate::identity::Context;
@@ -84,7 +84,7 @@ impl Metadata {
         match self.context_status() {
             ContextStatus::Current => Ok(()),
             ContextStatus::Stale => Err(MetadataError::StaleContext),
-            ContextStatus::Unconfirmed => query!(self.reader(Key), Tx::confirm_context()),
+            ContextStatus::Unconfirmed => run_query!(self.reader(Key), Tx::confirm_context()),
         }
     }
 

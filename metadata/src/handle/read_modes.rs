@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use holdfast_model::read_mode::{ReadMode, SETTING};
 use holdfast_model::session::{LogPosition, SessionToken};
 
-use super::{Metadata, query};
+use super::{Metadata, run_query};
 use crate::buckets;
 use crate::engine::postgres::{LocalReads, Replica, Tries};
 use crate::engine::requester::Requester;
@@ -44,7 +44,7 @@ impl Metadata {
     /// `NoSuchBucket`; `Unavailable`, `Database`.
     #[boxed]
     pub async fn read_mode(&self, bucket: &str) -> Result<ReadMode> {
-        let value = query!(
+        let value = run_query!(
             self.reader,
             buckets::queries::setting_by_name(bucket, SETTING)
         )?;

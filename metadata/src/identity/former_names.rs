@@ -52,7 +52,8 @@ async fn edit_settings(
             }
             // Read again under the bucket's lock, so that a concurrent change is neither lost nor undoes this one.
             buckets::commands::lock_alone_by_id(tx, BucketId(after)).await?;
-            let current = crate::buckets::queries::setting(tx, BucketId(after), setting).await?;
+            let current =
+                crate::buckets::queries::bucket_setting(tx, BucketId(after), setting).await?;
             if let Some(edited) = current.and_then(|it| edit(&it, former)) {
                 let sql =
                     "UPDATE bucket_settings SET value = $3 WHERE bucket_id = $1 AND name = $2";
@@ -65,7 +66,7 @@ async fn edit_settings(
 async fn edit_trust_policies(tx: &mut Tx<'_>, former: &str) -> Result<()> {
     let mut after = String::new();
     loop {
-        let page = stored_policies::page(tx, PolicyPlace::Trust, &after).await?;
+        let page = stored_policies::stored_policies(tx, PolicyPlace::Trust, &after).await?;
         if page.is_empty() {
             return Ok(());
         }

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 
 use async_trait::async_trait;
 use holdfast_identity::AccountId;
+use holdfast_metadata_macros::query;
 use parking_lot::RwLock;
 
 use super::reads::account_id;
@@ -117,8 +118,9 @@ pub(crate) async fn rows(tx: &mut Tx<'_>) -> Result<Vec<KeyRow>> {
     rows.iter().map(read_with_secret).collect()
 }
 
-/// The keys of a user, or the root keys of an account.
-pub(crate) async fn of_owner(
+/// All keys of a user, or with `None` all root keys of the account, by key id.
+#[query]
+pub async fn keys_of(
     tx: &mut Tx<'_>,
     account: AccountId,
     user: Option<&str>,
@@ -215,7 +217,9 @@ async fn forget_use(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     tx.execute(sql, values![access_key]).await.map(drop)
 }
 
-pub(crate) async fn last_use(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyUse>> {
+/// The last recorded use of a key.
+#[query(lookup)]
+pub async fn key_use(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyUse>> {
     let sql = "SELECT used_ms, service, region FROM key_uses WHERE access_key = $1";
     let Some(row) = tx.fetch_one(sql, values![access_key]).await? else {
         return Ok(None);

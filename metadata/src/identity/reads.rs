@@ -1,9 +1,11 @@
 //! Queries of accounts and IAM records. Entities are returned as their JSON, so that no query is generic.
 
 use holdfast_identity::AccountId;
+use holdfast_metadata_macros::query;
 
 use super::{AccountRecord, IamVersion, InlinePolicy, PolicyVersion};
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::sql::{Row, Tx, Value, values};
 
 /// The account id in `column`. NULL is the first account.
@@ -41,7 +43,9 @@ async fn count(tx: &mut Tx<'_>, sql: &'static str, values: &[Value<'_>]) -> Resu
     rows.first().map_or(Ok(0), |row| row.number(0))
 }
 
-pub(crate) async fn version(tx: &mut Tx<'_>) -> Result<IamVersion> {
+/// The current state's version. Read it before the records that a change is validated against.
+#[query(lookup)]
+pub async fn iam_version(tx: &mut Tx<'_>) -> Result<IamVersion> {
     let sql = "SELECT value FROM meta WHERE name = 'iam_version'";
     let found = texts(tx, sql, values![]).await?.pop().map(IamVersion);
     found.ok_or_else(|| MetadataError::Corrupt("meta.iam_version is missing".to_owned()))
@@ -73,7 +77,10 @@ fn read_account(row: &Row) -> Result<AccountRecord> {
     })
 }
 
-pub(crate) async fn account(tx: &mut Tx<'_>, by: AccountBy<'_>) -> Result<Option<AccountRecord>> {
+pub(crate) async fn account_by(
+    tx: &mut Tx<'_>,
+    by: AccountBy<'_>,
+) -> Result<Option<AccountRecord>> {
     let (sql, value) = match by {
         AccountBy::Id(id) => (select_accounts!("WHERE account_id = $1"), id.to_string()),
         AccountBy::CanonicalId(id) => (select_accounts!("WHERE canonical_id = $1"), id.to_owned()),
@@ -83,11 +90,14 @@ pub(crate) async fn account(tx: &mut Tx<'_>, by: AccountBy<'_>) -> Result<Option
     rows.first().map(read_account).transpose()
 }
 
-pub(crate) async fn accounts(
+/// Accounts after the name `after`.
+#[query]
+pub async fn accounts(
     tx: &mut Tx<'_>,
     after: Option<&str>,
     limit: usize,
 ) -> Result<Vec<AccountRecord>> {
+    let limit = limit.min(MAX_ROWS);
     let sql = select_accounts!("WHERE folded_name > $1 ORDER BY folded_name LIMIT $2");
     let after = fold(after.unwrap_or_default());
     let rows = search(tx, sql, values![&after, limit]).await?;
@@ -173,11 +183,9 @@ pub(crate) async fn holders(
     .await
 }
 
-pub(crate) async fn attachment_count(
-    tx: &mut Tx<'_>,
-    account: AccountId,
-    arn: &str,
-) -> Result<u64> {
+/// The number of users and groups of an account that a policy is attached to.
+#[query]
+pub async fn attachment_count(tx: &mut Tx<'_>, account: AccountId, arn: &str) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM iam_attachments JOIN iam_entities ON entity_id = holder_id \
                WHERE policy_arn = $2 AND account_id = $1";
     count(tx, sql, values![&account.to_string(), arn]).await
@@ -200,12 +208,16 @@ pub(crate) async fn members(
     texts(tx, sql, values![group_id, &page.after(), page.limit]).await
 }
 
-pub(crate) async fn attached(tx: &mut Tx<'_>, holder_id: &str) -> Result<Vec<String>> {
+/// The ARNs of all policies that are attached to a user or group, sorted.
+#[query(lookup)]
+pub async fn attached_policies(tx: &mut Tx<'_>, holder_id: &str) -> Result<Vec<String>> {
     let sql = "SELECT policy_arn FROM iam_attachments WHERE holder_id = $1 ORDER BY policy_arn";
     texts(tx, sql, values![holder_id]).await
 }
 
-pub(crate) async fn inline_policies(tx: &mut Tx<'_>, holder_id: &str) -> Result<Vec<InlinePolicy>> {
+/// All inline policies of a user or group.
+#[query(lookup)]
+pub async fn inline_policies(tx: &mut Tx<'_>, holder_id: &str) -> Result<Vec<InlinePolicy>> {
     let sql =
         "SELECT name, document FROM iam_inline_policies WHERE holder_id = $1 ORDER BY folded_name";
     let read = |row: &Row| {
@@ -221,10 +233,9 @@ pub(crate) async fn inline_policies(tx: &mut Tx<'_>, holder_id: &str) -> Result<
         .collect()
 }
 
-pub(crate) async fn policy_versions(
-    tx: &mut Tx<'_>,
-    policy_id: &str,
-) -> Result<Vec<PolicyVersion>> {
+/// All versions of a managed policy, oldest first.
+#[query(lookup)]
+pub async fn policy_versions(tx: &mut Tx<'_>, policy_id: &str) -> Result<Vec<PolicyVersion>> {
     let sql = "SELECT version, document, created_ms FROM iam_policy_versions WHERE policy_id = $1 ORDER BY version";
     let read = |row: &Row| {
         Ok(PolicyVersion {

@@ -203,7 +203,7 @@ async fn has_policy(tx: &mut Tx<'_>, id: &str) -> Result<bool> {
 }
 
 async fn former(tx: &mut Tx<'_>, bucket: BucketId, id: &str) -> Result<Option<FormerAuthor>> {
-    let stored = buckets::queries::setting(tx, bucket, &setting(id)).await?;
+    let stored = buckets::queries::bucket_setting(tx, bucket, &setting(id)).await?;
     let parsed = stored.map(|it| serde_json::from_str(&it)).transpose();
     parsed.map_err(|error| corrupt(id, &error))
 }
@@ -249,7 +249,7 @@ pub(crate) async fn identity(
             ..present
         }));
     }
-    let account = reads::account(tx, AccountBy::Id(account)).await?;
+    let account = reads::account_by(tx, AccountBy::Id(account)).await?;
     Ok(account.map(|it| Identity {
         policies,
         user: Some(user),

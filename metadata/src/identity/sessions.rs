@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use holdfast_identity::{AccountId, SessionFacts, SessionOrigin, TokenClaims};
+use holdfast_metadata_macros::{command, query};
 use holdfast_sealing::SessionSalt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -18,6 +19,7 @@ use super::keys::key_is_enabled;
 use super::writes;
 use crate::engine::apply::{Apply, json};
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::identity::console::credentials;
 use crate::sql::{Tx, Value, values};
 
@@ -286,8 +288,12 @@ async fn remove_expired(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute(sql, values![expired_ms]).await.map(drop)
 }
 
-/// Ends the selected sessions and those that were obtained with them. Returns their number.
-pub(crate) async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u64> {
+/// Ends the selected sessions and those that were obtained with them, and returns their number.
+///
+/// # Errors
+/// See the module.
+#[command]
+pub async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u64> {
     writes::replace_version(tx, None).await?;
     let (account, now_ms) = (filter.account.to_string(), tx.now_ms());
     let selected = values![
@@ -334,19 +340,28 @@ async fn end(tx: &mut Tx<'_>, delete: &'static str, values: &[Value<'_>]) -> Res
 }
 
 /// The session with this access key, even if it has expired.
-pub(crate) async fn one(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<SessionRecord>> {
+///
+/// # Errors
+/// See the module.
+#[query(lookup)]
+pub async fn session(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<SessionRecord>> {
     let sql = "SELECT detail FROM iam_sessions WHERE session_key = $1";
     let row = tx.fetch_one(sql, values![access_key]).await?;
     row.map(|row| row.json(0)).transpose()
 }
 
-/// The selected sessions whose access keys follow `after`.
-pub(crate) async fn page(
+/// A page of the selected sessions that have not expired, by access key.
+///
+/// # Errors
+/// See the module.
+#[query]
+pub async fn sessions(
     tx: &mut Tx<'_>,
     filter: &SessionFilter,
     after: &str,
     limit: usize,
 ) -> Result<Vec<SessionRecord>> {
+    let limit = limit.min(MAX_ROWS);
     let sql = concat!(
         "SELECT detail FROM iam_sessions WHERE ",
         is_selected!(),

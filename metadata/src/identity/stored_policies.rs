@@ -1,6 +1,7 @@
 //! Lists the access policies of all accounts.
 
 use holdfast_identity::{AccountId, PolicyKind};
+use holdfast_metadata_macros::query;
 
 use super::IamRole;
 use super::reads::account_id;
@@ -75,7 +76,9 @@ impl PolicyPlace {
     }
 }
 
-pub(crate) async fn page(
+/// A page of the policies of all accounts. `after` is the last cursor, or empty. An empty page is the end.
+#[query]
+pub async fn stored_policies(
     tx: &mut Tx<'_>,
     place: PolicyPlace,
     after: &str,

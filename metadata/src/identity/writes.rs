@@ -153,7 +153,7 @@ async fn delete(
 }
 
 async fn require_account(tx: &mut Tx<'_>, account: AccountId) -> Result<()> {
-    let found = reads::account(tx, AccountBy::Id(account)).await?;
+    let found = reads::account_by(tx, AccountBy::Id(account)).await?;
     found.map(drop).ok_or(MetadataError::NotFound("account"))
 }
 
@@ -330,7 +330,7 @@ async fn delete_principal(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Resu
 
 async fn delete_entity(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<()> {
     let account = account_of(tx, kind, id).await?;
-    for key in keys::of_owner(tx, account, Some(id)).await? {
+    for key in keys::keys_of(tx, account, Some(id)).await? {
         keys::delete(tx, &key.access_key).await?;
     }
     for sql in [

@@ -10,10 +10,9 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 
 use super::seen::lock_importing;
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::BucketId;
 use crate::sql::{Column, ListSql, Tx, list, values};
@@ -30,32 +29,26 @@ fn row_keys(digests: &BTreeSet<VersionDigest>) -> Result<String> {
     list(digests.iter().map(|it| [prefix.clone() + &hex::encode(it)]))
 }
 
-pub(crate) struct RecordAtFinish {
-    pub(crate) bucket: BucketId,
-    pub(crate) digests: BTreeSet<VersionDigest>,
+/// Records versions of the source that the last pass compares.
+#[command(keeps_settings)]
+pub async fn record_at_finish(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    digests: BTreeSet<VersionDigest>,
+) -> Result<()> {
+    static SQL: ListSql = ListSql::new(
+        ROW_KEY,
+        "INSERT INTO import_seen (bucket_id, key, version_id, seen) SELECT $2, wanted, '', '' FROM listed WHERE true \
+         ON CONFLICT (bucket_id, key, version_id) DO NOTHING",
+    );
+    lock_importing(tx, bucket).await?;
+    let (sql, keys) = (SQL.text(tx.dialect()), row_keys(&digests)?);
+    tx.execute(sql, values![&keys, bucket.0]).await.map(drop)
 }
 
-#[async_trait]
-impl Apply for RecordAtFinish {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        static SQL: ListSql = ListSql::new(
-            ROW_KEY,
-            "INSERT INTO import_seen (bucket_id, key, version_id, seen) SELECT $2, wanted, '', '' FROM listed WHERE true \
-             ON CONFLICT (bucket_id, key, version_id) DO NOTHING",
-        );
-        lock_importing(tx, self.bucket).await?;
-        let (sql, keys) = (SQL.text(tx.dialect()), row_keys(&self.digests)?);
-        tx.execute(sql, values![&keys, self.bucket.0])
-            .await
-            .map(drop)
-    }
-}
-
-/// Those `digests` that are recorded.
-pub(crate) async fn recorded(
+/// Returns those `digests` that were recorded by [`crate::Metadata::record_at_finish`].
+#[query]
+pub async fn recorded_at_finish(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     digests: &BTreeSet<VersionDigest>,

@@ -4,6 +4,8 @@
 //! They have their own row in `import_seen`, because the version's row also means that clients have
 //! seen the version.
 
+use holdfast_metadata_macros::query;
+
 use super::Seen;
 use super::seen::UPSERT;
 use crate::engine::apply::json;
@@ -22,8 +24,11 @@ fn row_id(own: &Version) -> String {
     format!("{ID_PREFIX}{}", own.version_id.0)
 }
 
-/// Returns a version's earlier tags, newest first. Tags of an overwritten object are left out.
-pub(crate) async fn read(tx: &mut Tx<'_>, own: &Version) -> Result<Vec<Seen>> {
+/// The states whose tags [`crate::Metadata::relabel_imported`] has superseded.
+///
+/// Tags of an overwritten object are left out.
+#[query]
+pub async fn earlier_import_tags(tx: &mut Tx<'_>, own: &Version) -> Result<Vec<Seen>> {
     let row = tx
         .fetch_one(SELECT, values![own.bucket.0, &own.key, &row_id(own)])
         .await?;
@@ -44,7 +49,7 @@ pub(super) async fn remember(tx: &mut Tx<'_>, own: &Version, at_source: &Seen) -
     if earlier.is_empty() {
         return Ok(());
     }
-    earlier.extend(read(tx, own).await?);
+    earlier.extend(earlier_import_tags(tx, own).await?);
     earlier.dedup();
     earlier.truncate(MAX_EARLIER);
     tx.execute(

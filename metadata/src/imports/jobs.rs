@@ -1,12 +1,12 @@
 //! The start, the progress and the end of an import.
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 
 use super::place::RESERVED_SEQUENCES;
 use super::{Import, ImportJob, ImportPhase, SeenSettings, at_finish, seen};
 use crate::buckets;
 use crate::buckets::mode::{BaseMode, Capability, HistoryMode};
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
@@ -18,7 +18,8 @@ use crate::snapshots::{histories, safe_points};
 use crate::sql::{Row, Tx, values};
 
 /// All imports, or that of one bucket.
-pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Import>> {
+#[query]
+pub async fn imports(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Import>> {
     let sql = "SELECT imports.bucket_id, COALESCE(name, ''), link, revision, job FROM imports \
                LEFT JOIN buckets ON buckets.bucket_id = imports.bucket_id \
                WHERE imports.bucket_id BETWEEN $1 AND $2 ORDER BY imports.bucket_id";
@@ -40,7 +41,7 @@ pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<
 }
 
 pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
-    if !list(tx, Some(bucket.id)).await?.is_empty() {
+    if !imports(tx, Some(bucket.id)).await?.is_empty() {
         return Err(bucket.not_importable("already has an import"));
     }
     safe_points::recover::refuse_if_kept(tx, bucket).await?;
@@ -57,77 +58,62 @@ pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result
 }
 
 /// A key that a mirror still has to compare, and its error. Keys without an error come first.
-pub(crate) async fn uncompared_key(
+#[query]
+pub async fn uncompared_key(
     tx: &mut Tx<'_>,
-    route: &uuid::Uuid,
+    route: uuid::Uuid,
 ) -> Result<Option<(Vec<u8>, Option<String>)>> {
     for sql in [
         "SELECT key, error FROM link_queue WHERE route_id = $1 AND comparison <> 0 AND error IS NULL LIMIT 1",
         "SELECT key, error FROM link_queue WHERE route_id = $1 AND comparison <> 0 LIMIT 1",
     ] {
-        if let Some(row) = tx.fetch_one(sql, values![route]).await? {
+        if let Some(row) = tx.fetch_one(sql, values![&route]).await? {
             return Ok(Some((row.bytes(0)?, row.optional_text(1)?)));
         }
     }
     Ok(None)
 }
 
-pub(crate) struct StartImport {
-    pub(crate) bucket: String,
-    pub(crate) link: String,
-    pub(crate) job: ImportJob,
-    pub(crate) settings: SeenSettings,
-    pub(crate) mirrors_back: bool,
-}
-
-#[async_trait]
-impl Apply for StartImport {
-    type Outcome = ();
-    const SHAPES_NEW_BYTES: bool = true;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let mut bucket = buckets::commands::lock_alone(tx, &self.bucket).await?;
-        // This comes first, because it takes the lock that a new snapshot needs.
-        safe_points::give_way(tx, bucket.id).await?;
-        check_importable(tx, &bucket).await?;
-        registry::hold(tx, &self.link).await?;
-        let after_sequence = Some(raise_sequences(tx, bucket.id).await?);
-        // The revision is above that of any earlier import of the bucket.
-        let (job, revision) = (json(&self.job)?, tx.now_ms());
-        let sql = "INSERT INTO imports (bucket_id, link, revision, job) VALUES ($1, $2, $3, $4)";
-        tx.execute(sql, values![bucket.id.0, &self.link, revision, &job])
-            .await?;
-        bucket.mode = bucket
-            .set_mode(tx, |it| {
-                it.base = BaseMode::Import;
-                it.history = HistoryMode::Off;
-                it.has_foreign_ids = true;
-            })
-            .await?;
-        seen::SaveSettings {
-            bucket: bucket.id,
-            settings: self.settings.clone(),
-        }
-        .apply(tx)
+/// Makes an empty bucket an overlay of a bucket at `link`.
+#[command(shapes_new_bytes)]
+pub async fn start_import(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    link: &str,
+    job: ImportJob,
+    settings: SeenSettings,
+    mirrors_back: bool,
+) -> Result<()> {
+    let mut bucket = buckets::commands::lock_alone(tx, bucket).await?;
+    // This comes first, because it takes the lock that a new snapshot needs.
+    safe_points::give_way(tx, bucket.id).await?;
+    check_importable(tx, &bucket).await?;
+    registry::hold(tx, link).await?;
+    let after_sequence = Some(raise_sequences(tx, bucket.id).await?);
+    // The revision is above that of any earlier import of the bucket.
+    let (stored, revision) = (json(&job)?, tx.now_ms());
+    let sql = "INSERT INTO imports (bucket_id, link, revision, job) VALUES ($1, $2, $3, $4)";
+    tx.execute(sql, values![bucket.id.0, link, revision, &stored])
         .await?;
-        let mirror = self.mirrors_back.then(|| RoutePlan {
-            author: None,
-            author_address: None,
-            destination: Destination {
-                link: Some(self.link.clone()),
-                bucket: self
-                    .job
-                    .source
-                    .bucket
-                    .as_ref()
-                    .unwrap_or(&bucket.name)
-                    .clone(),
-            },
-            rules: Vec::new(),
-            after_sequence,
-        });
-        routes::replace(tx, &bucket, mirror.as_slice(), RoutePlan::is_mirror).await
-    }
+    bucket.mode = bucket
+        .set_mode(tx, |it| {
+            it.base = BaseMode::Import;
+            it.history = HistoryMode::Off;
+            it.has_foreign_ids = true;
+        })
+        .await?;
+    seen::save_import_settings(tx, bucket.id, settings).await?;
+    let mirror = mirrors_back.then(|| RoutePlan {
+        author: None,
+        author_address: None,
+        destination: Destination {
+            link: Some(link.to_owned()),
+            bucket: job.source.bucket.as_ref().unwrap_or(&bucket.name).clone(),
+        },
+        rules: Vec::new(),
+        after_sequence,
+    });
+    routes::replace(tx, &bucket, mirror.as_slice(), RoutePlan::is_mirror).await
 }
 
 /// Raises the bucket's sequences, and returns a sequence that every later change of the bucket
@@ -146,17 +132,10 @@ async fn raise_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
     Ok(sequence)
 }
 
-/// Saves the progress of a phase. `SourceChanged` if another phase has begun.
-pub(crate) struct SaveProgress(pub(crate) Import);
-
-#[async_trait]
-impl Apply for SaveProgress {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        update(tx, &self.0, self.0.revision).await
-    }
+/// Saves the progress of the running phase. Fails with `SourceChanged` if another has begun.
+#[command(keeps_settings)]
+pub async fn save_import(tx: &mut Tx<'_>, import: &Import) -> Result<()> {
+    update(tx, import, import.revision).await
 }
 
 async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
@@ -183,8 +162,10 @@ async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
     }
 }
 
-/// Begins the job's phase. `SourceChanged` if another has begun since the import was read.
-pub(crate) async fn begin_phase(tx: &mut Tx<'_>, import: Import) -> Result<()> {
+/// Begins the phase that the job names, and ends the running one. Fails with `SourceChanged` if
+/// another has begun since the import was read.
+#[command]
+pub async fn begin_import_phase(tx: &mut Tx<'_>, import: &Import) -> Result<()> {
     let phase = import.job.phase;
     if phase.is_detached()
         && let Some(mut bucket) = buckets::commands::lock_alone_by_id(tx, import.bucket).await?
@@ -199,60 +180,53 @@ pub(crate) async fn begin_phase(tx: &mut Tx<'_>, import: Import) -> Result<()> {
             routes::replace(tx, &bucket, &[], RoutePlan::is_mirror).await?;
         }
     }
-    update(tx, &import, import.revision + 1).await
+    update(tx, import, import.revision + 1).await
 }
 
-/// One step of the phases `Locking` and `Stopping`. Returns whether more remain.
-pub(crate) struct CleanUp(pub(crate) Import);
-
-#[async_trait]
-impl Apply for CleanUp {
-    type Outcome = bool;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let id = self.0.bucket;
-        let bucket = buckets::commands::lock_by_id(tx, id).await?;
-        let finishing = bucket.filter(|_| self.0.job.phase == ImportPhase::Locking);
-        let finishes = finishing.is_some();
-        update(tx, &self.0, self.0.revision).await?;
-        let sql = "SELECT key, uid, until_ms FROM import_locks WHERE bucket_id = $1 ORDER BY key, uid LIMIT 50";
-        let locks = tx.fetch(sql, values![id.0]).await?;
-        for row in &locks {
-            let (key, uid) = (row.bytes(0)?, row.uuid(1)?);
-            if let Some(bucket) = &finishing {
-                let (key, head) = (&key, write::lock_key(tx, id, &key).await?);
-                let sql = "SELECT COALESCE(retain_until_ms, 0) FROM versions WHERE uid = $1";
-                if let Some(own) = tx.fetch_one(sql, values![&uid]).await? {
-                    let retention = Retention {
-                        mode: RetentionMode::Compliance,
-                        until_ms: row.number(2)?.max(own.number(0)?),
-                    };
-                    let kind = Kind::SourceLock(&uid, LockEdit::Retention(Some(retention)));
-                    KeyChange::apply(tx, Writing { bucket, key, head }, kind).await?;
-                }
+/// Runs one step of the phase `Locking` or `Stopping`. Returns whether more steps remain.
+#[command(keeps_settings)]
+pub async fn clean_up_import(tx: &mut Tx<'_>, import: &Import) -> Result<bool> {
+    let id = import.bucket;
+    let bucket = buckets::commands::lock_by_id(tx, id).await?;
+    let finishing = bucket.filter(|_| import.job.phase == ImportPhase::Locking);
+    let finishes = finishing.is_some();
+    update(tx, import, import.revision).await?;
+    let sql = "SELECT key, uid, until_ms FROM import_locks WHERE bucket_id = $1 ORDER BY key, uid LIMIT 50";
+    let locks = tx.fetch(sql, values![id.0]).await?;
+    for row in &locks {
+        let (key, uid) = (row.bytes(0)?, row.uuid(1)?);
+        if let Some(bucket) = &finishing {
+            let (key, head) = (&key, write::lock_key(tx, id, &key).await?);
+            let sql = "SELECT COALESCE(retain_until_ms, 0) FROM versions WHERE uid = $1";
+            if let Some(own) = tx.fetch_one(sql, values![&uid]).await? {
+                let retention = Retention {
+                    mode: RetentionMode::Compliance,
+                    until_ms: row.number(2)?.max(own.number(0)?),
+                };
+                let kind = Kind::SourceLock(&uid, LockEdit::Retention(Some(retention)));
+                KeyChange::apply(tx, Writing { bucket, key, head }, kind).await?;
             }
-            let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
-            tx.execute(sql, values![id.0, &key, &uid]).await?;
         }
-        let sql = "DELETE FROM import_overrides WHERE bucket_id = $1 AND (key, version_id) IN \
-                   (SELECT key, version_id FROM import_overrides WHERE bucket_id = $1 ORDER BY key, version_id LIMIT 500)";
-        if tx.execute(sql, values![id.0]).await? > 0
-            || !locks.is_empty()
-            || seen::prune(tx, id).await?
-            || !finishes && at_finish::prune(tx, id).await?
-            || !finishes && differences::prune(tx, Pair::import(id)).await?
-        {
-            return Ok(true);
-        }
-        if finishes {
-            let mut finished = self.0.clone();
-            finished.job.phase = ImportPhase::Finished;
-            update(tx, &finished, finished.revision + 1).await?;
-        } else {
-            tx.execute("DELETE FROM imports WHERE bucket_id = $1", values![id.0])
-                .await?;
-        }
-        Ok(false)
+        let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
+        tx.execute(sql, values![id.0, &key, &uid]).await?;
     }
+    let sql = "DELETE FROM import_overrides WHERE bucket_id = $1 AND (key, version_id) IN \
+               (SELECT key, version_id FROM import_overrides WHERE bucket_id = $1 ORDER BY key, version_id LIMIT 500)";
+    if tx.execute(sql, values![id.0]).await? > 0
+        || !locks.is_empty()
+        || seen::prune(tx, id).await?
+        || !finishes && at_finish::prune(tx, id).await?
+        || !finishes && differences::prune(tx, Pair::import(id)).await?
+    {
+        return Ok(true);
+    }
+    if finishes {
+        let mut finished = import.clone();
+        finished.job.phase = ImportPhase::Finished;
+        update(tx, &finished, finished.revision + 1).await?;
+    } else {
+        tx.execute("DELETE FROM imports WHERE bucket_id = $1", values![id.0])
+            .await?;
+    }
+    Ok(false)
 }

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 use uuid::Uuid;
 
 use super::KeyState;
 use super::place::RESERVED_SEQUENCES;
 use crate::buckets;
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{BucketId, Version};
 use crate::objects::heads;
@@ -52,60 +51,41 @@ pub(crate) async fn exists(
         .is_empty())
 }
 
-/// Overrides all versions of a key.
-pub(crate) struct DetachKey {
-    pub(crate) bucket: BucketId,
-    pub(crate) key: Vec<u8>,
+/// Keeps the import from comparing or replacing any version of a key.
+#[command(keeps_settings)]
+pub async fn detach_imported_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> Result<()> {
+    if !buckets::commands::lock_by_id(tx, bucket)
+        .await?
+        .is_some_and(|it| it.mode.is_importing())
+    {
+        return Ok(());
+    }
+    let at_ms = write::lock_key(tx, bucket, key).await?.last_modified_ms;
+    let writes = [
+        insert(bucket, key, KeyState::ALL_VERSIONS, at_ms),
+        heads::queue(bucket, key, tx.now_ms()),
+    ];
+    tx.execute_all(&writes).await
 }
 
-#[async_trait]
-impl Apply for DetachKey {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let Self { bucket, key } = self;
-        if !buckets::commands::lock_by_id(tx, *bucket)
-            .await?
-            .is_some_and(|it| it.mode.is_importing())
-        {
-            return Ok(());
-        }
-        let at_ms = write::lock_key(tx, *bucket, key).await?.last_modified_ms;
-        let writes = [
-            insert(*bucket, key, KeyState::ALL_VERSIONS, at_ms),
-            heads::queue(*bucket, key, tx.now_ms()),
-        ];
-        tx.execute_all(&writes).await
+/// Lets the import bring back a version of the source that a client has deleted.
+#[command(keeps_settings)]
+pub async fn readmit_imported(tx: &mut Tx<'_>, version: &Version) -> Result<()> {
+    let (bucket, key, id) = (version.bucket, &version.key, &version.version_id);
+    buckets::commands::lock_by_id(tx, bucket)
+        .await?
+        .filter(|it| it.mode.is_importing())
+        .ok_or(MetadataError::SourceChanged)?;
+    write::lock_key(tx, bucket, key).await?;
+    if write::exact(tx, bucket, key, id).await?.is_some() {
+        return Err(MetadataError::SourceChanged);
     }
-}
-
-/// Lets the import bring back a version that a client has deleted, unless another version has its id by now.
-pub(crate) struct Readmit(pub(crate) Version);
-
-#[async_trait]
-impl Apply for Readmit {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (bucket, key, id) = (self.0.bucket, &self.0.key, &self.0.version_id);
-        buckets::commands::lock_by_id(tx, bucket)
-            .await?
-            .filter(|it| it.mode.is_importing())
-            .ok_or(MetadataError::SourceChanged)?;
-        write::lock_key(tx, bucket, key).await?;
-        if write::exact(tx, bucket, key, id).await?.is_some() {
-            return Err(MetadataError::SourceChanged);
-        }
-        let sql =
-            "DELETE FROM import_overrides WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
-        let writes = [
-            Statement::new(sql, values![bucket.0, key, &id.0]),
-            heads::queue(bucket, key, tx.now_ms()),
-        ];
-        tx.execute_all(&writes).await
-    }
+    let sql = "DELETE FROM import_overrides WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
+    let writes = [
+        Statement::new(sql, values![bucket.0, key, &id.0]),
+        heads::queue(bucket, key, tx.now_ms()),
+    ];
+    tx.execute_all(&writes).await
 }
 
 /// Fails unless the import is still running. Overrides are deleted after an import, so their
@@ -118,8 +98,9 @@ pub(super) async fn require_attached(tx: &mut Tx<'_>, bucket: BucketId) -> Resul
         .ok_or(MetadataError::SourceChanged)
 }
 
-/// The state of those `keys` that have one. The transaction must see one snapshot.
-pub(crate) async fn states(
+/// Returns the import state of those `keys` that have one.
+#[query(snapshot)]
+pub async fn import_states(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     keys: &[&str],
@@ -203,8 +184,10 @@ pub(crate) async fn states(
     Ok(states)
 }
 
-/// Those `keys` that have a version or an override, and those `prefixes` under which a key has one.
-pub(crate) async fn touched(
+/// Returns those `keys` that have a local version or an override, and those `prefixes` that
+/// contain such a key.
+#[query]
+pub async fn import_touched(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     keys: &[&str],
@@ -230,8 +213,9 @@ pub(crate) async fn touched(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first keys in `(after, until]` that clients have read from the source, or that an operator has named.
-pub(crate) async fn seen_keys(
+/// The first `limit` keys in `(after, until]` that clients have seen, or that an operator has named.
+#[query]
+pub async fn import_seen_keys(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     after: &[u8],
@@ -245,8 +229,9 @@ pub(crate) async fn seen_keys(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first keys in `(after, until]` with a version that a client wrote until `until_ms`.
-pub(crate) async fn written_keys(
+/// The first `limit` keys in `(after, until]` with a version that a client wrote until `until_ms`.
+#[query]
+pub async fn import_written_keys(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     after: &[u8],
@@ -261,9 +246,10 @@ pub(crate) async fn written_keys(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first keys in `(after, until]` that have an imported version, or any version that only a lost region or one that
-/// is declared down has.
-pub(crate) async fn imported_keys(
+/// The first `limit` keys in `(after, until]` that have an imported version, or one that was lost with a region or is
+/// only in a region that is declared down.
+#[query]
+pub async fn imported_keys(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     after: &[u8],

@@ -1,6 +1,7 @@
 //! The position of an imported version among the versions of its key.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::query;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
@@ -133,12 +134,13 @@ pub(crate) async fn defer_compliance(
 }
 
 async fn is_from_volume(tx: &mut Tx<'_>, writing: &Writing<'_>) -> Result<bool> {
-    let imports = super::jobs::list(tx, Some(writing.bucket.id)).await?;
+    let imports = super::jobs::imports(tx, Some(writing.bucket.id)).await?;
     Ok(imports.iter().any(|it| it.job.source.volume.is_some()))
 }
 
-/// Whether [`defer_compliance`] changed this version's lock.
-pub(crate) async fn is_deferred(tx: &mut Tx<'_>, version: &Version) -> Result<bool> {
+/// Whether an imported version's retention becomes COMPLIANCE when the import finishes.
+#[query]
+pub async fn has_deferred_lock(tx: &mut Tx<'_>, version: &Version) -> Result<bool> {
     let sql = "SELECT 1 FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
     tx.exists(sql, values![version.bucket.0, &version.key, &version.uid])
         .await

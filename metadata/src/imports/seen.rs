@@ -3,9 +3,10 @@
 //! An unchanged imported version is its own record. A row is written before a client changes such a version, and when a
 //! client reads a version from the source. A row that is missing or outdated causes a conflict, never a loss.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 use serde::{Deserialize, Serialize};
 
 use super::{at_finish, overrides, place};
@@ -161,71 +162,58 @@ pub(crate) async fn refresh(
     .map(drop)
 }
 
-pub(crate) struct RecordSeen {
-    pub(crate) version: Version,
-    pub(crate) seen: Seen,
-    pub(crate) sighting: Sighting,
-}
-
-#[async_trait]
-impl Apply for RecordSeen {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (bucket, key, id) = (
-            self.version.bucket,
-            &self.version.key,
-            &self.version.version_id.0,
-        );
-        lock_importing(tx, bucket).await?;
-        if self.sighting == Sighting::Rejected {
-            let at_ms = write::lock_key(tx, bucket, key).await?.last_modified_ms;
-            let writes = [
-                overrides::insert(bucket, key, id, at_ms),
-                heads::queue(bucket, key, tx.now_ms()),
-            ];
-            tx.execute_all(&writes).await?;
-        }
-        let sql = if self.sighting == Sighting::First {
-            INSERT
-        } else {
-            UPSERT
-        };
-        tx.execute(sql, values![bucket.0, key, id, &json(&self.seen)?])
-            .await
-            .map(drop)
+/// Records `seen` under the key and the id of `version`.
+#[command(keeps_settings)]
+pub async fn record_import_seen(
+    tx: &mut Tx<'_>,
+    version: &Version,
+    seen: Seen,
+    sighting: Sighting,
+) -> Result<()> {
+    let (bucket, key, id) = (version.bucket, &version.key, &version.version_id.0);
+    lock_importing(tx, bucket).await?;
+    if sighting == Sighting::Rejected {
+        let at_ms = write::lock_key(tx, bucket, key).await?.last_modified_ms;
+        let writes = [
+            overrides::insert(bucket, key, id, at_ms),
+            heads::queue(bucket, key, tx.now_ms()),
+        ];
+        tx.execute_all(&writes).await?;
     }
+    let sql = if sighting == Sighting::First {
+        INSERT
+    } else {
+        UPSERT
+    };
+    tx.execute(sql, values![bucket.0, key, id, &json(&seen)?])
+        .await
+        .map(drop)
 }
 
+/// Adds keys that the source may not list.
+///
 /// Makes every later pass look for these keys, whether the source lists them or not.
-pub(crate) struct NameKeys {
-    pub(crate) bucket: BucketId,
-    pub(crate) keys: std::collections::BTreeSet<String>,
-}
-
-#[async_trait]
-impl Apply for NameKeys {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        lock_importing(tx, self.bucket).await?;
-        let nothing = json(&Seen::default())?;
-        for key in &self.keys {
-            tx.execute(
-                INSERT,
-                values![
-                    self.bucket.0,
-                    key.as_bytes(),
-                    super::KeyState::ALL_VERSIONS,
-                    &nothing
-                ],
-            )
-            .await?;
-        }
-        Ok(())
+#[command(keeps_settings)]
+pub async fn name_import_keys(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    keys: BTreeSet<String>,
+) -> Result<()> {
+    lock_importing(tx, bucket).await?;
+    let nothing = json(&Seen::default())?;
+    for key in &keys {
+        tx.execute(
+            INSERT,
+            values![
+                bucket.0,
+                key.as_bytes(),
+                super::KeyState::ALL_VERSIONS,
+                &nothing
+            ],
+        )
+        .await?;
     }
+    Ok(())
 }
 
 /// Replaces an imported version's tags and lock, unless they have changed since `own` was read.
@@ -324,30 +312,27 @@ impl Relabel {
     }
 }
 
-pub(crate) async fn settings(tx: &mut Tx<'_>, bucket: BucketId) -> Result<SeenSettings> {
+/// Returns the bucket's settings as of the last time that the source and this store agreed.
+#[query]
+pub async fn import_settings(tx: &mut Tx<'_>, bucket: BucketId) -> Result<SeenSettings> {
     let sql = "SELECT settings FROM import_settings WHERE bucket_id = $1";
     let row = tx.fetch_one(sql, values![bucket.0]).await?;
     Ok(row.map(|it| it.json(0)).transpose()?.unwrap_or_default())
 }
 
-pub(crate) struct SaveSettings {
-    pub(crate) bucket: BucketId,
-    pub(crate) settings: SeenSettings,
-}
-
-#[async_trait]
-impl Apply for SaveSettings {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        lock_importing(tx, self.bucket).await?;
-        let sql = "INSERT INTO import_settings (bucket_id, settings) VALUES ($1, $2) \
-                   ON CONFLICT (bucket_id) DO UPDATE SET settings = excluded.settings";
-        tx.execute(sql, values![self.bucket.0, &json(&self.settings)?])
-            .await
-            .map(drop)
-    }
+/// Replaces the result of [`crate::Metadata::import_settings`].
+#[command(keeps_settings)]
+pub async fn save_import_settings(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    settings: SeenSettings,
+) -> Result<()> {
+    lock_importing(tx, bucket).await?;
+    let sql = "INSERT INTO import_settings (bucket_id, settings) VALUES ($1, $2) \
+               ON CONFLICT (bucket_id) DO UPDATE SET settings = excluded.settings";
+    tx.execute(sql, values![bucket.0, &json(&settings)?])
+        .await
+        .map(drop)
 }
 
 /// Deletes some records of an import that has ended, but none of [`at_finish`]. Returns whether more may remain.

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 pub use holdfast_model::links::{Choice, DifferenceKind};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::queue;
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::Result;
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
@@ -103,7 +103,9 @@ fn read(row: &Row) -> Result<DifferenceRecord> {
     })
 }
 
-pub(crate) async fn find(
+/// The record for one key or setting.
+#[query]
+pub async fn difference(
     tx: &mut Tx<'_>,
     pair: Pair,
     subject: &Subject,
@@ -119,7 +121,9 @@ pub(crate) async fn find(
     row.as_ref().map(read).transpose()
 }
 
-pub(crate) async fn of_keys(
+/// The records for those `keys` that have one.
+#[query]
+pub async fn differences_of_keys(
     tx: &mut Tx<'_>,
     pair: Pair,
     keys: &[&str],
@@ -147,7 +151,9 @@ pub(crate) async fn of_keys(
     rows.iter().map(by_key).collect()
 }
 
-pub(crate) async fn page(
+/// A page of records, including accepted ones: keys first, then settings.
+#[query]
+pub async fn differences(
     tx: &mut Tx<'_>,
     pair: Pair,
     after: Option<&Subject>,
@@ -162,8 +168,9 @@ pub(crate) async fn page(
     rows.iter().map(read).collect()
 }
 
-/// Counts the differences that are not accepted, up to [`MOST_COUNTED`].
-pub(crate) async fn count_open(tx: &mut Tx<'_>, pair: Pair) -> Result<u64> {
+/// Counts the differences that are not accepted, up to [`crate::model::MOST_COUNTED`].
+#[query]
+pub async fn open_differences(tx: &mut Tx<'_>, pair: Pair) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM link_differences \
                WHERE route_id = $1 AND bucket_id = $2 AND choice <> '\"both\"' LIMIT $3) AS counted";
     tx.number_or_zero(sql, values![&pair.route_id(), pair.bucket.0, MOST_COUNTED])
@@ -180,103 +187,85 @@ pub(crate) async fn prune(tx: &mut Tx<'_>, pair: Pair) -> Result<bool> {
         > 0)
 }
 
-/// Stores a difference, unless its route or import has ended. Returns the choice for its fingerprint.
-pub(crate) struct RecordDifference(pub(crate) Pair, pub(crate) Difference);
+/// Stores a difference. Returns the operator's choice for its fingerprint.
+#[command(keeps_settings)]
+pub async fn record_difference(
+    tx: &mut Tx<'_>,
+    pair: Pair,
+    found: Difference,
+) -> Result<Option<Choice>> {
+    let sql = "INSERT INTO link_differences (route_id, bucket_id, subject, kind, reason, fingerprint, choice, at_ms) \
+               SELECT $1, $2, $3, $4, $5, $6, 'null', $7 \
+               WHERE EXISTS (SELECT 1 FROM link_routes WHERE route_id = $1 AND bucket_id = $2) \
+               OR EXISTS (SELECT 1 FROM imports WHERE bucket_id = $2 AND $1 = $8) \
+               ON CONFLICT (route_id, bucket_id, subject) DO UPDATE SET kind = $4, reason = $5, fingerprint = $6, \
+               choice = CASE WHEN link_differences.fingerprint = $6 THEN link_differences.choice ELSE 'null' END \
+               RETURNING choice";
+    let (route, subject, kind) = (pair.route_id(), found.subject.stored(), json(&found.kind)?);
+    // PostgreSQL refuses a NUL in text, and the reason can quote another store.
+    let (reason, now_ms) = (found.reason.replace('\0', " "), tx.now_ms());
+    let row = tx
+        .fetch_one(
+            sql,
+            values![
+                &route,
+                pair.bucket.0,
+                &subject,
+                &kind,
+                &reason,
+                &found.fingerprint,
+                now_ms,
+                &Uuid::nil()
+            ],
+        )
+        .await?;
+    row.map_or(Ok(None), |row| row.json(0))
+}
 
-#[async_trait]
-impl Apply for RecordDifference {
-    type Outcome = Option<Choice>;
-    const MAY_CHANGE_SETTINGS: bool = false;
+/// Removes the record of a difference that is repaired.
+#[command(keeps_settings)]
+pub async fn clear_difference(tx: &mut Tx<'_>, pair: Pair, subject: Subject) -> Result<()> {
+    let sql =
+        "DELETE FROM link_differences WHERE route_id = $1 AND bucket_id = $2 AND subject = $3";
+    tx.execute(
+        sql,
+        values![&pair.route_id(), pair.bucket.0, &subject.stored()],
+    )
+    .await
+    .map(drop)
+}
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<Choice>> {
-        let Self(pair, found) = self;
-        let sql = "INSERT INTO link_differences (route_id, bucket_id, subject, kind, reason, fingerprint, choice, at_ms) \
-                   SELECT $1, $2, $3, $4, $5, $6, 'null', $7 \
-                   WHERE EXISTS (SELECT 1 FROM link_routes WHERE route_id = $1 AND bucket_id = $2) \
-                   OR EXISTS (SELECT 1 FROM imports WHERE bucket_id = $2 AND $1 = $8) \
-                   ON CONFLICT (route_id, bucket_id, subject) DO UPDATE SET kind = $4, reason = $5, fingerprint = $6, \
-                   choice = CASE WHEN link_differences.fingerprint = $6 THEN link_differences.choice ELSE 'null' END \
-                   RETURNING choice";
-        let (route, subject, kind) = (pair.route_id(), found.subject.stored(), json(&found.kind)?);
-        // PostgreSQL refuses a NUL in text, and the reason can quote another store.
-        let (reason, now_ms) = (found.reason.replace('\0', " "), tx.now_ms());
-        let row = tx
-            .fetch_one(
+/// Stores a choice for those `differences` that are unchanged, and returns their number. A route queues the keys.
+#[command(keeps_settings)]
+pub async fn choose(
+    tx: &mut Tx<'_>,
+    pair: Pair,
+    differences: Vec<Difference>,
+    choice: Choice,
+) -> Result<u64> {
+    let sql = "UPDATE link_differences SET choice = $5 \
+               WHERE route_id = $1 AND bucket_id = $2 AND subject = $3 AND fingerprint = $4";
+    let (route, choice) = (pair.route_id(), json(&choice)?);
+    let (mut chosen, mut keys) = (0, Vec::new());
+    for it in differences {
+        chosen += tx
+            .execute(
                 sql,
                 values![
                     &route,
                     pair.bucket.0,
-                    &subject,
-                    &kind,
-                    &reason,
-                    &found.fingerprint,
-                    now_ms,
-                    &Uuid::nil()
+                    &it.subject.stored(),
+                    &it.fingerprint,
+                    &choice
                 ],
             )
             .await?;
-        row.map_or(Ok(None), |row| row.json(0))
-    }
-}
-
-pub(crate) struct ClearDifference(pub(crate) Pair, pub(crate) Subject);
-
-#[async_trait]
-impl Apply for ClearDifference {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let Self(pair, subject) = self;
-        let sql =
-            "DELETE FROM link_differences WHERE route_id = $1 AND bucket_id = $2 AND subject = $3";
-        tx.execute(
-            sql,
-            values![&pair.route_id(), pair.bucket.0, &subject.stored()],
-        )
-        .await
-        .map(drop)
-    }
-}
-
-/// Stores a choice for the differences whose fingerprints are unchanged, and returns their number.
-pub(crate) struct Choose(
-    pub(crate) Pair,
-    pub(crate) Vec<Difference>,
-    pub(crate) Choice,
-);
-
-#[async_trait]
-impl Apply for Choose {
-    type Outcome = u64;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        let Self(pair, differences, choice) = self;
-        let sql = "UPDATE link_differences SET choice = $5 \
-                   WHERE route_id = $1 AND bucket_id = $2 AND subject = $3 AND fingerprint = $4";
-        let (route, choice) = (pair.route_id(), json(choice)?);
-        let (mut chosen, mut keys) = (0, Vec::new());
-        for it in differences {
-            chosen += tx
-                .execute(
-                    sql,
-                    values![
-                        &route,
-                        pair.bucket.0,
-                        &it.subject.stored(),
-                        &it.fingerprint,
-                        &choice
-                    ],
-                )
-                .await?;
-            if let Subject::Key(key) = &it.subject {
-                keys.push(key.clone().into_bytes());
-            }
+        if let Subject::Key(key) = &it.subject {
+            keys.push(key.clone().into_bytes());
         }
-        if pair.route.is_some() {
-            queue::compare_keys(tx, &route, keys).await?;
-        }
-        Ok(chosen)
     }
+    if pair.route.is_some() {
+        queue::compare_keys(tx, &route, keys).await?;
+    }
+    Ok(chosen)
 }

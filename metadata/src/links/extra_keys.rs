@@ -1,64 +1,57 @@
 //! The second half of a comparison, which lists the destination to find the keys that only it has.
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 use uuid::Uuid;
 
 use super::{RoutePlan, queue};
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::sql::{Column, ListSql, Tx, list, values};
 
 /// The prefix of the listing's cursor in `compare_after`. This byte sorts after every key.
 pub(super) const LISTING: &[u8] = &[0xff];
 
-pub(crate) async fn cursor(tx: &mut Tx<'_>, route: &Uuid) -> Result<Option<Vec<u8>>> {
+/// Returns the cursor at which a comparison continues to list the destination, once all local
+/// keys are queued. The cursor is empty at first.
+#[query]
+pub async fn destination_cursor(tx: &mut Tx<'_>, route: Uuid) -> Result<Option<Vec<u8>>> {
     let sql = "SELECT compare_after FROM link_routes WHERE route_id = $1 AND bucket_id IS NOT NULL AND compare_after >= $2";
-    let row = tx.fetch_one(sql, values![route, LISTING]).await?;
+    let row = tx.fetch_one(sql, values![&route, LISTING]).await?;
     row.map(|row| Ok(row.bytes(0)?.split_off(LISTING.len())))
         .transpose()
 }
 
-/// Queues those keys of a page that the first half did not visit, unless the comparison has restarted.
-pub(crate) struct QueueExtraKeys {
-    pub(crate) route: Uuid,
-    pub(crate) cursor: Vec<u8>,
-    pub(crate) keys: Vec<String>,
-    pub(crate) next: Option<Vec<u8>>,
-}
-
-#[async_trait]
-impl Apply for QueueExtraKeys {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        static UNKNOWN: ListSql = ListSql::new(
-            &[Column::Bytes("wanted")],
-            "SELECT wanted FROM listed \
-             WHERE (SELECT 1 FROM heads WHERE bucket_id = $2 AND key = wanted AND last_modified_ms >= $3) IS NULL",
-        );
-        let stored = |cursor: &Vec<u8>| [LISTING, cursor].concat();
-        let next = self.next.as_ref().map(stored).unwrap_or_default();
-        let sql = "UPDATE link_routes SET compare_after = NULLIF($3, $4) WHERE route_id = $1 AND compare_after = $2 \
-                   AND bucket_id IS NOT NULL RETURNING bucket_id, plan";
-        let route = tx
-            .fetch_one(
-                sql,
-                values![&self.route, &stored(&self.cursor), &next, &b""[..]],
-            )
-            .await?;
-        let Some(route) = route.filter(|_| !self.keys.is_empty()) else {
-            return Ok(());
-        };
-        let keys = list(self.keys.iter().map(|key| [hex::encode(key)]))?;
-        let from_ms = route.json::<RoutePlan>(1)?.earliest_ms().unwrap_or(0);
-        let rows = tx
-            .fetch(
-                UNKNOWN.text(tx.dialect()),
-                values![&keys, route.signed(0)?, from_ms],
-            )
-            .await?;
-        let unknown = rows.iter().map(|row| row.bytes(0)).collect::<Result<_>>()?;
-        queue::compare_keys(tx, &self.route, unknown).await
-    }
+/// Queues those `keys` of the destination's page at `cursor` that are unknown here. Without `next` the comparison ends.
+#[command(keeps_settings)]
+pub async fn queue_extra_keys(
+    tx: &mut Tx<'_>,
+    route: Uuid,
+    cursor: Vec<u8>,
+    keys: Vec<String>,
+    next: Option<Vec<u8>>,
+) -> Result<()> {
+    static UNKNOWN: ListSql = ListSql::new(
+        &[Column::Bytes("wanted")],
+        "SELECT wanted FROM listed \
+         WHERE (SELECT 1 FROM heads WHERE bucket_id = $2 AND key = wanted AND last_modified_ms >= $3) IS NULL",
+    );
+    let stored = |cursor: &Vec<u8>| [LISTING, cursor].concat();
+    let next = next.as_ref().map(stored).unwrap_or_default();
+    let sql = "UPDATE link_routes SET compare_after = NULLIF($3, $4) WHERE route_id = $1 AND compare_after = $2 \
+               AND bucket_id IS NOT NULL RETURNING bucket_id, plan";
+    let row = tx
+        .fetch_one(sql, values![&route, &stored(&cursor), &next, &b""[..]])
+        .await?;
+    let Some(row) = row.filter(|_| !keys.is_empty()) else {
+        return Ok(());
+    };
+    let keys = list(keys.iter().map(|key| [hex::encode(key)]))?;
+    let from_ms = row.json::<RoutePlan>(1)?.earliest_ms().unwrap_or(0);
+    let rows = tx
+        .fetch(
+            UNKNOWN.text(tx.dialect()),
+            values![&keys, row.signed(0)?, from_ms],
+        )
+        .await?;
+    let unknown = rows.iter().map(|row| row.bytes(0)).collect::<Result<_>>()?;
+    queue::compare_keys(tx, &route, unknown).await
 }

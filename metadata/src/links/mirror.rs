@@ -12,7 +12,7 @@ use crate::objects::foreign::insert::Content;
 use crate::sql::Tx;
 
 async fn route_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Uuid>> {
-    let routes = routes::list(tx, Some(bucket)).await?;
+    let routes = routes::routes(tx, Some(bucket)).await?;
     Ok(routes.iter().find(|it| it.plan.is_mirror()).map(|it| it.id))
 }
 

@@ -5,6 +5,7 @@
 //! in which their origin sent them. Stores that have the same versions therefore have them in the
 //! same order.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::ClusterId;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -29,12 +30,15 @@ const ALREADY_HERE: MetadataError = MetadataError::PreconditionFailed {
     condition: "x-amz-holdfast-replica",
 };
 
-/// Returns the origin name of one of this store's buckets.
-pub(crate) async fn own_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<String> {
+/// The name of this store and bucket in the replicas that it sends.
+#[query]
+pub async fn replica_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<String> {
     Ok(format!("{}/{}", store_id(tx).await?, bucket.0))
 }
 
-pub(crate) async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
+/// The id of this store, as in `x-amz-id-2`.
+#[query]
+pub async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
     let row = tx
         .fetch_one(
             "SELECT value FROM settings WHERE name = 'cluster'",

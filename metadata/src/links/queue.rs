@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 use holdfast_runtime::Backoff;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -108,7 +109,7 @@ async fn enqueue_changes(
 ) -> Result<()> {
     // Read the routes after the changes, so that the list has every route that is older than one of
     // the changes.
-    let routes = routes::list(tx, None).await?;
+    let routes = routes::routes(tx, None).await?;
     let now_ms = tx.now_ms();
     for route in routes.iter().filter(|it| is_affected(&it.plan)) {
         let keys = changes
@@ -132,7 +133,7 @@ async fn resynchronize(tx: &mut Tx<'_>) -> Result<()> {
         values![CONSUMER],
     )
     .await?;
-    for route in routes::list(tx, None).await? {
+    for route in routes::routes(tx, None).await? {
         if !mutant::active(Mutant::LinkIgnoresGap) {
             RouteChange::Compare(route.id, Comparison::Own)
                 .apply(tx)
@@ -183,61 +184,52 @@ async fn enqueue(
         .map(drop)
 }
 
-/// Queues the next keys of a comparison. Returns whether more may follow.
-pub(crate) struct QueueCompared(pub(crate) Uuid);
-
-#[async_trait]
-impl Apply for QueueCompared {
-    type Outcome = bool;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let sql = "SELECT bucket_id, compare_after, plan, comparison FROM link_routes \
-                   WHERE route_id = $1 AND bucket_id IS NOT NULL AND compare_after IS NOT NULL FOR UPDATE";
-        let Some(route) = tx.fetch_one(sql, values![&self.0]).await? else {
-            return Ok(false);
-        };
-        let plan: RoutePlan = route.json(2)?;
-        let sql = "SELECT key, last_modified_ms FROM heads WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT $3";
-        let rows = tx
-            .fetch(
-                sql,
-                values![route.signed(0)?, &route.bytes(1)?, ROWS_AT_ONCE],
-            )
-            .await?;
-        let comparison = route.number(3)?;
-        let from_ms = plan
-            .earliest_ms()
-            .filter(|_| comparison != Comparison::WithReplicas as u64);
-        let mut keys = BTreeMap::new();
-        for row in &rows {
-            let key = row.bytes(0)?;
-            if plan.covers(&key) && from_ms <= Some(row.number(1)?) {
-                keys.insert(key, None);
-            }
+/// Queues the next keys of a route's comparison. Returns whether more may follow.
+#[command(keeps_settings)]
+pub async fn queue_compared_keys(tx: &mut Tx<'_>, route: Uuid) -> Result<bool> {
+    let sql = "SELECT bucket_id, compare_after, plan, comparison FROM link_routes \
+               WHERE route_id = $1 AND bucket_id IS NOT NULL AND compare_after IS NOT NULL FOR UPDATE";
+    let Some(row) = tx.fetch_one(sql, values![&route]).await? else {
+        return Ok(false);
+    };
+    let plan: RoutePlan = row.json(2)?;
+    let sql = "SELECT key, last_modified_ms FROM heads WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT $3";
+    let rows = tx
+        .fetch(sql, values![row.signed(0)?, &row.bytes(1)?, ROWS_AT_ONCE])
+        .await?;
+    let comparison = row.number(3)?;
+    let from_ms = plan
+        .earliest_ms()
+        .filter(|_| comparison != Comparison::WithReplicas as u64);
+    let mut keys = BTreeMap::new();
+    for row in &rows {
+        let key = row.bytes(0)?;
+        if plan.covers(&key) && from_ms <= Some(row.number(1)?) {
+            keys.insert(key, None);
         }
-        enqueue(tx, &self.0, keys, comparison).await?;
-        let Some(last) = rows.get(ROWS_AT_ONCE - 1) else {
-            tx.execute(
-                "UPDATE link_routes SET compare_after = $2, comparison = 0 WHERE route_id = $1 AND compare_after < $2",
-                values![&self.0, LISTING],
-            )
-            .await?;
-            return Ok(false);
-        };
-        let sql = "UPDATE link_routes SET compare_after = $2 WHERE route_id = $1";
-        tx.execute(sql, values![&self.0, &last.bytes(0)?]).await?;
-        Ok(true)
     }
+    enqueue(tx, &route, keys, comparison).await?;
+    let Some(last) = rows.get(ROWS_AT_ONCE - 1) else {
+        tx.execute(
+            "UPDATE link_routes SET compare_after = $2, comparison = 0 WHERE route_id = $1 AND compare_after < $2",
+            values![&route, LISTING],
+        )
+        .await?;
+        return Ok(false);
+    };
+    let sql = "UPDATE link_routes SET compare_after = $2 WHERE route_id = $1";
+    tx.execute(sql, values![&route, &last.bytes(0)?]).await?;
+    Ok(true)
 }
 
 /// Returns the keys that have waited longest, or no keys if the route's rules have changed.
-pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<Vec<QueuedKey>> {
+#[query]
+pub async fn due_keys(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<Vec<QueuedKey>> {
     let sql = "SELECT key, changed_ms, comparison, stamp, attempts FROM link_queue \
                WHERE route_id = $1 AND due_ms <= $2 ORDER BY due_ms LIMIT $3";
     let now_ms = tx.now_ms();
     let rows = tx.fetch(sql, values![&route.id, now_ms, limit]).await?;
-    if !routes::list(tx, Some(route.bucket))
+    if !routes::routes(tx, Some(route.bucket))
         .await?
         .iter()
         .any(|it| it.id == route.id && it.plan == route.plan)
@@ -258,8 +250,9 @@ pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<
     rows.iter().map(read).collect()
 }
 
-/// A key's versions, the oldest first, and the route's receipts by uid. `SourceChanged` if the route was removed.
-pub(crate) async fn key_state(
+/// A key's versions, the oldest first, and the route's receipts by uid.
+#[query]
+pub async fn queued_key_state(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     queued: &QueuedKey,

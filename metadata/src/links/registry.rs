@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_metadata_macros::{command, query};
 use holdfast_sealing::MasterKey;
 
 use super::routes::{self, RouteChange};
@@ -14,7 +15,8 @@ use crate::identity::secrets::Secrets;
 use crate::sql::{Row, Tx, values};
 
 /// Returns all links, or only the one with the given name.
-pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<&str>) -> Result<Vec<Link>> {
+#[query]
+pub async fn links(tx: &mut Tx<'_>, only: Option<&str>) -> Result<Vec<Link>> {
     let sql =
         "SELECT name, detail, sealed_secret FROM links WHERE name BETWEEN $1 AND $2 ORDER BY name";
     let rows = tx
@@ -64,7 +66,7 @@ pub(crate) async fn not_sealed_by(
     secrets: &Secrets,
     to: &MasterKey,
 ) -> Result<Vec<(String, Link)>> {
-    let links = list(tx, None)
+    let links = links(tx, None)
         .await?
         .into_iter()
         .filter(|it| !it.sealed_secret.starts_with(to.id().as_str()));
@@ -101,13 +103,13 @@ pub(crate) async fn put_link(
     })?;
     master_keys::commands::hold_key(tx, master.id().as_str()).await?;
     // At another address the receipts may no longer be true.
-    if list(tx, Some(&name))
+    if links(tx, Some(&name))
         .await?
         .iter()
         .any(|it| it.settings.url != settings.url)
     {
         hold(tx, &name).await?;
-        for route in routes::list(tx, None).await? {
+        for route in routes::routes(tx, None).await? {
             if route.plan.destination.link.as_ref() == Some(&name) && !route.plan.is_mirror() {
                 RouteChange::Compare(route.id, Comparison::Own)
                     .apply(tx)
@@ -123,9 +125,9 @@ pub(crate) async fn put_link(
         .map(drop)
 }
 
-/// Removes a link that nothing uses.
-pub(crate) async fn remove_link(tx: &mut Tx<'_>, name: String) -> Result<()> {
-    let name = &name;
+/// Removes a link, unless a bucket uses it.
+#[command]
+pub async fn remove_link(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     hold(tx, name).await?;
     let sql = "SELECT name FROM buckets WHERE bucket_id IN \
                (SELECT bucket_id FROM imports WHERE link = $1 UNION SELECT bucket_id FROM link_routes WHERE link = $1) LIMIT 1";

@@ -1,6 +1,7 @@
 //! The table `link_routes`. A bucket's routes change under its exclusive lock.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use super::queue::CONSUMER;
@@ -16,7 +17,8 @@ use crate::sql::{Row, Tx, values};
 const CONFLICT_AGE_MS: u64 = 90 * 24 * 3_600_000;
 
 /// All routes, or those of one bucket.
-pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Route>> {
+#[query]
+pub async fn routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Route>> {
     let sql = "SELECT route_id, routes.bucket_id, name, plan, compare_after, compared_ms, error, \
                (SELECT MIN(due_ms) FROM link_queue WHERE link_queue.route_id = routes.route_id), first_compared_ms \
                FROM link_routes AS routes JOIN buckets ON buckets.bucket_id = routes.bucket_id \
@@ -53,7 +55,7 @@ pub(crate) async fn replace(
     if plans.is_empty() && !bucket.mode.has_routes {
         return Ok(());
     }
-    let (mut old, others): (Vec<_>, Vec<_>) = list(tx, Some(bucket.id))
+    let (mut old, others): (Vec<_>, Vec<_>) = routes(tx, Some(bucket.id))
         .await?
         .into_iter()
         .partition(|it| is_affected(&it.plan));
@@ -163,7 +165,7 @@ pub(crate) async fn refuse_if_any(
     is_affected: fn(&RoutePlan) -> bool,
 ) -> Result<()> {
     if bucket.mode.has_routes
-        && let Some(route) = list(tx, Some(bucket.id))
+        && let Some(route) = routes(tx, Some(bucket.id))
             .await?
             .iter()
             .find(|it| is_affected(&it.plan))

@@ -1,5 +1,6 @@
 //! Reports on routes and on single versions.
 
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use super::queue::{self, CONSUMER};
@@ -10,10 +11,10 @@ use crate::objects::lookup::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
 
-/// Returns the status of routes, including the changes that are still in the log. The transaction
-/// must see one snapshot.
-pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
-    let mut routes = routes::list(tx, only).await?;
+/// Like `routes`, with each route's backlog.
+#[query(snapshot)]
+pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
+    let mut routes = routes::routes(tx, only).await?;
     routes.retain(|it| !it.plan.is_disabled());
     if routes.is_empty() {
         return Ok(Vec::new());
@@ -48,7 +49,7 @@ pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result
         }
         route.is_comparing |= is_unknown;
         statuses.push(RouteStatus {
-            differences: differences::count_open(tx, route.pair()).await?,
+            differences: differences::open_differences(tx, route.pair()).await?,
             route,
             pending,
             failed: row.number(1)?,
@@ -79,8 +80,9 @@ pub(crate) async fn is_unsent(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
     Ok(false)
 }
 
-/// The version's state on each route that sends it.
-pub(crate) async fn of_version(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<Replication>> {
+/// A version's state on each route that sends it.
+#[query(lookup)]
+pub async fn route_states_of(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<Replication>> {
     let mut states = Vec::new();
     for row in tx
         .fetch(
@@ -114,26 +116,29 @@ async fn differs(tx: &mut Tx<'_>, route: Uuid, version: &Version) -> Result<bool
         route: Some(route),
     };
     let key = Subject::Key(String::from_utf8_lossy(&version.key).into_owned());
-    Ok(differences::find(tx, pair, &key).await?.is_some())
+    Ok(differences::difference(tx, pair, &key).await?.is_some())
 }
 
-/// The first keys that are set aside, each with its last error.
-pub(crate) async fn failed_keys(
+/// The first keys that a route has set aside, each with its last error.
+#[query]
+pub async fn failed_keys(
     tx: &mut Tx<'_>,
-    route: &Uuid,
+    route: Uuid,
     limit: usize,
 ) -> Result<Vec<(Vec<u8>, String)>> {
     let sql = "SELECT key, error FROM link_queue WHERE route_id = $1 AND error IS NOT NULL ORDER BY key LIMIT $2";
-    let rows = tx.fetch(sql, values![route, limit]).await?;
+    let rows = tx.fetch(sql, values![&route, limit]).await?;
     rows.iter()
         .map(|row| Ok((row.bytes(0)?, row.text(1)?)))
         .collect()
 }
 
-pub(crate) async fn conflicts(
+/// The conflicts that were noticed here, the oldest first.
+#[query]
+pub async fn conflicts(
     tx: &mut Tx<'_>,
     bucket: BucketId,
-    after: &Uuid,
+    after: Uuid,
     limit: usize,
 ) -> Result<Vec<Conflict>> {
     let sql = "SELECT uid, key, loser, winner, at_ms FROM link_conflicts WHERE bucket_id = $1 AND uid > $2 ORDER BY uid LIMIT $3";
@@ -146,7 +151,7 @@ pub(crate) async fn conflicts(
             at_ms: row.number(4)?,
         })
     };
-    tx.fetch(sql, values![bucket.0, after, limit])
+    tx.fetch(sql, values![bucket.0, &after, limit])
         .await?
         .iter()
         .map(read)

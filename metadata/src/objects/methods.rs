@@ -8,18 +8,14 @@ use uuid::Uuid;
 
 use super::lookup;
 use crate::command::{
-    ClientToken, CopyObject, DeleteObject, DeleteOutcome, Published, PutLegalHold, PutObject,
-    PutRetention, PutTags, RenameObject, WriteCondition,
+    CopyObject, DeleteObject, DeleteOutcome, Published, PutLegalHold, PutObject, PutRetention,
+    PutTags, RenameObject, WriteCondition,
 };
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, query, unpack_blob};
-use crate::model::{
-    BucketId, Detail, Found, ListPage, ListQuery, LocatedSlice, ObjectPart, Version,
-    VersionSelector,
-};
+use crate::handle::{Metadata, run_query, unpack_blob};
+use crate::model::{Detail, Found, ListPage, ListQuery, LocatedSlice, VersionSelector};
+use crate::objects::listing;
 use crate::objects::lookup::slices::{self, PackedSlice};
-use crate::objects::lookup::versions;
-use crate::objects::{listing, rename};
 use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
 
 /// Objects: commands.
@@ -61,15 +57,6 @@ impl Metadata {
     #[boxed]
     pub async fn rename_object(&self, rename: RenameObject) -> Result<()> {
         self.run(rename).await
-    }
-
-    /// Whether a rename with this token and the same parameters has been committed.
-    ///
-    /// # Errors
-    /// `TokenReused`; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn was_renamed(&self, token: &ClientToken) -> Result<bool> {
-        query!(self.reader, rename::was_done(token))
     }
 
     /// Replaces a version's tags.
@@ -114,21 +101,6 @@ impl Metadata {
 
 /// Objects: queries.
 impl Metadata {
-    /// Returns one version of a key, which may be a delete marker.
-    ///
-    /// # Errors
-    /// `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`; `Unavailable`, `Database`,
-    /// `Corrupt`.
-    #[boxed]
-    pub async fn version(
-        &self,
-        bucket: BucketId,
-        key: &[u8],
-        version: &VersionSelector,
-    ) -> Result<Version> {
-        query!(self.reader(Key), versions::version(bucket, key, version))
-    }
-
     /// Returns everything that a read starts with: the bucket, the selected version (which may be a
     /// delete marker), and the location of byte `at`, if requested. A negative `at` counts from the
     /// end, and is clamped to the first byte.
@@ -162,11 +134,11 @@ impl Metadata {
     ) -> Result<Found> {
         let (region, hint) = (&self.inner.region, &self.inner.replication_hint);
         let packed = match at {
-            Some(at) => query!(
+            Some(at) => run_query!(
                 self.reader(Key),
                 lookup::with_slice(bucket, key, selector, at, detail, region)
             ),
-            None => query!(
+            None => run_query!(
                 self.reader(Key),
                 lookup::without_slice(bucket, key, selector, detail, hint)
             ),
@@ -184,15 +156,6 @@ impl Metadata {
         })
     }
 
-    /// The number of slices that overlap `range`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn count_slices(&self, version_uid: Uuid, range: Range<u64>) -> Result<u64> {
-        query!(self.reader, slices::count(&version_uid, &range))
-    }
-
     /// Returns the slices that overlap `range`, in order, with the locations of their blobs. The
     /// result is empty if the version was deleted. Reads only the rows that it returns, and at most
     /// one more.
@@ -201,7 +164,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn slices(&self, version_uid: Uuid, range: Range<u64>) -> Result<Vec<LocatedSlice>> {
-        let packed = query!(
+        let packed = run_query!(
             self.reader,
             slices::slices(&version_uid, &range, &self.inner.region)
         )?;
@@ -214,55 +177,6 @@ impl Metadata {
         .await
     }
 
-    /// Parts of a completed object, after a part number.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn object_parts(
-        &self,
-        version_uid: Uuid,
-        after_part: u32,
-        limit: usize,
-    ) -> Result<Vec<ObjectPart>> {
-        query!(
-            self.reader(Lookup),
-            versions::object_parts(&version_uid, after_part, limit.min(MAX_ROWS))
-        )
-    }
-
-    /// The ETag and the checksums of the part that has exactly these bytes of a completed object, if they were recorded.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn part_digests(
-        &self,
-        version_uid: Uuid,
-        range: &std::ops::Range<u64>,
-    ) -> Result<Option<(String, Vec<crate::model::StoredChecksum>)>> {
-        query!(
-            self.reader(Lookup),
-            versions::part_digests(&version_uid, range)
-        )
-    }
-
-    /// One part of a completed object.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn object_part(
-        &self,
-        version_uid: Uuid,
-        part_number: u32,
-    ) -> Result<Option<ObjectPart>> {
-        query!(
-            self.reader(Key),
-            versions::object_part(&version_uid, part_number)
-        )
-    }
-
     /// A page of current objects.
     ///
     /// # Errors
@@ -270,9 +184,9 @@ impl Metadata {
     #[boxed]
     pub async fn list_objects(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {
-            return query!(self.reader(Lookup), listing::objects(query));
+            return run_query!(self.reader(Lookup), listing::objects(query));
         }
-        query!(self.snapshot(Lookup), listing::objects(query))
+        run_query!(self.snapshot(Lookup), listing::objects(query))
     }
 
     /// A page of versions and markers.
@@ -282,9 +196,9 @@ impl Metadata {
     #[boxed]
     pub async fn list_versions(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {
-            return query!(self.reader(Lookup), listing::versions(query));
+            return run_query!(self.reader(Lookup), listing::versions(query));
         }
-        query!(self.snapshot(Lookup), listing::versions(query))
+        run_query!(self.snapshot(Lookup), listing::versions(query))
     }
 }
 

@@ -5,6 +5,7 @@
 //! creates. Every code path that removes a version therefore passes this check.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
@@ -107,13 +108,17 @@ fn try_read(row: &Row, first: usize) -> Result<VersionLock> {
     }))
 }
 
-/// Enables object lock on a bucket permanently, or changes its default retention.
-pub(crate) async fn set_object_lock(
+/// Enables object lock on a bucket permanently, and sets the default retention of new versions.
+///
+/// # Errors
+/// `NoSuchBucket`, `VersioningNotEnabled`; `Unavailable`, `Database`, `Corrupt`.
+#[command]
+pub async fn set_object_lock(
     tx: &mut Tx<'_>,
-    bucket: String,
+    bucket: &str,
     default: Option<DefaultRetention>,
 ) -> Result<()> {
-    let bucket = buckets::commands::lock_alone(tx, &bucket).await?;
+    let bucket = buckets::commands::lock_alone(tx, bucket).await?;
     match bucket.object_lock {
         BucketLock::Unreadable => return Err(unreadable(&bucket)),
         BucketLock::Off if bucket.versioning != Versioning::Enabled => {

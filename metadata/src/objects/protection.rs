@@ -11,6 +11,7 @@ mod methods;
 use std::collections::HashMap;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, Drive, FailureDomain, Placement, Region, Scheme};
 use serde::{Deserialize, Serialize};
 
@@ -163,7 +164,13 @@ impl Underprotected {
     pub const MAX_COUNTED: u64 = 10_000;
 }
 
-pub(crate) async fn underprotected(tx: &mut Tx<'_>, region: &Region) -> Result<Underprotected> {
+/// This region's underprotected blobs.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn underprotected(tx: &mut Tx<'_>) -> Result<Underprotected> {
+    let region = &tx.region.clone();
     let mut found = Underprotected::default();
     // Check the scan before counting, because the scan queues its last blobs before it finishes.
     if scan(tx, region).await? != Scan::Done {

@@ -5,6 +5,7 @@
 //! protect the downloads that still read the source. Keys are locked in their order, as a group's commit does.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use crate::buckets::quota;
@@ -165,7 +166,11 @@ impl RenameObject {
 }
 
 /// Whether a rename with this token and the same parameters has been committed.
-pub(crate) async fn was_done(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool> {
+///
+/// # Errors
+/// `TokenReused`; `Unavailable`, `Database`.
+#[query]
+pub async fn was_renamed(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool> {
     let sql = "SELECT op_id FROM outcomes WHERE op_id IN ($1, $2)";
     let read = Statement::new(sql, values![&token.token.0, &token.request.0]);
     let rows = tx.fetch_statement(&read).await?;

@@ -5,7 +5,7 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
 
 use crate::cluster::drives::PlacedOn;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::placement::index::{SetFilter, SetWalk};
 use crate::placement::placements;
 use crate::placement::walk::{PlacementPage, PlacementWalk};
@@ -23,7 +23,7 @@ impl Metadata {
         walk: &PlacementWalk,
         limit: usize,
     ) -> Result<Option<PlacementPage>> {
-        let page = query!(
+        let page = run_query!(
             self.reader,
             placements::next_page(&self.inner.region, walk, limit.min(MAX_ROWS))
         )?;
@@ -86,7 +86,7 @@ impl Metadata {
         blob: BlobId,
         generation: Generation,
     ) -> Result<Option<BlobLocation>> {
-        let found = query!(
+        let found = run_query!(
             self.reader,
             placements::one(&self.inner.region, blob, generation)
         )?;

@@ -24,6 +24,7 @@ pub(crate) mod deletion;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, DriveId, FragmentId, Generation, Region};
 
 use super::{listed_fragment, place_after, read_fragment};
@@ -520,8 +521,12 @@ pub(crate) async fn old_copies(tx: &mut Tx<'_>, most: u64) -> Result<Vec<(u32, O
     Ok(all)
 }
 
-/// Counts all strays, due or not.
-pub(crate) async fn count(tx: &mut Tx<'_>) -> Result<u64> {
+/// How many strays there are, on all drives, due or not.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn stray_count(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx
         .fetch_one("SELECT COUNT(*) FROM strays", values![])
         .await?;

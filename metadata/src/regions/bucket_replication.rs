@@ -7,6 +7,7 @@
 mod methods;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
 use super::backfill;
@@ -79,9 +80,13 @@ pub(crate) async fn set_outage(
     store(tx, &bucket).await
 }
 
-/// Turns a bucket's safe points on or off. Turning them off drops the existing ones.
-pub(crate) async fn set_safe_points(tx: &mut Tx<'_>, bucket: String, are_on: bool) -> Result<()> {
-    let mut bucket = buckets::commands::lock_alone(tx, &bucket).await?;
+/// Enables or disables safe points for a bucket. Disabling drops its points.
+///
+/// # Errors
+/// `NoSuchBucket`.
+#[command]
+pub async fn set_safe_points(tx: &mut Tx<'_>, bucket: &str, are_on: bool) -> Result<()> {
+    let mut bucket = buckets::commands::lock_alone(tx, bucket).await?;
     bucket.replication.has_no_safe_points = !are_on;
     if !are_on {
         safe_points::drop_all(tx, bucket.id).await?;
@@ -113,7 +118,7 @@ impl Apply for SetRegionState {
             values![region.as_str()],
         )
         .await?;
-        let buckets = crate::buckets::queries::with_replication(tx).await?;
+        let buckets = crate::buckets::queries::buckets_with_replication(tx).await?;
         if buckets
             .iter()
             .any(|it| it.replication.waived.contains(region))

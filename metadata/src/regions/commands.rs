@@ -2,6 +2,7 @@
 //! [`crate::regions`].
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, Region};
 
 use super::backfill;
@@ -19,7 +20,13 @@ use crate::regions::{StoredBytes, Turn, demand};
 use crate::snapshots::safe_points;
 use crate::sql::{Tx, values};
 
-pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
+/// Adds a region. No process without support for regions may be running, and none can start
+/// afterwards.
+///
+/// # Errors
+/// See above; `Exists`.
+#[command]
+pub async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     let now_ms = tx.now_ms();
     let added = tx
         .execute(
@@ -33,8 +40,14 @@ pub(crate) async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     Ok(())
 }
 
-/// Removes a region and returns whether it existed. The caller must ensure that it stores no data.
-pub(crate) async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
+/// Removes an empty region, and returns whether it existed.
+///
+/// The caller must ensure that it stores no data.
+///
+/// # Errors
+/// See above.
+#[command]
+pub async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
     let name = region.as_str();
     for sql in [
         "DELETE FROM owed_copies WHERE region = $1",

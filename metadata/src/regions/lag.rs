@@ -5,6 +5,7 @@ mod pending;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 
 use self::damaged::Damage;
@@ -43,12 +44,18 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<La
         owed,
         damaged: damage.buckets,
         unsearched,
-        lost_versions: lost_versions(tx).await?,
+        lost_versions: count_lost_versions(tx).await?,
     })
 }
 
+/// How many versions have lost bytes with a region.
+///
 /// Counts each version at its first lost slice, so that the count can stop at its limit.
-pub(crate) async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn count_lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
     macro_rules! count {
         ($slices_of_blob:literal) => {
             concat!(
@@ -202,7 +209,7 @@ async fn missed(tx: &mut Tx<'_>, owed: &[Lag], now_ms: u64) -> Result<Vec<Missed
 async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>> {
     let (policies, with_rules) = (
         Policies::fetch(tx).await?,
-        buckets::queries::with_replication(tx).await?,
+        buckets::queries::buckets_with_replication(tx).await?,
     );
     let by_policies = policies.regions();
     let mut by_rules = BTreeSet::new();

@@ -3,24 +3,21 @@
 use async_recursion::async_recursion as boxed;
 use futures::{TryStreamExt as _, stream};
 use holdfast_types::{BlobId, BlobLocation, Region};
-use uuid::Uuid;
 
 use super::queries;
 use crate::buckets::commands::confine;
 use crate::cluster::drives::DriveDuty;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::regions::commands::{
-    ForgetUnwanted, QueueAwaitedCopies, add_region, forget_owed, note_searches, remove_region,
-    search_on,
+    ForgetUnwanted, QueueAwaitedCopies, forget_owed, note_searches, search_on,
 };
 use crate::regions::copying::table::Owed;
 use crate::regions::fallbacks::commands::review_fallback;
 use crate::regions::forget_region::{await_publishers, forget_region};
 use crate::regions::{
-    CommitRequirement, Forgotten, KnownRegion, Lags, OnlyThere, PendingCursor, PendingVersion,
-    fallbacks, lag,
+    CommitRequirement, Forgotten, Lags, OnlyThere, PendingCursor, PendingVersion, fallbacks, lag,
 };
 
 /// Regions. All of these methods fail with `Unavailable` or `Database` if the database cannot be
@@ -39,41 +36,13 @@ impl Metadata {
         self.inner.engine.with_servers()?.leader_region()
     }
 
-    /// All regions but the first, by name.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    #[boxed]
-    pub async fn regions(&self) -> Result<Vec<KnownRegion>> {
-        query!(self.reader, queries::all())
-    }
-
-    /// Adds a region. No process without support for regions may be running, and none can start
-    /// afterwards.
-    ///
-    /// # Errors
-    /// See above; `Exists`.
-    #[boxed]
-    pub async fn add_region(&self, region: Region) -> Result<()> {
-        command!(self, add_region(region))
-    }
-
-    /// Removes an empty region, and returns whether it existed.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn remove_region(&self, region: Region) -> Result<bool> {
-        command!(self, remove_region(region))
-    }
-
     /// Where a live blob is: its newest placement in each region that has one.
     ///
     /// # Errors
     /// See above; `Corrupt`.
     #[boxed]
     pub async fn everywhere(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
-        let packed = query!(self.reader, queries::everywhere(blob))?;
+        let packed = run_query!(self.reader, queries::everywhere(blob))?;
         self.named(|numbers| packed.iter().map(|one| unpack_blob(numbers, one)).collect())
             .await
     }
@@ -85,7 +54,7 @@ impl Metadata {
     /// region.
     #[boxed]
     pub async fn unkept(&self, promises: Vec<CommitRequirement>) -> Result<Vec<CommitRequirement>> {
-        query!(self.reader, queries::unkept(&promises))
+        run_query!(self.reader, queries::unkept(&promises))
     }
 
     /// Queues copies to other regions for bytes that do not belong to a version yet.
@@ -118,7 +87,7 @@ impl Metadata {
     #[boxed]
     pub async fn forget_owed(&self, blob: BlobId) -> Result<()> {
         let region = self.inner.region.clone();
-        command!(self, forget_owed(blob, region))
+        run_command!(self, forget_owed(blob, region))
     }
 
     /// Removes the pending copies that a policy queued for a region which it no longer names.
@@ -159,8 +128,8 @@ impl Metadata {
     pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
         // Read the time before the snapshot begins, so that the snapshot includes every write
         // acknowledged by then.
-        let as_of_ms = query!(self.reader, lag::as_of_ms())?;
-        query!(self.snapshot, lag::lags(as_of_ms, most))
+        let as_of_ms = run_query!(self.reader, lag::as_of_ms())?;
+        run_query!(self.snapshot, lag::lags(as_of_ms, most))
     }
 
     /// Returns the versions after `after` of which a region lacks some bytes. Each version is
@@ -176,7 +145,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<PendingVersion>> {
         let limit = limit.min(MAX_ROWS);
-        query!(self.reader, queries::pending(region, after, limit))
+        run_query!(self.reader, queries::pending(region, after, limit))
     }
 
     /// Removes one batch of the records of a permanently lost region's data. The last batch also
@@ -188,10 +157,10 @@ impl Metadata {
     #[boxed]
     pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
         if after.is_none() {
-            command!(self, await_publishers())?;
+            run_command!(self, await_publishers())?;
         }
         let unfinished = forgetting_setting(&region);
-        let forgotten = command!(self, forget_region(region, after))?;
+        let forgotten = run_command!(self, forget_region(region, after))?;
         if forgotten.next.is_none() {
             self.put_setting(&unfinished, "").await?;
         }
@@ -271,24 +240,6 @@ impl Metadata {
         self.put_setting(FIRST_REGION_ADDED, &mark).await
     }
 
-    /// How many blobs were lost with `region` and have not been swept since.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn count_lost_blobs(&self, region: &Region) -> Result<u64> {
-        query!(self.reader, queries::count_lost_blobs(region))
-    }
-
-    /// How many versions have lost bytes with a region.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn count_lost_versions(&self) -> Result<u64> {
-        query!(self.reader, lag::lost_versions())
-    }
-
     /// Returns the versions after `after` that have lost bytes with a region. Each version is
     /// returned once.
     ///
@@ -301,7 +252,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<PendingVersion>> {
         let limit = limit.min(MAX_ROWS);
-        query!(self.snapshot, queries::lost(after, limit))
+        run_query!(self.snapshot, queries::lost(after, limit))
     }
 
     /// Confines a bucket's bytes to `regions`. An empty list allows any region.
@@ -313,7 +264,7 @@ impl Metadata {
         regions.sort();
         regions.dedup();
         let bucket = bucket.to_owned();
-        command!(self, confine(bucket, regions))
+        run_command!(self, confine(bucket, regions))
     }
 
     /// Reviews fallbacks (versions that were kept because a region lacked their replacement), and
@@ -325,7 +276,7 @@ impl Metadata {
     #[boxed]
     pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
         let floor = self.time_floors().fallbacks;
-        let due = query!(self.reader, fallbacks::commands::due(floor, limit))?;
+        let due = run_query!(self.reader, fallbacks::commands::due(floor, limit))?;
         let looked_at = due.len() as u64;
         // One at a time for each key, so that a write of the key waits for one review at most.
         let mut by_key = std::collections::BTreeMap::<_, Vec<_>>::new();
@@ -343,46 +294,9 @@ impl Metadata {
 
     async fn review_in_turn(&self, due: Vec<fallbacks::commands::DueFallback>) -> Result<()> {
         for one in due {
-            command!(self, review_fallback(one))?;
+            run_command!(self, review_fallback(one))?;
         }
         Ok(())
-    }
-
-    /// Up to `limit` versions with bytes in one of `blobs` that only `region` has.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    #[boxed]
-    pub async fn exposed_versions(
-        &self,
-        region: &Region,
-        blobs: &[BlobId],
-        limit: usize,
-    ) -> Result<Vec<crate::regions::ExposedVersion>> {
-        query!(self.reader, queries::exposed(region, blobs, limit))
-    }
-
-    /// Up to `limit` blobs that wait to be copied to `region`.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn blobs_pending_for(&self, region: &Region, limit: usize) -> Result<Vec<BlobId>> {
-        query!(self.reader, queries::pending_blobs(region, limit))
-    }
-
-    /// The owners of up to `limit` slices in `blobs`. Object versions come with their size, also those in history.
-    /// Parts of open uploads and fallbacks have `None`.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn owner_sizes(
-        &self,
-        blobs: &[BlobId],
-        limit: usize,
-    ) -> Result<Vec<(Uuid, Option<u64>)>> {
-        query!(self.reader, queries::owner_sizes(blobs, limit))
     }
 
     /// Scans a batch of a bucket's versions after a key and sequence, for those with bytes that
@@ -398,7 +312,7 @@ impl Metadata {
         after: Option<(Vec<u8>, u64)>,
     ) -> Result<OnlyThere> {
         let after = after.unwrap_or_default();
-        query!(
+        run_query!(
             self.reader,
             queries::only_in(region, bucket, &after, MAX_ROWS)
         )
@@ -412,7 +326,7 @@ impl Metadata {
     #[boxed]
     pub async fn note_searches(&self) -> Result<()> {
         let region = &self.inner.region;
-        command!(self, note_searches(region))
+        run_command!(self, note_searches(region))
     }
 
     /// Continues a backfill: scans `limit` more versions of a bucket, and queues copies of the
@@ -423,7 +337,7 @@ impl Metadata {
     #[boxed]
     pub async fn search_on(&self, limit: usize) -> Result<Option<BucketId>> {
         let region = self.inner.region.clone();
-        command!(self, search_on(region, limit))
+        run_command!(self, search_on(region, limit))
     }
 }
 

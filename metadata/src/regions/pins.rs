@@ -14,7 +14,7 @@
 mod methods;
 pub(crate) mod steps;
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 pub use holdfast_model::regions::{PinState, PinStatus};
 use holdfast_types::{BlobId, Region};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ use uuid::Uuid;
 pub use self::steps::{PinJob, PinWindow};
 use crate::buckets;
 use crate::buckets::queries::of_id;
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::regions::lag::damaged::Damage;
@@ -92,68 +92,61 @@ struct Progress {
     repeats: u32,
 }
 
-/// Creates a pin, or renews it and restarts the listing of its prefix.
-pub(crate) struct CreatePin {
-    pub(crate) key: PinKey,
-    pub(crate) seconds: u64,
-}
-
-#[async_trait]
-impl Apply for CreatePin {
-    type Outcome = PinStatus;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<PinStatus> {
-        let PinKey {
-            region,
-            prefix,
-            name,
-            ..
-        } = &self.key;
-        let bucket = buckets::commands::lock_for_publish(tx, &self.key.bucket).await?;
-        let refuse = |reason: String| {
-            Err(MetadataError::Conflict(format!(
-                "bucket {} {reason}",
-                bucket.name
-            )))
-        };
-        if !bucket.admits(region) {
-            return refuse(format!("is confined to other regions than {region}"));
-        }
-        if bucket.mode.is_importing() {
-            return refuse(
-                "can't be pinned during its import, because some objects may be only at the source"
-                    .to_owned(),
-            );
-        }
-        // All processes of a job may request the pin at once. They derive the same id, so they
-        // share one row.
-        let id = self.key.id(bucket.id);
-        let now_ms = tx.now_ms();
-        let sql =
-            "SELECT COUNT(*) FROM pins WHERE bucket_id = $1 AND expires_ms > $2 AND pin_id <> $3";
-        if tx
-            .number_or_zero(sql, values![bucket.id.0, now_ms, &id])
-            .await?
-            >= MAX_PINS
-        {
-            return refuse(format!(
-                "has {MAX_PINS} pins, which is the limit: release one, or pin a shorter prefix"
-            ));
-        }
-        let progress = Progress {
-            walk: Uuid::now_v7(),
-            ..Progress::default()
-        };
-        let expires_ms = now_ms + self.seconds * 1000;
-        tx.execute(
-            "INSERT INTO pins (pin_id, bucket_id, region, prefix, name, expires_ms, is_settled, progress) \
-             VALUES ($1, $2, $3, $4, $5, $6, 0, $7) ON CONFLICT (pin_id) DO UPDATE SET expires_ms = $6, is_settled = 0, progress = $7",
-            values![&id, bucket.id.0, region.as_str(), prefix.as_bytes(), name, expires_ms, &json(&progress)?],
-        )
-        .await?;
-        Ok(progress.status(self.key.clone(), expires_ms))
+/// Pins a prefix for `seconds`. An existing pin is renewed, and gains the objects that were
+/// written since.
+///
+/// # Errors
+/// `NoSuchBucket`, `Conflict`.
+#[command(keeps_settings)]
+pub async fn create_pin(tx: &mut Tx<'_>, key: PinKey, seconds: u64) -> Result<PinStatus> {
+    let PinKey {
+        region,
+        prefix,
+        name,
+        ..
+    } = &key;
+    let bucket = buckets::commands::lock_for_publish(tx, &key.bucket).await?;
+    let refuse = |reason: String| {
+        Err(MetadataError::Conflict(format!(
+            "bucket {} {reason}",
+            bucket.name
+        )))
+    };
+    if !bucket.admits(region) {
+        return refuse(format!("is confined to other regions than {region}"));
     }
+    if bucket.mode.is_importing() {
+        return refuse(
+            "can't be pinned during its import, because some objects may be only at the source"
+                .to_owned(),
+        );
+    }
+    // All processes of a job may request the pin at once. They derive the same id, so they
+    // share one row.
+    let id = key.id(bucket.id);
+    let now_ms = tx.now_ms();
+    let sql = "SELECT COUNT(*) FROM pins WHERE bucket_id = $1 AND expires_ms > $2 AND pin_id <> $3";
+    if tx
+        .number_or_zero(sql, values![bucket.id.0, now_ms, &id])
+        .await?
+        >= MAX_PINS
+    {
+        return refuse(format!(
+            "has {MAX_PINS} pins, which is the limit: release one, or pin a shorter prefix"
+        ));
+    }
+    let progress = Progress {
+        walk: Uuid::now_v7(),
+        ..Progress::default()
+    };
+    let expires_ms = now_ms + seconds * 1000;
+    tx.execute(
+        "INSERT INTO pins (pin_id, bucket_id, region, prefix, name, expires_ms, is_settled, progress) \
+         VALUES ($1, $2, $3, $4, $5, $6, 0, $7) ON CONFLICT (pin_id) DO UPDATE SET expires_ms = $6, is_settled = 0, progress = $7",
+        values![&id, bucket.id.0, region.as_str(), prefix.as_bytes(), name, expires_ms, &json(&progress)?],
+    )
+    .await?;
+    Ok(progress.status(key.clone(), expires_ms))
 }
 
 impl PinKey {
@@ -185,8 +178,14 @@ impl Progress {
     }
 }
 
-/// Releases a pin and returns whether it existed. The worker drops its copies.
-pub(crate) async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
+/// Releases a pin, and returns whether it existed.
+///
+/// The worker drops its copies.
+///
+/// # Errors
+/// `NoSuchBucket`.
+#[command]
+pub async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
     let id = key.id(buckets::commands::lock_for_publish(tx, &key.bucket)
         .await?
         .id);
@@ -195,8 +194,12 @@ pub(crate) async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
     Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)
 }
 
-/// Returns the pins of one bucket, or of all buckets. Must run in a database snapshot.
-pub(crate) async fn list(tx: &mut Tx<'_>, bucket: Option<BucketId>) -> Result<Vec<PinStatus>> {
+/// The pins of one bucket or of all, in all regions.
+///
+/// # Errors
+/// If the database fails.
+#[query(snapshot)]
+pub async fn pins(tx: &mut Tx<'_>, bucket: Option<BucketId>) -> Result<Vec<PinStatus>> {
     let sql = "SELECT buckets.name, region, prefix, pins.name, expires_ms, progress, pins.bucket_id FROM pins \
                JOIN buckets ON buckets.bucket_id = pins.bucket_id \
                WHERE pins.bucket_id BETWEEN $1 AND $2 AND expires_ms > $3 ORDER BY 1, 3, 2, 4";

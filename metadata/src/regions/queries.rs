@@ -1,5 +1,6 @@
 //! Queries for regions and for the data that they lack.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
@@ -22,8 +23,12 @@ pub(crate) fn region(row: &Row, column: usize) -> Result<Region> {
     Region::parse(&row.text(column)?).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
 
-/// Returns all regions except the first, ordered by name.
-pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>> {
+/// All regions but the first, by name.
+///
+/// # Errors
+/// See above; `Corrupt`.
+#[query]
+pub async fn regions(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>> {
     let rows = tx
         .fetch(
             "SELECT name, added_ms FROM regions ORDER BY name",
@@ -134,8 +139,12 @@ fn lacking<'v>(promise: &'v CommitRequirement, names: &'v str) -> Statement<'v> 
     Statement::new(sql, values![id, names, promise.least, limit])
 }
 
-/// Returns the regions that are declared down, each with the time of the declaration.
-pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>> {
+/// The regions that are declared down, and since when.
+///
+/// # Errors
+/// See above; `Corrupt`.
+#[query]
+pub async fn regions_down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>> {
     let sql = "SELECT name, since_ms FROM regions_down ORDER BY name";
     let rows = tx.fetch(sql, values![]).await?;
     rows.iter()
@@ -235,7 +244,12 @@ fn listed(row: &Row) -> Result<PendingVersion> {
     })
 }
 
-pub(crate) async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result<u64> {
+/// How many blobs were lost with `region` and have not been swept since.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM lost_blobs WHERE region = $1";
     tx.number_or_zero(sql, values![region.as_str()]).await
 }
@@ -347,14 +361,17 @@ static EXPOSED: ListSql = ListSql::new(
     ),
 );
 
-/// Returns the versions that use one of `blobs` which only `region` has, by the rule of
-/// [`only_in`].
-pub(crate) async fn exposed(
+/// Up to `limit` versions with bytes in one of `blobs` that only `region` has.
+///
+/// # Errors
+/// See above; `Corrupt`.
+#[query]
+pub async fn exposed_versions(
     tx: &mut Tx<'_>,
     region: &Region,
     blobs: &[BlobId],
     limit: usize,
-) -> Result<Vec<ExposedVersion>> {
+) -> Result<Vec<crate::regions::ExposedVersion>> {
     let (sql, blobs) = (EXPOSED.text(tx.dialect()), blob_list(blobs)?);
     let rows = tx
         .fetch(sql, values![&blobs, region.as_str(), limit])
@@ -370,8 +387,12 @@ pub(crate) async fn exposed(
     rows.iter().map(version).collect()
 }
 
-/// Returns up to `limit` blobs with a pending copy to `region`.
-pub(crate) async fn pending_blobs(
+/// Up to `limit` blobs that wait to be copied to `region`.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn blobs_pending_for(
     tx: &mut Tx<'_>,
     region: &Region,
     limit: usize,
@@ -391,7 +412,13 @@ static OWNER_SIZES: ListSql = ListSql::new(
     ),
 );
 
-pub(crate) async fn owner_sizes(
+/// The owners of up to `limit` slices in `blobs`. Object versions come with their size, also those in history.
+/// Parts of open uploads and fallbacks have `None`.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn owner_sizes(
     tx: &mut Tx<'_>,
     blobs: &[BlobId],
     limit: usize,

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
@@ -23,9 +24,6 @@ use crate::sql::{ListSql, Tx, values};
 
 /// See [`ReserveTargets`].
 pub(crate) struct ReserveAll(pub(crate) Vec<ReserveTargets>);
-
-/// See [`SettleDebts`].
-pub(crate) struct SettleAll(pub(crate) Vec<SettleDebts>);
 
 /// A fragment on the drive with this number.
 type OnDrive = (u32, FragmentId);
@@ -91,48 +89,47 @@ struct Change {
     is_made: bool,
 }
 
-#[async_trait]
-impl Apply for SettleAll {
-    type Outcome = Vec<Settlement>;
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Settlement>> {
-        let blobs: Vec<BlobId> = self.0.iter().map(|it| it.blob).collect();
-        let mut locked = placements::lock_all(tx, blobs.clone()).await?;
-        let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(self.0.len()));
-        for one in &self.0 {
-            if locked
-                .drives(one.blob, &one.region, one.generation)
-                .is_none()
-            {
-                debts::forget_stale(tx, &one.blob, &one.region).await?;
-                counts.push(None);
-                continue;
-            }
-            for settled in &one.settled {
-                changes.push(Change {
-                    fragment: fragment(one.blob, &one.region, one.generation, settled.index),
-                    from: tx.drives().stored_number(settled.from)?,
-                    to: tx.drives().stored_number(Some(settled.to))?,
-                    is_made: false,
-                });
-            }
-            counts.push(Some(one.settled.len()));
+/// Like `settle_debts`, for several blobs in one transaction. The results are in the same
+/// order.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command(keeps_settings)]
+pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
+    let blobs: Vec<BlobId> = all.iter().map(|it| it.blob).collect();
+    let mut locked = placements::lock_all(tx, blobs.clone()).await?;
+    let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(all.len()));
+    for one in &all {
+        if locked
+            .drives(one.blob, &one.region, one.generation)
+            .is_none()
+        {
+            debts::forget_stale(tx, &one.blob, &one.region).await?;
+            counts.push(None);
+            continue;
         }
-        decide(tx, &locked, &mut changes).await?;
-        let made: Vec<&Change> = changes.iter().filter(|it| it.is_made).collect();
-        make(tx, &mut locked, &made).await?;
-        if tx.has_regions() {
-            revive(tx, &blobs).await?;
+        for settled in &one.settled {
+            changes.push(Change {
+                fragment: fragment(one.blob, &one.region, one.generation, settled.index),
+                from: tx.drives().stored_number(settled.from)?,
+                to: tx.drives().stored_number(Some(settled.to))?,
+                is_made: false,
+            });
         }
-        let mut made = changes.iter().map(|it| it.is_made);
-        let answer = |count: Option<usize>| match count {
-            Some(count) => Settlement::Made(made.by_ref().take(count).collect()),
-            None => Settlement::Gone,
-        };
-        Ok(counts.into_iter().map(answer).collect())
+        counts.push(Some(one.settled.len()));
     }
+    decide(tx, &locked, &mut changes).await?;
+    let made: Vec<&Change> = changes.iter().filter(|it| it.is_made).collect();
+    make(tx, &mut locked, &made).await?;
+    if tx.has_regions() {
+        revive(tx, &blobs).await?;
+    }
+    let mut made = changes.iter().map(|it| it.is_made);
+    let answer = |count: Option<usize>| match count {
+        Some(count) => Settlement::Made(made.by_ref().take(count).collect()),
+        None => Settlement::Gone,
+    };
+    Ok(counts.into_iter().map(answer).collect())
 }
 
 /// Decides which changes take effect. The placement must still name `from`, and `to` must not be

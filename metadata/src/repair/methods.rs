@@ -8,11 +8,11 @@ use holdfast_types::{BlobId, DriveId, FragmentId};
 
 use crate::cleanup;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::MOST_COUNTED;
-use crate::placement::strays::deletion::{JudgeStrays, forget_strays};
+use crate::placement::strays::deletion::JudgeStrays;
 use crate::placement::{debts, strays};
-use crate::repair::commands::{ReserveAll, SettleAll};
+use crate::repair::commands::ReserveAll;
 use crate::repair::{
     OldCopies, OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray,
     StrayPage, StrayVerdict,
@@ -32,7 +32,7 @@ impl Metadata {
     #[boxed]
     pub async fn owed_page(&self, after: Option<BlobId>, limit: usize) -> Result<Vec<OwedBlob>> {
         let limit = limit.clamp(MIN_OWED_ROWS, MAX_ROWS);
-        let numbered = query!(self.reader, debts::owed(&self.inner.region, after, limit))?;
+        let numbered = run_query!(self.reader, debts::owed(&self.inner.region, after, limit))?;
         self.named(|numbers| {
             numbered
                 .iter()
@@ -88,23 +88,13 @@ impl Metadata {
         Ok(answer.unwrap_or(Settlement::Gone))
     }
 
-    /// Like `settle_debts`, for several blobs in one transaction. The results are in the same
-    /// order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn settle_all(&self, all: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
-        self.run(SettleAll(all)).await
-    }
-
     /// The drives that have strays, due or not.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn drives_with_strays(&self) -> Result<Vec<DriveId>> {
-        let drives = query!(self.reader, strays::drives())?;
+        let drives = run_query!(self.reader, strays::drives())?;
         self.named(|numbers| {
             let drives = drives.iter().map(|number| numbers.drive(*number));
             drives.filter_map(Result::transpose).collect()
@@ -147,19 +137,10 @@ impl Metadata {
         let Some(number) = self.inner.drives.number(drive) else {
             return Ok(StrayPage::EMPTY);
         };
-        query!(
+        run_query!(
             self.reader,
             cleanup::queries::due_strays(drive, number, after, limit.min(MAX_ROWS), sooner_ms)
         )
-    }
-
-    /// How many strays there are, on all drives, due or not.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn stray_count(&self) -> Result<u64> {
-        query!(self.reader, strays::count())
     }
 
     /// The old copies on the drives of all regions. It reads about [`MOST_COUNTED`] rows at most.
@@ -168,7 +149,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn old_copies(&self) -> Result<HashMap<DriveId, OldCopies>> {
-        let numbered = query!(self.reader, strays::old_copies(MOST_COUNTED))?;
+        let numbered = run_query!(self.reader, strays::old_copies(MOST_COUNTED))?;
         self.named(|numbers| {
             let mut all = HashMap::new();
             for &(number, copies) in &numbered {
@@ -185,7 +166,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn strays_of(&self, blob: BlobId) -> Result<Vec<Stray>> {
-        let numbered = query!(self.reader, strays::undoomed(&blob))?;
+        let numbered = run_query!(self.reader, strays::undoomed(&blob))?;
         self.named(|numbers| {
             let mut all = Vec::new();
             for (number, fragment) in numbered.iter().cloned() {
@@ -250,18 +231,9 @@ impl Metadata {
         let Some(number) = self.inner.drives.number(drive) else {
             return Ok(Vec::new());
         };
-        query!(
+        run_query!(
             self.reader,
             cleanup::queries::doomed_strays(drive, number, mark, fragments)
         )
-    }
-
-    /// Records that doomed strays were deleted from their drive.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn forget_strays(&self, drive: DriveId, fragments: Vec<FragmentId>) -> Result<()> {
-        command!(self, forget_strays(drive, fragments))
     }
 }

@@ -1,6 +1,8 @@
 //! Finds the keys that differ between two states of a bucket. The cost is proportional to the undo
 //! log rows between them.
 
+use holdfast_metadata_macros::query;
+
 use super::prune::rows_after;
 use super::view::{PRESENT, View};
 use super::{DiffCursor, DiffEntry, DiffPage, Point, cuts};
@@ -117,8 +119,12 @@ pub(crate) async fn page(
     })
 }
 
-/// Returns the objects that a key had before its last `limit` recorded changes, newest first.
-pub(crate) async fn past_objects(
+/// Up to `limit` earlier objects of a key that history holds, newest first.
+///
+/// # Errors
+/// See the module.
+#[query]
+pub async fn past_objects(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     key: &[u8],

@@ -11,7 +11,7 @@ use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, query};
+use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::cuts::{self, Confirm, Cut};
 use crate::snapshots::histories::{self, SetHistory, SwitchOn};
@@ -77,7 +77,7 @@ impl Metadata {
             assumption: None,
             ..self.clone()
         };
-        let mut awaited = query!(leader.reader(Lookup), cuts::writers(buckets))?;
+        let mut awaited = run_query!(leader.reader(Lookup), cuts::writers(buckets))?;
         let backoff = Backoff::from_millis(1, 100);
         let (mut pause, mut waited) = (backoff.first, Duration::ZERO);
         while !awaited.is_empty() {
@@ -88,7 +88,7 @@ impl Metadata {
             }
             tokio::time::sleep(pause).await;
             (waited, pause) = (waited + pause, backoff.after(pause));
-            let running = query!(leader.reader(Lookup), cuts::writers(buckets))?;
+            let running = run_query!(leader.reader(Lookup), cuts::writers(buckets))?;
             awaited.retain(|it| running.contains(it));
         }
         Ok(())
@@ -101,22 +101,13 @@ impl Metadata {
     /// See the module.
     #[boxed]
     pub async fn take_due_cuts(&self) -> Result<Option<usize>> {
-        let (buckets, is_any_timed) = query!(self.reader, take::due())?;
+        let (buckets, is_any_timed) = run_query!(self.reader, take::due())?;
         if buckets.is_empty() {
             return Ok(is_any_timed.then_some(0));
         }
         let cuts = self.run(take::BeginDueCuts(buckets)).await?;
         let count = cuts.len();
         self.confirm_cuts(cuts).await.map(|()| Some(count))
-    }
-
-    /// Returns the snapshot with this name.
-    ///
-    /// # Errors
-    /// `History`.
-    #[boxed]
-    pub async fn snapshot(&self, bucket: &Bucket, name: &SnapshotName) -> Result<Snapshot> {
-        query!(self.snapshot(Lookup), named::one(bucket, name))
     }
 
     /// Up to `limit` snapshots with a `cut` below `before`, the newest first.
@@ -134,23 +125,10 @@ impl Metadata {
             .unwrap_or(u64::MAX)
             .saturating_sub(1)
             .min(i64::MAX as u64);
-        query!(
+        run_query!(
             self.snapshot,
             named::page(bucket, newest, limit.min(MAX_ROWS))
         )
-    }
-
-    /// The newest snapshot of which a region has all bytes.
-    ///
-    /// # Errors
-    /// See the module.
-    #[boxed]
-    pub async fn newest_snapshot_in(
-        &self,
-        bucket: BucketId,
-        region: &Region,
-    ) -> Result<Option<Snapshot>> {
-        query!(self.snapshot, named::newest_complete_in(bucket, region))
     }
 
     /// Extends a snapshot's lock if `locked_until_ms` is given, and requests copies in `regions`,
@@ -200,13 +178,13 @@ impl Metadata {
         names: Vec<SnapshotName>,
     ) -> Result<Kept> {
         let names = distinct(names)?;
-        let dropping = query!(self.snapshot, prune::cuts_of(bucket, &names))?;
+        let dropping = run_query!(self.snapshot, prune::cuts_of(bucket, &names))?;
         let mut all = Kept::default();
         for &(cut, until) in &dropping {
             let mut next = Some(DiffCursor::before(cut));
             while let Some(after) = next {
                 let page;
-                (page, next) = query!(
+                (page, next) = run_query!(
                     self.reader,
                     prune::freed(bucket.id, &dropping, &after, until)
                 )?;
@@ -251,7 +229,7 @@ impl Metadata {
     /// See the module.
     #[boxed]
     pub async fn history(&self, bucket: &Bucket) -> Result<History> {
-        let found = query!(
+        let found = run_query!(
             self.reader,
             histories::states(Some(bucket.name.as_str()), "", 1)
         )?
@@ -268,7 +246,7 @@ impl Metadata {
     /// See the module.
     #[boxed]
     pub async fn histories(&self, after: &str, limit: usize) -> Result<Vec<History>> {
-        query!(
+        run_query!(
             self.reader,
             histories::states(None, after, limit.min(MAX_ROWS))
         )

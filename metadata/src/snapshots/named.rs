@@ -1,6 +1,7 @@
 //! The table `snapshots`: cuts with names and locks.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::query;
 use holdfast_model::history::settings::check_lock_end;
 use holdfast_types::Region;
 
@@ -289,7 +290,12 @@ async fn subtract_damage(
     Ok(())
 }
 
-pub(crate) async fn one(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<Snapshot> {
+/// Returns the snapshot with this name.
+///
+/// # Errors
+/// `History`.
+#[query(snapshot, lookup)]
+pub async fn snapshot(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> Result<Snapshot> {
     let cut = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
     let mut of_cut = page(tx, bucket.id, cut, 1).await?.into_iter();
     of_cut
@@ -297,9 +303,14 @@ pub(crate) async fn one(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -
         .ok_or(MetadataError::SourceChanged)
 }
 
-/// Returns the newest snapshot that was fully copied to a region. Later damage does not exclude it,
-/// because older snapshots usually share the damaged object.
-pub(crate) async fn newest_complete_in(
+/// The newest snapshot of which a region has all bytes.
+///
+/// Later damage does not exclude it, because older snapshots usually share the damaged object.
+///
+/// # Errors
+/// See the module.
+#[query(snapshot)]
+pub async fn newest_snapshot_in(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     region: &Region,

@@ -9,6 +9,7 @@
 //! within a quota.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 use serde::{Deserialize, Serialize};
 
 use super::cuts::{self, Cut};
@@ -109,7 +110,12 @@ const READ: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id
 /// Locks the job's row. If the bucket's `HistoryRow` is locked too, it must be locked first.
 const LOCK: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 FOR UPDATE";
 
-pub(crate) async fn newest(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Restore>> {
+/// The newest restore of a bucket.
+///
+/// # Errors
+/// See the module.
+#[query(lookup)]
+pub async fn newest_restore(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Restore>> {
     Ok(Job::read(tx, bucket, READ)
         .await?
         .map(|it| it.progress.restore))
@@ -193,27 +199,23 @@ async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName> {
     }
 }
 
-/// Stops a bucket's running restore.
-pub(crate) struct CancelRestore(pub(crate) String);
-
-#[async_trait]
-impl Apply for CancelRestore {
-    type Outcome = Restore;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Restore> {
-        let (bucket, _) = named::lock_bucket(tx, &self.0).await?;
-        let job = Job::read(tx, bucket.id, LOCK)
-            .await?
-            .filter(Job::is_running);
-        let idle =
-            || MetadataError::Conflict(format!("no restore of bucket {} is running", bucket.name));
-        let mut job = job.ok_or_else(idle)?;
-        job.end(RestoreState::Cancelled, tx.now_ms());
-        job.save(tx, bucket.id).await?;
-        request_review(tx, bucket.id).await?;
-        Ok(job.progress.restore)
-    }
+/// Stops a running restore.
+///
+/// # Errors
+/// `NoSuchBucket`, `History`.
+#[command(keeps_settings)]
+pub async fn cancel_restore(tx: &mut Tx<'_>, bucket: &str) -> Result<Restore> {
+    let (bucket, _) = named::lock_bucket(tx, bucket).await?;
+    let job = Job::read(tx, bucket.id, LOCK)
+        .await?
+        .filter(Job::is_running);
+    let idle =
+        || MetadataError::Conflict(format!("no restore of bucket {} is running", bucket.name));
+    let mut job = job.ok_or_else(idle)?;
+    job.end(RestoreState::Cancelled, tx.now_ms());
+    job.save(tx, bucket.id).await?;
+    request_review(tx, bucket.id).await?;
+    Ok(job.progress.restore)
 }
 
 /// The next step of a restore, as planned from the job's state `before`.

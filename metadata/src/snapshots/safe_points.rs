@@ -22,6 +22,7 @@ pub(crate) mod survivors;
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
 use self::advance::Progress;
@@ -266,12 +267,18 @@ pub(super) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     Ok(())
 }
 
+/// Gives up a point for lack of space, or lets a new one be taken.
+///
 /// Drops the current and the next point for lack of space or, if `is_dropped` is false, allows a
 /// new point.
-pub(crate) async fn set_dropped(
+///
+/// # Errors
+/// If the database fails.
+#[command]
+pub async fn set_safe_point_dropped(
     tx: &mut Tx<'_>,
     bucket: BucketId,
-    region: Region,
+    region: &Region,
     is_dropped: bool,
 ) -> Result<()> {
     request_review(tx, bucket).await?;

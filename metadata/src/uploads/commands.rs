@@ -6,6 +6,7 @@
 //! parts, are ended without their advisory locks.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::buckets::quota::{self, Growth};
@@ -317,53 +318,45 @@ pub(crate) async fn insert_part(
     Ok(changed)
 }
 
-/// Enables SSE-S3 for an open upload that has no encryption.
-pub(crate) struct EncryptUpload(pub(crate) Uuid);
-
-#[async_trait]
-impl Apply for EncryptUpload {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let upload = Statement::new(
-            "SELECT state, attributes FROM uploads WHERE upload_id = $1 FOR UPDATE",
-            values![&self.0],
-        );
-        let row = locks::fetch_under(tx, locks::upload_alone(&self.0), upload).await?;
-        check_open(row.as_ref())?;
-        let mut attributes: Attributes = row.ok_or(MetadataError::NoSuchUpload)?.json(1)?;
-        if attributes.encryption.is_none() {
-            attributes.encryption = Some(Encryption::ServerKey);
-            attributes.may_have_plain_parts = true;
-            let attributes = crate::engine::apply::json(&attributes)?;
-            let sql = "UPDATE uploads SET attributes = $2 WHERE upload_id = $1";
-            tx.execute(sql, values![&self.0, &attributes]).await?;
-        }
-        Ok(())
+/// Enables SSE-S3 for an open upload that has no encryption. The upload can then be completed
+/// only from encrypted parts.
+///
+/// # Errors
+/// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+#[command]
+pub async fn encrypt_upload(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
+    let upload = Statement::new(
+        "SELECT state, attributes FROM uploads WHERE upload_id = $1 FOR UPDATE",
+        values![&id],
+    );
+    let row = locks::fetch_under(tx, locks::upload_alone(&id), upload).await?;
+    check_open(row.as_ref())?;
+    let mut attributes: Attributes = row.ok_or(MetadataError::NoSuchUpload)?.json(1)?;
+    if attributes.encryption.is_none() {
+        attributes.encryption = Some(Encryption::ServerKey);
+        attributes.may_have_plain_parts = true;
+        let attributes = crate::engine::apply::json(&attributes)?;
+        let sql = "UPDATE uploads SET attributes = $2 WHERE upload_id = $1";
+        tx.execute(sql, values![&id, &attributes]).await?;
     }
+    Ok(())
 }
 
-/// Aborts an open upload.
-pub(crate) struct AbortUpload {
-    pub(crate) bucket: BucketId,
-    pub(crate) key: Vec<u8>,
-    pub(crate) id: Uuid,
-}
-
-#[async_trait]
-impl Apply for AbortUpload {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let state = Statement::new(
-            "SELECT state FROM uploads WHERE upload_id = $1 AND bucket_id = $2 AND key = $3 \
-             FOR UPDATE",
-            values![&self.id, self.bucket.0, &self.key],
-        );
-        let row = locks::fetch_under(tx, locks::upload_alone(&self.id), state).await?;
-        check_open(row.as_ref())?;
-        release::abort(tx, &self.id).await
-    }
+/// Aborts an open upload. Its parts become garbage. For a large upload, that happens in later
+/// steps (`expire_uploads`).
+///
+/// # Errors
+/// `NoSuchUpload`; `Unavailable`, `Database`.
+#[command]
+pub async fn abort_upload(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8], id: Uuid) -> Result<()> {
+    let state = Statement::new(
+        "SELECT state FROM uploads WHERE upload_id = $1 AND bucket_id = $2 AND key = $3 \
+         FOR UPDATE",
+        values![&id, bucket.0, key],
+    );
+    let row = locks::fetch_under(tx, locks::upload_alone(&id), state).await?;
+    check_open(row.as_ref())?;
+    release::abort(tx, &id).await
 }
 
 /// Fails with `NoSuchUpload` unless the row shows an open upload.

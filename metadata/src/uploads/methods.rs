@@ -6,10 +6,10 @@ use uuid::Uuid;
 use super::queries;
 use crate::command::{CompleteUpload, CopyPart, CreateUpload, Published, PutPart};
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, UploadEntry, UploadPage, query};
+use crate::handle::{MAX_ROWS, Metadata, UploadEntry, UploadPage, run_query};
 use crate::model::{BucketId, Part, Upload};
 use crate::objects::listing::scan::{Entry, Scan};
-use crate::uploads::commands::{AbortUpload, BeginUpload, EncryptUpload};
+use crate::uploads::commands::BeginUpload;
 
 /// Multipart uploads.
 impl Metadata {
@@ -29,34 +29,7 @@ impl Metadata {
     /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
-        query!(self.reader(Key), queries::upload(bucket, key, &id))
-    }
-
-    /// Returns an upload with all its parts, in one round trip. An upload has at most 10,000 parts.
-    ///
-    /// # Errors
-    /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn upload_with_parts(
-        &self,
-        bucket: BucketId,
-        key: &[u8],
-        id: Uuid,
-    ) -> Result<(Upload, Vec<Part>)> {
-        query!(
-            self.reader,
-            queries::upload_with_parts(bucket, key, &id, MAX_ROWS)
-        )
-    }
-
-    /// Enables SSE-S3 for an open upload that has no encryption. The upload can then be completed
-    /// only from encrypted parts.
-    ///
-    /// # Errors
-    /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn encrypt_upload(&self, id: Uuid) -> Result<()> {
-        self.run(EncryptUpload(id)).await
+        run_query!(self.reader(Key), queries::upload(bucket, key, &id))
     }
 
     /// Commits a part.
@@ -86,7 +59,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn parts(&self, upload: Uuid, after_part: u32, limit: usize) -> Result<Vec<Part>> {
-        query!(
+        run_query!(
             self.reader,
             queries::parts(&upload, after_part, limit.min(MAX_ROWS))
         )
@@ -100,21 +73,6 @@ impl Metadata {
     #[boxed]
     pub async fn complete_upload(&self, complete: CompleteUpload) -> Result<Published> {
         self.run(complete).await
-    }
-
-    /// Aborts an open upload. Its parts become garbage. For a large upload, that happens in later
-    /// steps (`expire_uploads`).
-    ///
-    /// # Errors
-    /// `NoSuchUpload`; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn abort_upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<()> {
-        self.run(AbortUpload {
-            bucket,
-            key: key.to_vec(),
-            id,
-        })
-        .await
     }
 
     /// A page of open uploads, after a key and, within it, after an upload.
@@ -131,7 +89,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<UploadPage> {
         let scan = Scan::new(prefix, delimiter, limit);
-        let page = query!(self.snapshot, queries::page(&scan, bucket, after))?;
+        let page = run_query!(self.snapshot, queries::page(&scan, bucket, after))?;
         let entries = page.entries.into_iter().map(|entry| match entry {
             Entry::Item(upload) => UploadEntry::Upload(upload),
             Entry::CommonPrefix(prefix) => UploadEntry::CommonPrefix(prefix),

@@ -1,8 +1,10 @@
 //! Queries for multipart uploads and their parts.
 
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::{BucketId, Part, Upload, UploadState};
 use crate::objects::groups::GROUP_KEY;
 use crate::objects::listing::scan::{Page, Position, Scan, Source};
@@ -47,19 +49,23 @@ pub(crate) async fn upload(
     read(&row.ok_or(MetadataError::NoSuchUpload)?)
 }
 
-/// Returns an upload and up to `limit` of its parts, in one round trip.
-pub(crate) async fn upload_with_parts(
+/// Returns an upload with all its parts, in one round trip. An upload has at most 10,000 parts.
+///
+/// # Errors
+/// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn upload_with_parts(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     key: &[u8],
-    id: &Uuid,
-    limit: usize,
+    id: Uuid,
 ) -> Result<(Upload, Vec<Part>)> {
+    let limit = MAX_ROWS;
     let mut reads = Reads::new();
     // Read the parts first. If the upload is still open afterwards, no Complete or Abort has
     // removed any of them.
-    let parts = reads.add(parts_after(id, 0, limit));
-    let upload = reads.add(by_id(bucket, key, id));
+    let parts = reads.add(parts_after(&id, 0, limit));
+    let upload = reads.add(by_id(bucket, key, &id));
     let mut rows = tx.fetch_batch(&reads).await?;
     let upload = read(&rows.row(upload).ok_or(MetadataError::NoSuchUpload)?)?;
     Ok((upload, read_parts(&rows.take(parts))?))

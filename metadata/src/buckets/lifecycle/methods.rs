@@ -9,14 +9,14 @@ use uuid::Uuid;
 use super::queries;
 use crate::buckets;
 use crate::buckets::lifecycle::commands::examine::{ExamineUpload, ExamineVersion};
-use crate::buckets::lifecycle::commands::rules::{RestartWalks, SETTING, SetLifecycle};
+use crate::buckets::lifecycle::commands::rules::{SETTING, SetLifecycle};
 use crate::buckets::lifecycle::commands::walk::WalkLifecycle;
 use crate::buckets::lifecycle::{
-    DueLifecycle, LifecycleBacklog, LifecycleChange, LifecycleDay, LifecycleOutcome,
-    LifecycleRules, LifecycleSubject, LifecycleWalk,
+    DueLifecycle, LifecycleChange, LifecycleDay, LifecycleOutcome, LifecycleRules,
+    LifecycleSubject, LifecycleWalk,
 };
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, query};
+use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{Bucket, BucketId};
 
 /// Lifecycle.
@@ -47,7 +47,10 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn lifecycle_document(&self, bucket: BucketId) -> Result<Option<String>> {
-        query!(self.reader, buckets::queries::setting(bucket, SETTING))
+        run_query!(
+            self.reader,
+            buckets::queries::bucket_setting(bucket, SETTING)
+        )
     }
 
     /// Returns a bucket's enabled rules, if it has any. Rules that were read before come from a
@@ -65,41 +68,7 @@ impl Metadata {
                 }
             }
         }
-        query!(self.reader, queries::rules(bucket))
-    }
-
-    /// Returns the versions that are due for a lifecycle check, earliest due time first, starting
-    /// after `after`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn due_versions(
-        &self,
-        after: Option<&DueLifecycle>,
-        limit: usize,
-    ) -> Result<Vec<DueLifecycle>> {
-        query!(
-            self.reader,
-            queries::due_versions(after, limit.min(MAX_ROWS))
-        )
-    }
-
-    /// Returns the uploads that are due for a lifecycle check, earliest due time first, starting
-    /// after `after`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn due_uploads(
-        &self,
-        after: Option<&DueLifecycle>,
-        limit: usize,
-    ) -> Result<Vec<DueLifecycle>> {
-        query!(
-            self.reader,
-            queries::due_uploads(after, limit.min(MAX_ROWS))
-        )
+        run_query!(self.reader, queries::rules(bucket))
     }
 
     /// Applies the current rules to the current state of a version or upload that is due.
@@ -140,25 +109,6 @@ impl Metadata {
             limit: limit.clamp(1, MAX_ROWS),
         })
         .await
-    }
-
-    /// Restarts the walks of all buckets whose due times were computed with a different day length.
-    /// Returns the number of those buckets.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn restart_lifecycle_walks(&self) -> Result<u64> {
-        self.run(RestartWalks).await
-    }
-
-    /// Counts the pending lifecycle work, up to a limit.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn lifecycle_backlog(&self) -> Result<LifecycleBacklog> {
-        query!(self.snapshot, queries::backlog(MAX_ROWS))
     }
 }
 

@@ -1,7 +1,10 @@
 //! Queries for the versions and uploads that are due for lifecycle processing, and for the backlog.
 
+use holdfast_metadata_macros::query;
+
 use crate::buckets::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleRules, LifecycleSubject};
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::{Bucket, BucketId};
 use crate::objects::versions::dating::rules_of;
 use crate::sql::{Row, Tx, values};
@@ -12,12 +15,18 @@ pub(crate) async fn rules(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Option<Arc
     rules_of(tx, bucket).await
 }
 
-/// Returns the due versions after `after`, ordered by due time.
-pub(crate) async fn due_versions(
+/// Returns the versions that are due for a lifecycle check, earliest due time first, starting
+/// after `after`.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn due_versions(
     tx: &mut Tx<'_>,
     after: Option<&DueLifecycle>,
     limit: usize,
 ) -> Result<Vec<DueLifecycle>> {
+    let limit = limit.min(MAX_ROWS);
     let now_ms = tx.trusted_ms();
     let rows = match after {
         None => {
@@ -42,12 +51,18 @@ pub(crate) async fn due_versions(
     rows.iter().map(read).collect()
 }
 
-/// Returns the due open uploads after `after`, ordered by due time.
-pub(crate) async fn due_uploads(
+/// Returns the uploads that are due for a lifecycle check, earliest due time first, starting
+/// after `after`.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn due_uploads(
     tx: &mut Tx<'_>,
     after: Option<&DueLifecycle>,
     limit: usize,
 ) -> Result<Vec<DueLifecycle>> {
+    let limit = limit.min(MAX_ROWS);
     let now_ms = tx.trusted_ms();
     let rows = match after {
         None => {
@@ -84,9 +99,13 @@ fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle> {
     })
 }
 
-/// Counts the versions and uploads that are due, up to `most` each, and the buckets whose due times
-/// are still being computed.
-pub(crate) async fn backlog(tx: &mut Tx<'_>, most: usize) -> Result<LifecycleBacklog> {
+/// Counts the pending lifecycle work, up to a limit.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query(snapshot)]
+pub async fn lifecycle_backlog(tx: &mut Tx<'_>) -> Result<LifecycleBacklog> {
+    let most = MAX_ROWS;
     let now_ms = tx.trusted_ms();
     let row = tx
         .fetch_one(

@@ -6,10 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{Policy, PolicyUse};
 use crate::objects::locks::{self, Lock};
@@ -17,7 +16,11 @@ use crate::regions::backfill;
 use crate::sql::{Statement, Tx, values};
 
 /// Creates a policy.
-pub(crate) async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
+///
+/// # Errors
+/// `Exists`; `Unavailable`, `Database`.
+#[command]
+pub async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let detail = crate::engine::apply::json(&policy)?;
     let made = tx
         .execute(
@@ -35,45 +38,45 @@ pub(crate) async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()>
     Ok(())
 }
 
-/// Updates a policy, provided that the stored policy has the preceding generation.
-pub(crate) struct UpdatePolicy(pub(crate) Policy);
-
-#[async_trait]
-impl Apply for UpdatePolicy {
-    type Outcome = ();
-    const SHAPES_NEW_BYTES: bool = true;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let now = locked(tx, &self.0.name).await?;
-        if now.generation + 1 != self.0.generation {
-            return Err(MetadataError::SourceChanged);
-        }
-        let detail = crate::engine::apply::json(&self.0)?;
-        tx.execute(
-            "UPDATE policies SET detail = $2 WHERE name = $1",
-            values![&self.0.name, &detail],
-        )
-        .await?;
-        // A removed region also needs a backfill: copies pending there under this policy may be
-        // required by another policy.
-        let names = |policy: &Policy| -> BTreeSet<Region> {
-            let regions = policy.regions.iter();
-            regions.map(|named| named.region.clone()).collect()
-        };
-        if names(&now) != names(&self.0) || now.filters != self.0.filters {
-            backfill::begin_anew(tx).await?;
-        }
-        Ok(())
+/// Changes a policy: `policy.generation` is one more than that of the policy that was read.
+///
+/// # Errors
+/// `NotFound`; `SourceChanged` if it was changed since; `Unavailable`, `Database`.
+#[command(shapes_new_bytes)]
+pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
+    let now = locked(tx, &policy.name).await?;
+    if now.generation + 1 != policy.generation {
+        return Err(MetadataError::SourceChanged);
     }
+    let detail = crate::engine::apply::json(&policy)?;
+    tx.execute(
+        "UPDATE policies SET detail = $2 WHERE name = $1",
+        values![&policy.name, &detail],
+    )
+    .await?;
+    // A removed region also needs a backfill: copies pending there under this policy may be
+    // required by another policy.
+    let names = |policy: &Policy| -> BTreeSet<Region> {
+        let regions = policy.regions.iter();
+        regions.map(|named| named.region.clone()).collect()
+    };
+    if names(&now) != names(&policy) || now.filters != policy.filters {
+        backfill::begin_anew(tx).await?;
+    }
+    Ok(())
 }
 
-/// Deletes a policy that no bucket and no open upload uses.
-pub(crate) async fn delete_policy(tx: &mut Tx<'_>, name: String) -> Result<PolicyUse> {
-    locked(tx, &name).await?;
+/// Deletes a policy, or returns the use that prevents its deletion.
+///
+/// # Errors
+/// `NotFound`; `Unavailable`, `Database`.
+#[command]
+pub async fn delete_policy(tx: &mut Tx<'_>, name: &str) -> Result<PolicyUse> {
+    locked(tx, name).await?;
     let bucket = tx
         .fetch_one(
             "SELECT name FROM buckets WHERE policy = $1 ORDER BY name LIMIT 1",
-            values![&name],
+            values![name],
         )
         .await?;
     if let Some(row) = bucket {
@@ -93,7 +96,7 @@ pub(crate) async fn delete_policy(tx: &mut Tx<'_>, name: String) -> Result<Polic
     if upload.is_some() {
         return Ok(PolicyUse::Upload);
     }
-    tx.execute("DELETE FROM policies WHERE name = $1", values![&name])
+    tx.execute("DELETE FROM policies WHERE name = $1", values![name])
         .await?;
     // Objects with this name as their storage class now follow their bucket's policy.
     backfill::begin_anew(tx).await?;
@@ -111,32 +114,24 @@ async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
 }
 
 /// Assigns a policy to a bucket. The policy applies to new objects.
-pub(crate) struct SetBucketPolicy {
-    pub(crate) bucket: String,
-    pub(crate) policy: String,
-}
-
-#[async_trait]
-impl Apply for SetBucketPolicy {
-    type Outcome = ();
-    const SHAPES_NEW_BYTES: bool = true;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        tx.fetch_in_turn(&[Lock::bucket(&self.bucket).alone()])
-            .await?;
-        require(tx, &self.policy).await?;
-        let changed = tx
-            .execute(
-                "UPDATE buckets SET policy = $2 WHERE name = $1",
-                values![&self.bucket, &self.policy],
-            )
-            .await?;
-        if changed == 0 {
-            return Err(MetadataError::NoSuchBucket);
-        }
-        backfill::begin_anew_in(tx, &self.bucket).await?;
-        Ok(())
+///
+/// # Errors
+/// `NoSuchBucket`; `NotFound` if there is no such policy; `Unavailable`, `Database`.
+#[command(shapes_new_bytes)]
+pub async fn set_bucket_policy(tx: &mut Tx<'_>, bucket: &str, policy: &str) -> Result<()> {
+    tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;
+    require(tx, policy).await?;
+    let changed = tx
+        .execute(
+            "UPDATE buckets SET policy = $2 WHERE name = $1",
+            values![bucket, policy],
+        )
+        .await?;
+    if changed == 0 {
+        return Err(MetadataError::NoSuchBucket);
     }
+    backfill::begin_anew_in(tx, bucket).await?;
+    Ok(())
 }
 
 /// Keeps a policy from being deleted until the transaction ends.

@@ -4,10 +4,9 @@
 //! totals of its buckets are summed. The statement that reads a bucket for a write also returns the
 //! remaining quota, so a write that fits needs no further query.
 
-use async_trait::async_trait;
 use holdfast_identity::AccountId;
+use holdfast_metadata_macros::{command, query};
 
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{AccountRoom, AccountUsage, Quota, Usage};
 use crate::sql::{Row, Tx, values};
@@ -84,14 +83,19 @@ pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom> {
 /// Fails if `more` would exceed the account's quota. Reads the totals again, because this
 /// transaction may have freed something since it read the bucket, such as the parts of an upload.
 pub(crate) async fn check(tx: &mut Tx<'_>, account: AccountId, more: Usage) -> Result<()> {
-    let AccountUsage { quota, used } = usage(tx, account).await?;
+    let AccountUsage { quota, used } = account_usage(tx, account).await?;
     match quota.exceeded_by("account", used, more) {
         Some(over) => Err(MetadataError::OverQuota(over)),
         None => Ok(()),
     }
 }
 
-pub(crate) async fn usage(tx: &mut Tx<'_>, account: AccountId) -> Result<AccountUsage> {
+/// Returns an account's quota and usage.
+///
+/// # Errors
+/// `NotFound`; `Unavailable`, `Database`.
+#[query]
+pub async fn account_usage(tx: &mut Tx<'_>, account: AccountId) -> Result<AccountUsage> {
     let sql = concat!(
         "SELECT quota_bytes, quota_objects, ",
         account_total!("bytes + part_bytes"),
@@ -115,25 +119,21 @@ pub(crate) async fn usage(tx: &mut Tx<'_>, account: AccountId) -> Result<Account
     })
 }
 
-/// Replaces an account's quota. Existing data is not affected.
-pub(crate) struct SetAccountQuota {
-    pub(crate) account: AccountId,
-    pub(crate) quota: Quota,
-}
-
-#[async_trait]
-impl Apply for SetAccountQuota {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (id, quota) = (self.account.to_string(), self.quota);
-        let sql = "UPDATE accounts SET quota_bytes = $2, quota_objects = $3 WHERE account_id = $1";
-        match tx
-            .execute(sql, values![&id, quota.bytes, quota.objects])
-            .await?
-        {
-            0 => Err(MetadataError::NotFound("account")),
-            _ => Ok(()),
-        }
+/// Replaces the quota of an account, which holds for all its buckets together.
+///
+/// Existing data is not affected.
+///
+/// # Errors
+/// `NotFound`; `Unavailable`, `Database`.
+#[command]
+pub async fn set_account_quota(tx: &mut Tx<'_>, account: AccountId, quota: Quota) -> Result<()> {
+    let id = account.to_string();
+    let sql = "UPDATE accounts SET quota_bytes = $2, quota_objects = $3 WHERE account_id = $1";
+    match tx
+        .execute(sql, values![&id, quota.bytes, quota.objects])
+        .await?
+    {
+        0 => Err(MetadataError::NotFound("account")),
+        _ => Ok(()),
     }
 }

@@ -1,13 +1,20 @@
 //! Rate limits of buckets and access keys. A limit is deleted with its bucket or key, so a later
 //! one with the same name does not inherit it.
 
+use holdfast_metadata_macros::command;
+
 use crate::buckets::commands::lock_for_publish;
 use crate::error::{MetadataError, Result};
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::sql::{Tx, values};
 
 /// Replaces the rate limit of an account, a bucket or an access key. An empty limit removes it.
-pub(crate) async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()> {
+/// A limit is deleted together with its bucket or key.
+///
+/// # Errors
+/// `NoSuchBucket`, `NotFound` (no such key or account); `Unavailable`, `Database`.
+#[command]
+pub async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()> {
     let NamedRateLimit { of, name, limit } = &limit;
     if *of == RateLimited::Account {
         return set_for_account(tx, name, *limit).await;

@@ -1,6 +1,9 @@
 //! Queries for rate limits.
 
+use holdfast_metadata_macros::query;
+
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::sql::{Tx, values};
 
@@ -22,8 +25,13 @@ macro_rules! select_limits {
     };
 }
 
-/// Returns the limit of an account, bucket or key. Without a row, it is unlimited.
-pub(crate) async fn one(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<RateLimit> {
+/// Returns the limit of a bucket or an access key. The limit is empty if none is set, or if the
+/// bucket or key does not exist.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn rate_limit(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<RateLimit> {
     let row = tx
         .fetch_one(
             select_limits!(
@@ -43,13 +51,18 @@ pub(crate) async fn one(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<
     }
 }
 
-/// Returns the limits after `after`: accounts, then buckets, then keys, each in byte order of their
-/// names.
-pub(crate) async fn page(
+/// Returns a page of the configured limits that follow `after`. The order is accounts, buckets,
+/// keys, each by name in byte order.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn rate_limits(
     tx: &mut Tx<'_>,
     after: Option<(RateLimited, &str)>,
     limit: usize,
 ) -> Result<Vec<NamedRateLimit>> {
+    let limit = limit.min(MAX_ROWS);
     // No kind is empty, so `''` sorts before all rows.
     let (kind, name) = after.map_or(("", ""), |(of, name)| (of.as_str(), name));
     let rows = tx

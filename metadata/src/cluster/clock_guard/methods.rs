@@ -7,7 +7,7 @@ use async_recursion::async_recursion as boxed;
 use crate::cluster::clock_guard::{ClockStatus, Recorded};
 use crate::cluster::settings::commands::put_setting;
 use crate::error::{MetadataError, OpenError, Result};
-use crate::handle::{Metadata, command};
+use crate::handle::{Metadata, run_command};
 
 /// The setting's key.
 const SETTING: &str = "clock";
@@ -89,6 +89,6 @@ impl Metadata {
         let value = serde_json::to_string(&what)
             .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
         let name = SETTING;
-        command!(self, put_setting(name, value))
+        run_command!(self, put_setting(name, value))
     }
 }

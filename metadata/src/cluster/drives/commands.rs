@@ -7,6 +7,7 @@
 //! before the removal committed may still commit after it. A scan for the drive's placements must
 //! therefore run (again) once all transactions from that time have ended (`Metadata::running`).
 
+use holdfast_metadata_macros::command;
 use holdfast_types::DriveId;
 
 use crate::cluster::drives::{DriveDuty, OrdersChange};
@@ -83,8 +84,12 @@ pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) 
     }
 }
 
-/// Stores an operator's throttle and pause settings for the workers of one name.
-pub(crate) async fn put_orders(tx: &mut Tx<'_>, orders: OrdersChange) -> Result<()> {
+/// Stores an operator's settings for the workers with one name.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn put_worker_orders(tx: &mut Tx<'_>, orders: OrdersChange) -> Result<()> {
     let OrdersChange {
         name,
         pace_percent,

@@ -3,23 +3,13 @@
 use async_recursion::async_recursion as boxed;
 use holdfast_types::DriveId;
 
-use super::queries;
-use crate::cluster::drives::commands::{forget_strays_of, put_orders, set_duty};
-use crate::cluster::drives::{DriveDuty, DriveRecord, OrdersChange, Running, WorkerOrders};
+use crate::cluster::drives::DriveDuty;
+use crate::cluster::drives::commands::{forget_strays_of, set_duty};
 use crate::error::Result;
-use crate::handle::{Metadata, command, query};
+use crate::handle::{Metadata, run_command};
 
 /// Operator settings for drives and workers.
 impl Metadata {
-    /// Returns all drives, including removed ones, in id order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn drive_records(&self) -> Result<Vec<DriveRecord>> {
-        query!(self.reader, queries::records())
-    }
-
     /// Changes a drive's duty to `to` if its current duty is in `from`, and returns whether it was.
     /// `Removed` is permanent, and reservations on a removed drive can no longer be settled.
     ///
@@ -36,7 +26,7 @@ impl Metadata {
             // The drive was recorded by another process, such as a worker of another region.
             self.learn_drives().await?;
         }
-        let had = command!(self, set_duty(drive, from, to))?;
+        let had = run_command!(self, set_duty(drive, from, to))?;
         if had
             && to == DriveDuty::Removed
             && let Err(error) = self.forget_strays_of(drive).await
@@ -55,34 +45,7 @@ impl Metadata {
     /// `Unavailable`, `Database`. Some records may remain, and the call is safe to repeat.
     #[boxed]
     pub async fn forget_strays_of(&self, drive: DriveId) -> Result<()> {
-        while command!(self, forget_strays_of(drive))? {}
+        while run_command!(self, forget_strays_of(drive))? {}
         Ok(())
-    }
-
-    /// Returns the range of transactions that are running now. See [`Running`].
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn running(&self) -> Result<Running> {
-        query!(self.reader, queries::running())
-    }
-
-    /// Stores an operator's settings for the workers with one name.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn put_worker_orders(&self, orders: OrdersChange) -> Result<()> {
-        command!(self, put_orders(orders))
-    }
-
-    /// Returns the operators' settings for workers, in name order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn worker_orders(&self) -> Result<Vec<WorkerOrders>> {
-        query!(self.reader, queries::orders())
     }
 }

@@ -1,6 +1,7 @@
 //! Queries for drive duties (in use, draining or removed), running transactions and worker
 //! settings.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{Drive, DriveClass, DriveId};
 
 use crate::cluster::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
@@ -8,8 +9,12 @@ use crate::error::{MetadataError, Result};
 use crate::objects::locks::transaction_id;
 use crate::sql::{Row, Tx, oldest_running, values};
 
-/// Returns all drives, including removed drives, ordered by id.
-pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>> {
+/// Returns all drives, including removed ones, in id order.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn drive_records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>> {
     let rows = tx
         .fetch(
             "SELECT drive_id, duty, duty_since_ms, detail, COALESCE(class, 'default') FROM drives \
@@ -45,9 +50,15 @@ pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>> {
     Ok(drive.map(|drive| Drive { class, ..drive }))
 }
 
-/// Returns the range of running transactions. On SQLite it is empty, because readers see only
-/// transactions that the single writer has finished.
-pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running> {
+/// Returns the range of transactions that are running now. See [`Running`].
+///
+/// On SQLite it is empty, because readers see only transactions that the single writer has
+/// finished.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn running(tx: &mut Tx<'_>) -> Result<Running> {
     let sql = tx.dialect().pick(
         "SELECT 0, 0",
         concat!("SELECT ", oldest_running!(), ", ", transaction_id!()),
@@ -60,8 +71,12 @@ pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running> {
     })
 }
 
-/// Returns the pace and pause settings that operators have set for workers.
-pub(crate) async fn orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
+/// Returns the operators' settings for workers, in name order.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn worker_orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
     let rows = tx
         .fetch(
             "SELECT name, pace_percent, paused FROM worker_orders ORDER BY name",

@@ -1,5 +1,6 @@
 //! Records the number, last known state and class of each drive.
 
+use holdfast_metadata_macros::command;
 use holdfast_types::{Drive, DriveClass, DriveId};
 
 use crate::error::{MetadataError, Result};
@@ -30,12 +31,12 @@ pub(crate) async fn upsert_drives(tx: &mut Tx<'_>, drives: Vec<Drive>) -> Result
     Ok(())
 }
 
-/// Changes a drive's class.
-pub(crate) async fn set_drive_class(
-    tx: &mut Tx<'_>,
-    drive: DriveId,
-    class: DriveClass,
-) -> Result<()> {
+/// Changes a drive's class. It moves no fragment.
+///
+/// # Errors
+/// `NotFound`; `Unavailable`, `Database`.
+#[command]
+pub async fn set_drive_class(tx: &mut Tx<'_>, drive: DriveId, class: DriveClass) -> Result<()> {
     let changed = tx
         .execute(
             "UPDATE drives SET class = NULLIF($2, 'default') WHERE drive_id = $1",

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::cluster::lease::queries::{LeaseRow, read_lease};
@@ -168,15 +169,20 @@ impl Apply for EndLeases {
     }
 }
 
-/// See `Metadata::raise_lease`.
-pub(crate) async fn raise_lease(tx: &mut Tx<'_>, name: String, seen: u64) -> Result<()> {
+/// Ensures that the next holder of a lease gets a generation above `seen`, because a restored
+/// database may have lost later generations. A holder with a lower generation loses the lease.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn raise_lease(tx: &mut Tx<'_>, name: &str, seen: u64) -> Result<()> {
     tx.execute(
         "INSERT INTO worker_leases \
          (name, generation, holder, holder_name, since_ms, until_ms) \
          VALUES ($1, $2, $3, '', 0, 0) \
          ON CONFLICT (name) DO UPDATE SET generation = excluded.generation, until_ms = 0 \
          WHERE worker_leases.generation < excluded.generation",
-        values![&name, seen, &Uuid::nil()],
+        values![name, seen, &Uuid::nil()],
     )
     .await?;
     Ok(())

@@ -4,12 +4,11 @@ use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
-use super::queries;
-use crate::cluster::lease::commands::{EndLeases, RenewLeases, raise_lease};
-use crate::cluster::lease::{Fence, LeaseAnswer, TakeLease, WorkerLease};
+use crate::cluster::lease::commands::{EndLeases, RenewLeases};
+use crate::cluster::lease::{Fence, LeaseAnswer, TakeLease};
 use crate::engine::sole_server::{Sharing, SoleServer};
 use crate::error::{MetadataError, OpenError, Result};
-use crate::handle::{Metadata, command, query};
+use crate::handle::Metadata;
 
 /// Leases of workers.
 impl Metadata {
@@ -42,16 +41,6 @@ impl Metadata {
             Some(generation) => Ok(Some(generation)),
             None => Err(MetadataError::LeaseLost(fence.name().to_owned())),
         }
-    }
-
-    /// Ensures that the next holder of a lease gets a generation above `seen`, because a restored
-    /// database may have lost later generations. A holder with a lower generation loses the lease.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn raise_lease(&self, name: &str, seen: u64) -> Result<()> {
-        command!(self, raise_lease(name, seen))
     }
 
     /// Returns whether an action that cannot be fenced may begin now. See [`Fence::is_good`].
@@ -157,14 +146,5 @@ impl Metadata {
             return Ok(());
         }
         self.end_leases_of(None).await
-    }
-
-    /// Returns all leases, including ended ones, in name order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn worker_leases(&self) -> Result<Vec<WorkerLease>> {
-        query!(self.reader, queries::all())
     }
 }

@@ -1,5 +1,6 @@
 //! Queries for the leases on background tasks.
 
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use crate::cluster::lease::{LeaseAnswer, WorkerLease};
@@ -37,8 +38,12 @@ pub(crate) fn read_lease(row: &Row, first: usize) -> Result<LeaseRow> {
     })
 }
 
-/// Returns all leases, including expired leases, ordered by name.
-pub(crate) async fn all(tx: &mut Tx<'_>) -> Result<Vec<WorkerLease>> {
+/// Returns all leases, including ended ones, in name order.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn worker_leases(tx: &mut Tx<'_>) -> Result<Vec<WorkerLease>> {
     let rows = tx
         .fetch(
             "SELECT name, generation, holder, holder_name, since_ms, until_ms \

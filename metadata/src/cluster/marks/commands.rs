@@ -7,6 +7,7 @@
 
 use std::collections::HashSet;
 
+use holdfast_metadata_macros::command;
 use holdfast_types::DriveId;
 use holdfast_types::mark::{Epoch, Mark};
 use uuid::Uuid;
@@ -17,8 +18,12 @@ use crate::cluster::marks::{Claim, EPOCH_ROW, MarkRequest};
 use crate::error::Result;
 use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
-/// Gives the epoch an id if it has none, as in a new database or one from an older release.
-pub(crate) async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
+/// Gives the epoch an id if it has none.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
     let row = Claim::Held.row(Uuid::new_v4());
     tx.execute(
         "INSERT INTO meta (name, value) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
@@ -28,9 +33,14 @@ pub(crate) async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Issues the next counters and records which drives are behind. Returns whether each request was
+/// Issues the next counters of some drives, and records which drives are behind. Returns
+/// whether each request was granted. A counter may be written to its drive only if it was
 /// granted.
-pub(crate) async fn issue_marks(
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn issue_marks(
     tx: &mut Tx<'_>,
     epoch: Epoch,
     requests: Vec<MarkRequest>,
@@ -114,7 +124,11 @@ static ACKNOWLEDGE: ListSql = ListSql::new(
 );
 
 /// Records counters that are durable on their drives.
-pub(crate) async fn acknowledge_marks(
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn acknowledge_marks(
     tx: &mut Tx<'_>,
     epoch: Epoch,
     counters: Vec<(DriveId, u64)>,
@@ -128,9 +142,13 @@ pub(crate) async fn acknowledge_marks(
     Ok(())
 }
 
-/// Enters the reconcile state if a drive has a mark that this database has not issued. Returns
+/// Enters the reconcile state if `mark` belongs to this epoch and was never issued. Returns
 /// whether the state was entered.
-pub(crate) async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
     let Mark { epoch, counter } = mark;
     if !lock_if(tx, epoch, Claim::Held).await? || counter <= queries::issued(tx, drive).await? {
         return Ok(false);
@@ -175,18 +193,23 @@ pub(crate) async fn decide_claim(
     Ok(true)
 }
 
-/// Assigns the drives to this database at an operator's request, and enters the reconcile state.
-pub(crate) async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
+/// Lets the next process take the drives from any other database, and enters the reconcile state.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
     set(tx, EPOCH_ROW, &Claim::Forced.row(Uuid::new_v4())).await?;
     await_reconcile(tx).await
 }
 
-/// Records that a drive was compared with the placements, unless it was found behind again since.
-pub(crate) async fn note_compared(
-    tx: &mut Tx<'_>,
-    drive: DriveId,
-    behind_since_ms: u64,
-) -> Result<()> {
+/// Records that a drive, which has been behind since `behind_since_ms`, was compared with the
+/// placements.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn note_compared(tx: &mut Tx<'_>, drive: DriveId, behind_since_ms: u64) -> Result<()> {
     tx.execute(
         "UPDATE drive_marks SET behind_ms = 0 WHERE drive_id = $1 AND behind_ms = $2",
         values![drive.as_bytes().as_slice(), behind_since_ms],

@@ -1,12 +1,14 @@
 //! Queries for the epoch and the drives' marks. Both the database and the drives record these
 //! numbers, to detect a rollback of either.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::mark::{Epoch, Mark};
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{BlobId, DriveId, Region};
+use holdfast_types::{BlobId, DriveId};
 
 use crate::cluster::marks::{Claim, EPOCH_ROW, MarkRecord, MarkRecords};
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::recovery::journal::FIRST_EPOCH;
 use crate::recovery::restore_points::Hold;
 use crate::recovery::restore_points::rows::{PROMOTED, is_empty};
@@ -115,14 +117,19 @@ pub(crate) async fn is_current(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> R
         && (own.epoch.id != mark.epoch.id || mark.counter <= issued(tx, drive).await?))
 }
 
-/// Returns the first of the last `count` blobs before `end` in a region, or `None` if there are
-/// none.
-pub(crate) async fn first_blob_before(
+/// Returns the first of the `count` blobs in this region that precede `end`, or `None` if there
+/// are none. A walk from the newest blob to the oldest continues there.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn first_blob_before(
     tx: &mut Tx<'_>,
-    region: &Region,
     end: BlobId,
     count: usize,
 ) -> Result<Option<BlobId>> {
+    let region = &tx.region.clone();
+    let count = count.min(MAX_ROWS);
     let rows = tx
         .fetch(
             "SELECT blob_id FROM placements WHERE blob_id < $1 AND region = $2 \

@@ -4,6 +4,8 @@
 //! the key is not retired. Retiring a master key takes the lock exclusively and requires that the
 //! key wraps nothing. No row therefore ever names a discarded key, however long a write takes.
 
+use holdfast_metadata_macros::command;
+
 use crate::cluster::master_keys::wrapping_key;
 use crate::cluster::{self, SeenProcess};
 use crate::error::{MetadataError, Result};
@@ -13,8 +15,13 @@ use crate::objects::locks::{self, Lock};
 use crate::placement::blobs;
 use crate::sql::{Reads, Statement, Tx, values};
 
-/// Registers master keys. A retired key stays retired.
-pub(crate) async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()> {
+/// Registers master keys by name. This must happen before a key wraps its first data key. A
+/// retired key stays retired.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()> {
     let now_ms = tx.now_ms();
     for key in &keys {
         tx.execute(

@@ -3,28 +3,14 @@
 use async_recursion::async_recursion as boxed;
 use holdfast_types::BlobId;
 
-use super::queries;
-use crate::buckets::commands::SetDefaultEncryption;
-use crate::cluster::master_keys::commands::{
-    Retiring, admit_master_keys, retire_master_key, rewrap,
-};
+use crate::cluster::master_keys::commands::{Retiring, retire_master_key, rewrap};
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, command, query};
-use crate::model::{MasterKeyUse, Rewrapped, WrappedRow};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
+use crate::model::{Rewrapped, WrappedRow};
 use crate::placement::blobs;
 
 /// Master keys and data keys.
 impl Metadata {
-    /// Registers master keys by name. This must happen before a key wraps its first data key. A
-    /// retired key stays retired.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn admit_master_keys(&self, keys: Vec<String>) -> Result<()> {
-        command!(self, admit_master_keys(keys))
-    }
-
     /// Retires a master key that wraps nothing, so that it can never wrap anything again. Returns
     /// false if the key is still in use.
     ///
@@ -48,16 +34,7 @@ impl Metadata {
 
     async fn retire(&self, key: &str, retiring: Retiring) -> Result<bool> {
         let key = key.to_owned();
-        command!(self, retire_master_key(key, retiring))
-    }
-
-    /// Every master key that was ever admitted, and how much it wraps.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn master_keys(&self) -> Result<Vec<MasterKeyUse>> {
-        query!(self.reader, queries::master_keys())
+        run_command!(self, retire_master_key(key, retiring))
     }
 
     /// Returns a page of the data keys that a master key wraps, in blob order, starting after
@@ -73,7 +50,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<WrappedRow>> {
         let limit = limit.min(MAX_ROWS);
-        query!(
+        run_query!(
             self.reader,
             blobs::wrapped_by(master_key, after.as_ref(), limit)
         )
@@ -87,20 +64,6 @@ impl Metadata {
     #[boxed]
     pub async fn rewrap(&self, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
         let to = to.to_owned();
-        command!(self, rewrap(to, keys))
-    }
-
-    /// Sets a bucket's default encryption, for writes that do not specify any. Only the S3 layer
-    /// interprets `value`. `None` means no encryption.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn set_default_encryption(&self, bucket: &str, value: Option<String>) -> Result<()> {
-        self.run(SetDefaultEncryption {
-            bucket: bucket.to_owned(),
-            value,
-        })
-        .await
+        run_command!(self, rewrap(to, keys))
     }
 }

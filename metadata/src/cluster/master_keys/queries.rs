@@ -1,11 +1,17 @@
 //! Queries for the use of master keys.
 
+use holdfast_metadata_macros::query;
+
 use crate::error::Result;
 use crate::model::MasterKeyUse;
 use crate::sql::{Tx, values};
 
-/// Returns every master key ever admitted, with the number of data keys and secrets that it wraps.
-pub(crate) async fn master_keys(tx: &mut Tx<'_>) -> Result<Vec<MasterKeyUse>> {
+/// Every master key that was ever admitted, and how much it wraps.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn master_keys(tx: &mut Tx<'_>) -> Result<Vec<MasterKeyUse>> {
     let rows = tx
         .fetch(
             "SELECT master_key, retired, (SELECT COUNT(*) FROM (SELECT 1 FROM blobs \

@@ -11,7 +11,7 @@ use crate::cluster::queues::{self, OldestTransaction, Queue, old_transaction};
 use crate::cluster::statistics::tables;
 use crate::cluster::vitals::TableStatistics;
 use crate::error::Result;
-use crate::handle::{Metadata, query};
+use crate::handle::{Metadata, run_query};
 
 /// Polls.
 impl Metadata {
@@ -22,7 +22,7 @@ impl Metadata {
     #[boxed]
     pub async fn pending_queues(&self) -> Result<BTreeSet<Queue>> {
         let (region, floors, times) = (&self.inner.region, self.queue_floors(), self.time_floors());
-        let (pending, seen) = query!(self.reader, queues::pending(region, floors, times))?;
+        let (pending, seen) = run_query!(self.reader, queues::pending(region, floors, times))?;
         if let Some(seen) = seen {
             self.inner.floors.lock().advance(&seen);
         }
@@ -46,7 +46,7 @@ impl Metadata {
         if self.is_embedded() {
             return Ok(None);
         }
-        query!(self.reader, old_transaction::oldest())
+        run_query!(self.reader, old_transaction::oldest())
     }
 
     /// The sizes and row counts of the tables in PostgreSQL. Empty with SQLite.
@@ -58,7 +58,7 @@ impl Metadata {
         if self.is_embedded() {
             return Ok(Vec::new());
         }
-        query!(self.reader, tables::statistics())
+        run_query!(self.reader, tables::statistics())
     }
 
     /// Brings `members` up to date.
@@ -68,7 +68,7 @@ impl Metadata {
     #[boxed]
     pub async fn refresh_membership(&self, members: &mut Membership) -> Result<()> {
         let known = &*members;
-        let newer = query!(self.reader, membership::read(known))?;
+        let newer = run_query!(self.reader, membership::read(known))?;
         members.update(newer);
         Ok(())
     }

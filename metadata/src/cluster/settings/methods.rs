@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
-use holdfast_types::{Drive, DriveClass, DriveId};
+use holdfast_types::{Drive, DriveId};
 
 use super::queries;
-use crate::cluster::drives::registration::{number_drives, set_drive_class, upsert_drives};
-use crate::cluster::settings::commands::{fix_setting, put_policy, put_setting, swap_setting};
+use crate::cluster::drives::registration::{number_drives, upsert_drives};
+use crate::cluster::settings::commands::put_setting;
 use crate::error::{MetadataError, Result};
-use crate::handle::{Metadata, command, query};
+use crate::handle::{Metadata, run_command, run_query};
 use crate::identity::keys::root_key::set_root_key;
 use crate::identity::writes::change_iam;
 use crate::identity::{IamChange, keys};
@@ -19,49 +19,13 @@ use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
 
 /// Settings, policies, keys, drives.
 impl Metadata {
-    /// The value of a setting.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn setting(&self, key: &str) -> Result<Option<String>> {
-        query!(self.reader, queries::setting(key))
-    }
-
-    /// Sets a setting if it has no value yet. Returns the value in effect.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn fix_setting(&self, key: &str, value: &str) -> Result<String> {
-        command!(self, fix_setting(key, value))
-    }
-
     /// Sets a setting unconditionally.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_setting(&self, key: &str, value: &str) -> Result<()> {
-        command!(self, put_setting(key, value))
-    }
-
-    /// Sets a setting that has no value, or still has the `expected` one. Returns whether it did.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn swap_setting(&self, key: &str, expected: &str, value: &str) -> Result<bool> {
-        command!(self, swap_setting(key, expected, value))
-    }
-
-    /// Creates or replaces a policy.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn put_policy(&self, policy: Policy) -> Result<()> {
-        command!(self, put_policy(policy))
+        run_command!(self, put_setting(key, value))
     }
 
     /// The policy of this name.
@@ -70,17 +34,8 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn policy(&self, name: &str) -> Result<Option<Policy>> {
-        let query = async { query!(self.reader(Lookup), queries::policy(name)) };
+        let query = async { run_query!(self.reader(Lookup), queries::policy(name)) };
         self.cached(name, query).await
-    }
-
-    /// All policies, by name.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn policies(&self) -> Result<Vec<Policy>> {
-        query!(self.reader, queries::policies())
     }
 
     /// Adds an access key.
@@ -96,7 +51,7 @@ impl Metadata {
         let expected = None;
         let changes = vec![change];
         let secrets = Arc::clone(&self.inner.secrets);
-        command!(self, change_iam(expected, changes, secrets))
+        run_command!(self, change_iam(expected, changes, secrets))
     }
 
     /// Makes `key` the root key, which is the only key with its description, and records the
@@ -110,7 +65,7 @@ impl Metadata {
     #[boxed]
     pub async fn set_root_key(&self, key: AccessKey, may_revive: bool) -> Result<bool> {
         let secrets = Arc::clone(&self.inner.secrets);
-        let is_set = command!(self, set_root_key(key, may_revive, secrets))?;
+        let is_set = run_command!(self, set_root_key(key, may_revive, secrets))?;
         *self.inner.secrets.replaced_roots.write() = None;
         Ok(is_set)
     }
@@ -122,7 +77,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
-        let row = query!(self.reader(Lookup), keys::one(access_key))?;
+        let row = run_query!(self.reader(Lookup), keys::one(access_key))?;
         Ok(row.map(|row| row.key))
     }
 
@@ -132,7 +87,7 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn keys(&self) -> Result<Vec<AccessKey>> {
-        let rows = query!(self.reader, keys::rows())?;
+        let rows = run_query!(self.reader, keys::rows())?;
         Ok(rows.into_iter().map(|row| row.key).collect())
     }
 
@@ -152,31 +107,13 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
-        command!(self, upsert_drives(drives))?;
+        run_command!(self, upsert_drives(drives))?;
         self.learn_drives().await
-    }
-
-    /// Changes a drive's class. It moves no fragment.
-    ///
-    /// # Errors
-    /// `NotFound`; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn set_drive_class(&self, drive: DriveId, class: DriveClass) -> Result<()> {
-        command!(self, set_drive_class(drive, class))
-    }
-
-    /// All drives as they were last recorded, in the order of their ids, without removed ones.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn drives(&self) -> Result<Vec<Drive>> {
-        query!(self.reader, queries::drives())
     }
 
     /// Loads all committed drive numbers into the cache.
     pub(crate) async fn learn_drives(&self) -> Result<()> {
-        let numbers = query!(self.reader, queries::drive_numbers())?;
+        let numbers = run_query!(self.reader, queries::drive_numbers())?;
         self.queried_drives().remember(numbers);
         Ok(())
     }
@@ -193,7 +130,7 @@ impl Metadata {
             return Ok(());
         }
         let ids: Vec<_> = new.into_iter().collect();
-        command!(self, number_drives(ids))?;
+        run_command!(self, number_drives(ids))?;
         self.learn_drives().await
     }
 

@@ -1,13 +1,18 @@
 //! Queries for settings, storage policies and drives.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{Drive, DriveId};
 
 use crate::error::{MetadataError, Result};
 use crate::model::Policy;
 use crate::sql::{Tx, values};
 
-/// Returns the value of a setting.
-pub(crate) async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
+/// The value of a setting.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     let row = tx
         .fetch_one("SELECT value FROM settings WHERE name = $1", values![name])
         .await?;
@@ -21,16 +26,26 @@ pub(crate) async fn policy(tx: &mut Tx<'_>, name: &str) -> Result<Option<Policy>
     row.map(|row| row.json(0)).transpose()
 }
 
-/// Returns all policies, ordered by name. Operators create them manually, so there are few.
-pub(crate) async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>> {
+/// All policies, by name.
+///
+/// Operators create them manually, so there are few.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>> {
     let rows = tx
         .fetch("SELECT detail FROM policies ORDER BY name", values![])
         .await?;
     rows.iter().map(|row| row.json(0)).collect()
 }
 
-/// Returns all drives that have a description and are not removed, ordered by id.
-pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>> {
+/// All drives as they were last recorded, in the order of their ids, without removed ones.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>> {
     let rows = tx
         .fetch(
             "SELECT detail, COALESCE(class, 'default') FROM drives WHERE duty <> 'removed' \

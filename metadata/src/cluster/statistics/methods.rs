@@ -4,8 +4,8 @@ use async_recursion::async_recursion as boxed;
 
 use crate::cluster::statistics::space::{self, Position};
 use crate::error::Result;
-use crate::handle::{Metadata, query};
-use crate::model::{BucketId, BucketSpace, CountedBytes};
+use crate::handle::{Metadata, run_query};
+use crate::model::{BucketSpace, CountedBytes};
 
 /// Number of versions that one statement reads.
 const PAGE_ROWS: u64 = 10_000;
@@ -14,15 +14,6 @@ const PAGE_ROWS: u64 = 10_000;
 const STATEMENT_ROWS: u64 = 1000;
 
 impl Metadata {
-    /// The counters of all buckets, the largest first.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn bucket_space(&self) -> Result<Vec<BucketSpace>> {
-        query!(self.reader, space::buckets())
-    }
-
     /// The noncurrent versions of these buckets, taken in their order. Stops after about `most` versions of any kind.
     ///
     /// # Errors
@@ -38,7 +29,7 @@ impl Metadata {
         for bucket in buckets.iter().filter(may_have_some) {
             let (mut next, mut bytes) = (Some(Position::default()), 0);
             while let Some(after) = next.as_ref().filter(|_| rows < most) {
-                let page = query!(
+                let page = run_query!(
                     self.reader,
                     space::version_page(bucket.id, after, PAGE_ROWS)
                 )?;
@@ -50,23 +41,5 @@ impl Metadata {
             counted.is_partial |= next.is_some();
         }
         Ok(counted)
-    }
-
-    /// The overwritten versions that wait for a region. Stops after `most`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn fallback_bytes(&self, most: u64) -> Result<CountedBytes> {
-        query!(self.reader, space::fallbacks(most))
-    }
-
-    /// Returns whether a bucket has overwritten versions that wait for a region.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn has_fallbacks(&self, bucket: BucketId) -> Result<bool> {
-        query!(self.reader, space::has_fallbacks(bucket))
     }
 }

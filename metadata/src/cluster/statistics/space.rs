@@ -1,11 +1,17 @@
 //! Size queries that only the space report uses.
 
+use holdfast_metadata_macros::query;
+
 use crate::error::Result;
 use crate::model::{BucketId, BucketSpace, CountedBytes};
 use crate::sql::{Tx, values};
 
-/// Returns the buckets that have usage counters, largest first.
-pub(crate) async fn buckets(tx: &mut Tx<'_>) -> Result<Vec<BucketSpace>> {
+/// The counters of all buckets, the largest first.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn bucket_space(tx: &mut Tx<'_>) -> Result<Vec<BucketSpace>> {
     let sql = "SELECT bucket_id, name, versioning, version_bytes, upload_bytes FROM buckets JOIN \
                (SELECT bucket_id AS used_by, CAST(SUM(bytes) AS BIGINT) AS version_bytes, \
                CAST(SUM(part_bytes) AS BIGINT) AS upload_bytes FROM (SELECT bucket_id, bytes, part_bytes FROM usage \
@@ -57,8 +63,12 @@ pub(crate) async fn version_page(
     }))
 }
 
-/// Reads at most `most + 1` fallbacks.
-pub(crate) async fn fallbacks(tx: &mut Tx<'_>, most: u64) -> Result<CountedBytes> {
+/// The overwritten versions that wait for a region. Stops after `most`.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn fallback_bytes(tx: &mut Tx<'_>, most: u64) -> Result<CountedBytes> {
     let sql = "SELECT COALESCE(name, ''), CAST(SUM(size) AS BIGINT), COUNT(*) \
                FROM (SELECT bucket_id, size FROM fallbacks ORDER BY uid LIMIT $1) AS front \
                LEFT JOIN buckets ON buckets.bucket_id = front.bucket_id GROUP BY name";
@@ -73,7 +83,12 @@ pub(crate) async fn fallbacks(tx: &mut Tx<'_>, most: u64) -> Result<CountedBytes
     })
 }
 
-pub(crate) async fn has_fallbacks(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+/// Returns whether a bucket has overwritten versions that wait for a region.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn has_fallbacks(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     let sql =
         "SELECT 1 FROM fallbacks WHERE bucket_id = $1 ORDER BY bucket_id, key, sequence LIMIT 1";
     Ok(tx.fetch_one(sql, values![bucket.0]).await?.is_some())

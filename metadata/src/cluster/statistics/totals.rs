@@ -1,15 +1,20 @@
 //! The counts of `status`. Objects and bytes come from counters. Each queue is counted up to a limit.
 
+use holdfast_metadata_macros::query;
+
 use crate::error::{MetadataError, Result};
 use crate::model::{Accuracy, Totals, Usage};
 use crate::sql::{Tx, values};
 
-/// Reads the totals in one statement, so they are consistent. Reads at most `most + 1` entries of
-/// each queue.
+/// Like `totals`, with each queue counted up to `most`.
 ///
-/// A blob that a copy still uses can be in the garbage queue. It adds no bytes, because the sweep
-/// will keep it.
-pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
+/// Reads at most `most + 1` entries of each queue.  A blob that a copy still uses can be in the
+/// garbage queue. It adds no bytes, because the sweep will keep it.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn totals_up_to(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
     // With `state = 'open'` and no statistics, PostgreSQL would read and sort all open uploads.
     let row = tx
         .fetch_one(

@@ -7,6 +7,7 @@
 //! made during the delivery is not lost.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
@@ -14,8 +15,13 @@ use crate::events::{DeadLetter, DeadLetterRetry, Letters, MAX_DEAD_LETTERS, Retr
 use crate::model::ChangeCursor;
 use crate::sql::{Tx, values};
 
-/// Stores an event as a dead letter. This is idempotent.
-pub(crate) async fn put_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()> {
+/// Stores an event that its webhook refuses. The oldest letters beyond `MAX_DEAD_LETTERS` are
+/// deleted.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn put_dead_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()> {
     tx.execute(
         "INSERT INTO dead_letters (webhook, transaction_id, change_number, bucket_id, \
          bucket_name, key, event, body, reason, at_ms) \
@@ -163,10 +169,15 @@ impl ApplyDeadLetterAction {
     }
 }
 
-/// Records the result of retrying a dead letter.
-pub(crate) async fn settle_letter(
+/// Records the result of a letter's retry. Does nothing if the letter was discarded or
+/// scheduled again in the meantime.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn settle_dead_letter(
     tx: &mut Tx<'_>,
-    webhook: String,
+    webhook: &str,
     asked: DeadLetterRetry,
     end: RetryOutcome,
 ) -> Result<()> {
@@ -176,7 +187,7 @@ pub(crate) async fn settle_letter(
             tx.execute(
                 "DELETE FROM dead_letters \
                  WHERE webhook = $1 AND transaction_id = $2 AND change_number = $3",
-                values![&webhook, cursor.transaction, cursor.number],
+                values![webhook, cursor.transaction, cursor.number],
             )
             .await?;
         }
@@ -187,7 +198,7 @@ pub(crate) async fn settle_letter(
                  WHERE webhook = $1 AND transaction_id = $2 AND change_number = $3 \
                  AND asked_ms = $4",
                 values![
-                    &webhook,
+                    webhook,
                     cursor.transaction,
                     cursor.number,
                     asked.asked_ms,

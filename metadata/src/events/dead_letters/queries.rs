@@ -1,16 +1,20 @@
 //! Queries for dead letters: events that a webhook kept rejecting.
 
+use holdfast_metadata_macros::query;
+
 use crate::error::{MetadataError, Result};
 use crate::events::{DeadLetter, DeadLetterRetry, LetterCount};
+use crate::handle::MAX_ROWS;
 use crate::model::{BucketId, ChangeCursor};
 use crate::sql::{Row, Tx, values};
 
-/// Returns a webhook's dead letters, newest first.
-pub(crate) async fn newest(
-    tx: &mut Tx<'_>,
-    webhook: &str,
-    limit: usize,
-) -> Result<Vec<DeadLetter>> {
+/// A webhook's letters, newest first.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn dead_letters(tx: &mut Tx<'_>, webhook: &str, limit: usize) -> Result<Vec<DeadLetter>> {
+    let limit = limit.min(MAX_ROWS);
     let rows = tx
         .fetch(
             "SELECT transaction_id, change_number, bucket_id, bucket_name, key, event, body, \
@@ -22,13 +26,18 @@ pub(crate) async fn newest(
     rows.iter().map(|row| read(webhook, row)).collect()
 }
 
-/// Returns a webhook's dead letters after a cursor, in delivery order (oldest first).
-pub(crate) async fn after(
+/// Returns a webhook's letters that follow the cursor `after`, oldest first.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn dead_letters_after(
     tx: &mut Tx<'_>,
     webhook: &str,
     after: ChangeCursor,
     limit: usize,
 ) -> Result<Vec<DeadLetter>> {
+    let limit = limit.min(MAX_ROWS);
     let rows = tx
         .fetch(
             "SELECT transaction_id, change_number, bucket_id, bucket_name, key, event, body, \
@@ -41,9 +50,13 @@ pub(crate) async fn after(
     rows.iter().map(|row| read(webhook, row)).collect()
 }
 
-/// Returns the first dead letter after a cursor that an operator has requested to resend, and that
-/// has no earlier requested letter for the same key.
-pub(crate) async fn asked(
+/// Returns the first letter after the cursor that is scheduled for a retry. Skips a letter if
+/// an earlier letter of the same key is also scheduled.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn asked_dead_letter(
     tx: &mut Tx<'_>,
     webhook: &str,
     after: ChangeCursor,
@@ -71,8 +84,12 @@ pub(crate) async fn asked(
     }))
 }
 
-/// Counts a webhook's dead letters, and those requested for resending.
-pub(crate) async fn count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterCount> {
+/// How many letters a webhook has.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn dead_letter_count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterCount> {
     let row = tx
         .fetch_one(
             "SELECT COUNT(*), COUNT(asked_ms) FROM dead_letters WHERE webhook = $1",

@@ -176,7 +176,7 @@ fn unless_default<T: Serialize + PartialEq>(value: &T, default: &T) -> Result<Op
 }
 
 async fn account(tx: &mut Tx<'_>, id: AccountId) -> Result<Account> {
-    let found = reads::account(tx, AccountBy::Id(id)).await?;
+    let found = reads::account_by(tx, AccountBy::Id(id)).await?;
     Ok(found.ok_or(MetadataError::NotFound("account"))?.account())
 }
 

@@ -7,7 +7,7 @@ use holdfast_identity::Identity;
 
 use crate::engine::sqlite::settings_cache::{Miss, SettingsCache};
 use crate::error::Result;
-use crate::handle::{Metadata, query};
+use crate::handle::{Metadata, run_query};
 use crate::identity::access::bucket::ChangeBucketAccess;
 use crate::identity::context::query;
 use crate::identity::{
@@ -32,7 +32,7 @@ impl Metadata {
             None => None,
         };
         let (parsed, secrets) = (&self.inner.parsed_policies, &self.inner.secrets);
-        let context = query!(
+        let context = run_query!(
             self.reader(Lookup),
             query::context(access_key, bucket, parsed, secrets)
         )?;
@@ -55,7 +55,7 @@ impl Metadata {
     #[boxed]
     pub async fn user_identity(&self, user_id: &str) -> Result<Option<Identity>> {
         let parsed = &self.inner.parsed_policies;
-        query!(self.reader(Lookup), query::user_identity(user_id, parsed))
+        run_query!(self.reader(Lookup), query::user_identity(user_id, parsed))
     }
 
     /// Returns the user or role that saved a rule of `bucket`, with its current policies. If it has
@@ -71,7 +71,7 @@ impl Metadata {
         author: &RuleAuthor,
     ) -> Result<Option<Author>> {
         let parsed = &self.inner.parsed_policies;
-        let identity = query!(
+        let identity = run_query!(
             self.reader(Lookup),
             rule_authors::identity(bucket, author, parsed)
         )?;

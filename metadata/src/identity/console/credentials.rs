@@ -4,9 +4,11 @@
 //! Sign-ins and links of temporary credentials need no handling here. They end with their session,
 //! which cannot be revived.
 
+use holdfast_metadata_macros::query;
 use serde::Deserialize;
 
 use crate::error::Result;
+use crate::handle::MAX_ROWS;
 use crate::identity::SessionFilter;
 use crate::identity::console::{RecordKind, SESSION_SECONDS, SIGN_IN_LINK_MINUTES};
 use crate::identity::keys::key_is_enabled;
@@ -95,13 +97,18 @@ pub(crate) async fn revoke(tx: &mut Tx<'_>, filter: &SessionFilter) -> Result<u6
     Ok(total)
 }
 
-/// Returns the selected sign-ins and links whose names follow `after`.
-pub(crate) async fn page(
+/// A page of the selected sign-ins and links of permanent keys, by name.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn console_credentials(
     tx: &mut Tx<'_>,
     filter: &SessionFilter,
     after: &str,
     limit: usize,
 ) -> Result<Vec<ConsoleCredential>> {
+    let limit = limit.min(MAX_ROWS);
     let sql = concat!(
         "SELECT r.kind || ':' || substr(r.id, 1, 32), k.access_key, k.user_id, r.expires_ms, \
          COALESCE(k.expires_ms, r.expires_ms), r.detail ",

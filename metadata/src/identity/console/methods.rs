@@ -2,27 +2,17 @@
 
 use async_recursion::async_recursion as boxed;
 
-use super::{credentials, table};
+use super::table;
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, query};
-use crate::identity::console::table::{AddRecord, SwapRecord};
+use crate::handle::{MAX_ROWS, Metadata, run_query};
+use crate::identity::console::table::SwapRecord;
 use crate::identity::console::{ConsoleRecord, RecordKind};
-use crate::identity::{ConsoleCredential, SessionFilter};
 
 /// Sorts after every id.
 const END: &str = "~";
 
 /// Records of the console. All methods fail with `Unavailable` or `Database`. Ids are printable ASCII.
 impl Metadata {
-    /// Stores a new record.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn add_console_record(&self, record: ConsoleRecord) -> Result<()> {
-        self.run(AddRecord(record)).await
-    }
-
     /// The record with this id. Any text may be given.
     ///
     /// # Errors
@@ -36,7 +26,7 @@ impl Metadata {
         if !is_id(id) {
             return Ok(None);
         }
-        query!(self.reader(Lookup), table::find(kind, id))
+        run_query!(self.reader(Lookup), table::find(kind, id))
     }
 
     /// A page of an access key's records, by descending id.
@@ -55,24 +45,7 @@ impl Metadata {
             before.filter(|id| is_id(id)).unwrap_or(END),
             limit.min(MAX_ROWS),
         );
-        query!(self.reader, table::of_owner(kind, owner, before, limit))
-    }
-
-    /// A page of the selected sign-ins and links of permanent keys, by name.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn console_credentials(
-        &self,
-        filter: &SessionFilter,
-        after: &str,
-        limit: usize,
-    ) -> Result<Vec<ConsoleCredential>> {
-        query!(
-            self.reader,
-            credentials::page(filter, after, limit.min(MAX_ROWS))
-        )
+        run_query!(self.reader, table::of_owner(kind, owner, before, limit))
     }
 
     /// Replaces the detail of a record. Returns false, without a change, if the record is no longer as it was `read`.

@@ -3,14 +3,12 @@
 //! No worker cleans the table. Instead, each insert also removes up to 16 expired rows.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 
 use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::identity::console::{ConsoleRecord, RecordKind};
 use crate::sql::{Row, Tx, values};
-
-/// Inserts a record.
-pub(crate) struct AddRecord(pub(crate) ConsoleRecord);
 
 macro_rules! remove_expired {
     ($locking:literal) => {
@@ -23,27 +21,25 @@ macro_rules! remove_expired {
     };
 }
 
-#[async_trait]
-impl Apply for AddRecord {
-    type Outcome = ();
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (new, trusted_ms) = (&self.0, tx.trusted_ms());
-        let sql = tx.dialect().pick(
-            remove_expired!(""),
-            remove_expired!(" FOR UPDATE SKIP LOCKED"),
-        );
-        tx.execute(sql, values![trusted_ms]).await?;
-        tx.execute(
-            "INSERT INTO console_records (kind, id, owner, expires_ms, detail) VALUES ($1, $2, $3, $4, $5) \
-             ON CONFLICT (kind, id) DO NOTHING",
-            values![new.kind.as_str(), &new.id, &new.owner, new.expires_ms, &new.detail],
-        )
-        .await?;
-        Ok(())
-    }
+/// Stores a new record.
+///
+/// # Errors
+/// See above.
+#[command(keeps_settings)]
+pub async fn add_console_record(tx: &mut Tx<'_>, record: ConsoleRecord) -> Result<()> {
+    let (new, trusted_ms) = (&record, tx.trusted_ms());
+    let sql = tx.dialect().pick(
+        remove_expired!(""),
+        remove_expired!(" FOR UPDATE SKIP LOCKED"),
+    );
+    tx.execute(sql, values![trusted_ms]).await?;
+    tx.execute(
+        "INSERT INTO console_records (kind, id, owner, expires_ms, detail) VALUES ($1, $2, $3, $4, $5) \
+         ON CONFLICT (kind, id) DO NOTHING",
+        values![new.kind.as_str(), &new.id, &new.owner, new.expires_ms, &new.detail],
+    )
+    .await?;
+    Ok(())
 }
 
 /// Replaces the detail of a record, or removes the record if `detail` is `None`. Does nothing if

@@ -21,7 +21,7 @@ pub(crate) async fn stored_form(
     fingerprint: &Fingerprint,
     others: &[String],
 ) -> Result<String> {
-    Ok(match upgrade::is_finished(tx).await? {
+    Ok(match upgrade::is_upgraded(tx).await? {
         true => fingerprint.slow(others),
         false => fingerprint.fast(),
     })

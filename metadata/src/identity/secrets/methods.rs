@@ -8,7 +8,7 @@ use holdfast_sealing::Keyring;
 
 use crate::cluster::master_keys::wrapping_key::{self, confirm_shared};
 use crate::error::Result;
-use crate::handle::{Metadata, command, query};
+use crate::handle::{Metadata, run_command, run_query};
 use crate::identity::keys::fingerprints::{self, slow_down};
 use crate::identity::secrets::resealing::{self, reseal};
 use crate::identity::{SecretsReport, keys};
@@ -41,8 +41,8 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn enable_secret_encryption(&self) -> Result<()> {
-        if query!(self.reader, wrapping_key::was_unshared())? {
-            command!(self, confirm_shared())?;
+        if run_query!(self.reader, wrapping_key::was_unshared())? {
+            run_command!(self, confirm_shared())?;
         }
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Metadata {
     /// `Secret` if it can't be decrypted; `Unavailable`, `Database`.
     #[boxed]
     pub async fn key_secret(&self, access_key: &str) -> Result<Option<String>> {
-        let row = query!(self.reader(Lookup), keys::one(access_key))?;
+        let row = run_query!(self.reader(Lookup), keys::one(access_key))?;
         let secret = row.map(|row| self.inner.secrets.open(access_key, &row.secret));
         Ok(secret.transpose()?)
     }
@@ -74,12 +74,12 @@ impl Metadata {
         let Ok(to) = secrets.wrapping() else {
             return Ok(0);
         };
-        if query!(self.reader, resealing::pending(&secrets, &to))?.is_empty()
-            && query!(self.reader, registry::not_sealed_by(&secrets, &to))?.is_empty()
+        if run_query!(self.reader, resealing::pending(&secrets, &to))?.is_empty()
+            && run_query!(self.reader, registry::not_sealed_by(&secrets, &to))?.is_empty()
         {
             return Ok(0);
         }
-        command!(self, reseal(secrets, to))
+        run_command!(self, reseal(secrets, to))
     }
 
     /// Runs one step of removing the fast hashes of secrets that older releases stored. Returns
@@ -88,8 +88,8 @@ impl Metadata {
         if !self.is_upgraded().await? {
             return Ok(false);
         }
-        if query!(self.reader, fingerprints::has_fast())? {
-            command!(self, slow_down())?;
+        if run_query!(self.reader, fingerprints::has_fast())? {
+            run_command!(self, slow_down())?;
         }
         if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
             return Ok(true);
@@ -112,6 +112,6 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn secrets_report(&self) -> Result<SecretsReport> {
-        query!(self.reader, resealing::report(&self.inner.secrets))
+        run_query!(self.reader, resealing::report(&self.inner.secrets))
     }
 }

@@ -5,10 +5,10 @@ use holdfast_identity::Identity;
 use holdfast_sealing::SessionSalt;
 
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, command, query};
+use crate::handle::{Metadata, run_query};
+use crate::identity::SessionRecord;
 use crate::identity::context::query;
-use crate::identity::sessions::{self, CreateSession, revoke_sessions};
-use crate::identity::{SessionFilter, SessionRecord};
+use crate::identity::sessions::CreateSession;
 
 impl Metadata {
     /// Stores a session. Returns false, without a change, if its source already has too many
@@ -26,41 +26,6 @@ impl Metadata {
         self.run(CreateSession(session, salt)).await
     }
 
-    /// The session with this access key, even if it has expired.
-    ///
-    /// # Errors
-    /// See the module.
-    #[boxed]
-    pub async fn session(&self, access_key: &str) -> Result<Option<SessionRecord>> {
-        query!(self.reader(Lookup), sessions::one(access_key))
-    }
-
-    /// A page of the selected sessions that have not expired, by access key.
-    ///
-    /// # Errors
-    /// See the module.
-    #[boxed]
-    pub async fn sessions(
-        &self,
-        filter: &SessionFilter,
-        after: &str,
-        limit: usize,
-    ) -> Result<Vec<SessionRecord>> {
-        query!(
-            self.reader,
-            sessions::page(filter, after, limit.min(MAX_ROWS))
-        )
-    }
-
-    /// Ends the selected sessions and those that were obtained with them, and returns their number.
-    ///
-    /// # Errors
-    /// See the module.
-    #[boxed]
-    pub async fn revoke_sessions(&self, filter: SessionFilter) -> Result<u64> {
-        command!(self, revoke_sessions(filter))
-    }
-
     /// The rights of the role with this id, as a session without session policies would have them.
     ///
     /// # Errors
@@ -68,6 +33,6 @@ impl Metadata {
     #[boxed]
     pub async fn role_identity(&self, role_id: &str) -> Result<Option<Identity>> {
         let parsed = &self.inner.parsed_policies;
-        query!(self.reader(Lookup), query::role_identity(role_id, parsed))
+        run_query!(self.reader(Lookup), query::role_identity(role_id, parsed))
     }
 }

@@ -139,7 +139,7 @@ impl Apply for InsertForeign {
                 .await?
             }
             Arrival::Replica { origin } => {
-                let own = links::place::own_origin(tx, bucket.id).await?;
+                let own = links::place::replica_origin(tx, bucket.id).await?;
                 // A version that returns to its origin is no replica, so later changes of its tags and lock are sent.
                 content.attributes.provenance =
                     (*origin != own).then(|| Provenance::Replica(origin.as_str().into()));

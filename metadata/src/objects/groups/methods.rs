@@ -8,10 +8,10 @@ use crate::command::{
     CompleteUpload, CopyObject, DeleteObject, DeleteOutcome, Published, PutObject,
 };
 use crate::error::{MetadataError, Result};
-use crate::handle::{Metadata, query};
+use crate::handle::{Metadata, run_query};
 use crate::model::BucketId;
 use crate::objects::groups::staging::{OpenGroup, Staged};
-use crate::objects::groups::{CommitGroup, GROUP_KEY, Group, GroupState, GroupWrite};
+use crate::objects::groups::{CommitGroup, GROUP_KEY, Group, GroupWrite};
 
 /// Atomic groups. All of these methods fail with `Unavailable` or `Database` if the database cannot
 /// be queried.
@@ -89,21 +89,12 @@ impl Metadata {
         }
     }
 
-    /// Returns a group's state.
-    ///
-    /// # Errors
-    /// `NoSuchGroup`.
-    #[boxed]
-    pub async fn group_state(&self, bucket: &str, group: Uuid) -> Result<GroupState> {
-        query!(self.reader, table::state_of(bucket, &group))
-    }
-
     /// A group with its writes.
     ///
     /// # Errors
     /// `NoSuchGroup`, `Corrupt`.
     #[boxed]
     pub async fn group(&self, bucket: &str, group: Uuid) -> Result<Group> {
-        query!(self.reader, table::group(bucket, &group))
+        run_query!(self.reader, table::group(bucket, &group))
     }
 }

@@ -4,6 +4,7 @@
 //!   retry.
 //! - Rows change only while the group is open, under its upload's shared lock.
 
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
@@ -31,9 +32,13 @@ pub(crate) fn read_state(rows: &[Row]) -> Result<GroupState> {
     }
 }
 
-/// Returns the state of a bucket's group.
-pub(crate) async fn state_of(tx: &mut Tx<'_>, bucket: &str, group: &Uuid) -> Result<GroupState> {
-    read_state(&tx.fetch_statement(&state(bucket, group)).await?)
+/// Returns a group's state.
+///
+/// # Errors
+/// `NoSuchGroup`.
+#[query]
+pub async fn group_state(tx: &mut Tx<'_>, bucket: &str, group: Uuid) -> Result<GroupState> {
+    read_state(&tx.fetch_statement(&state(bucket, &group)).await?)
 }
 
 /// Counts a group's writes to other keys than this one.

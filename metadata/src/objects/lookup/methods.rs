@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 
 use crate::error::Result;
-use crate::handle::{Metadata, query, unpack_blob};
+use crate::handle::{Metadata, run_query, unpack_blob};
 use crate::model::{BucketId, LocatedSlice, Version};
 use crate::objects::lookup::many;
 
@@ -23,7 +23,7 @@ impl Metadata {
         max_len: u64,
     ) -> Result<Vec<(Version, Option<LocatedSlice>)>> {
         let region = &self.inner.region;
-        let packed = query!(self.reader, many::found_many(bucket, keys, max_len, region))?;
+        let packed = run_query!(self.reader, many::found_many(bucket, keys, max_len, region))?;
         let slices: Vec<Option<LocatedSlice>> = self
             .named(|numbers| {
                 let slices = packed.iter().map(|(_, slice)| {

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 use uuid::Uuid;
 
@@ -118,9 +119,14 @@ pub(crate) async fn slices(
     Ok(slices)
 }
 
-pub(crate) async fn count(tx: &mut Tx<'_>, uid: &Uuid, range: &Range<u64>) -> Result<u64> {
+/// The number of slices that overlap `range`.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn count_slices(tx: &mut Tx<'_>, uid: Uuid, range: Range<u64>) -> Result<u64> {
     let sql = concat!("SELECT COUNT(*) FROM slices WHERE ", overlap!());
-    tx.number_or_zero(sql, values![uid, range.start, range.end])
+    tx.number_or_zero(sql, values![&uid, range.start, range.end])
         .await
 }
 

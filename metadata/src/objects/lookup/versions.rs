@@ -1,8 +1,10 @@
 //! Queries for the versions of a key and for the parts of a multipart object.
 
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::{Attributes, BucketId, ObjectPart, Version, VersionId, VersionSelector};
 use crate::objects::foreign::VersionLocation;
 use crate::objects::lookup::row_check::{self, Columns};
@@ -133,8 +135,13 @@ fn read_columns(
     })
 }
 
-/// Returns the selected version, which may be a delete marker.
-pub(crate) async fn version(
+/// Returns one version of a key, which may be a delete marker.
+///
+/// # Errors
+/// `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`; `Unavailable`, `Database`,
+/// `Corrupt`.
+#[query(key)]
+pub async fn version(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     key: &[u8],
@@ -189,35 +196,43 @@ pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Returns the parts of a completed object that follow `after_part`.
-pub(crate) async fn object_parts(
+/// Parts of a completed object, after a part number.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query(lookup)]
+pub async fn object_parts(
     tx: &mut Tx<'_>,
-    uid: &Uuid,
+    uid: Uuid,
     after_part: u32,
     limit: usize,
 ) -> Result<Vec<ObjectPart>> {
+    let limit = limit.min(MAX_ROWS);
     let rows = tx
         .fetch(
             "SELECT part_number, start, size, checksum FROM object_parts \
              WHERE owner = $1 AND part_number > $2 ORDER BY part_number LIMIT $3",
-            values![uid, after_part, limit],
+            values![&uid, after_part, limit],
         )
         .await?;
     rows.iter().map(read_part).collect()
 }
 
-/// Returns the ETag and checksums of the object part that covers exactly `range`, if they were
-/// recorded.
-pub(crate) async fn part_digests(
+/// The ETag and the checksums of the part that has exactly these bytes of a completed object, if they were recorded.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query(lookup)]
+pub async fn part_digests(
     tx: &mut Tx<'_>,
-    uid: &Uuid,
+    uid: Uuid,
     range: &std::ops::Range<u64>,
 ) -> Result<Option<(String, Vec<crate::model::StoredChecksum>)>> {
     let sql = "SELECT etag, checksum, default_checksum FROM object_parts WHERE owner = $1 AND start = $2 AND size = $3 \
                AND part_number = (SELECT part_number FROM slices WHERE owner = $1 AND start = $2) \
                AND etag IS NOT NULL";
     let row = tx
-        .fetch_one(sql, values![uid, range.start, range.end - range.start])
+        .fetch_one(sql, values![&uid, range.start, range.end - range.start])
         .await?;
     let read = |row: Row| {
         let (etag, by_default) = (row.text(0)?, row.optional_json::<(String, _)>(2)?);
@@ -230,10 +245,14 @@ pub(crate) async fn part_digests(
     row.map(read).transpose()
 }
 
-/// Returns one part of a completed object.
-pub(crate) async fn object_part(
+/// One part of a completed object.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query(key)]
+pub async fn object_part(
     tx: &mut Tx<'_>,
-    uid: &Uuid,
+    uid: Uuid,
     part_number: u32,
 ) -> Result<Option<ObjectPart>> {
     let row = tx
@@ -247,7 +266,7 @@ pub(crate) async fn object_part(
              ORDER BY after.part_number LIMIT 1), \
              (SELECT versions.size FROM versions WHERE versions.uid = $1)) \
              FROM object_parts WHERE owner = $1 AND part_number = $2",
-            values![uid, part_number],
+            values![&uid, part_number],
         )
         .await?;
     let Some(row) = row else {

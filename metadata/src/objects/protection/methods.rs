@@ -8,9 +8,9 @@ use uuid::Uuid;
 
 use crate::engine::apply::json;
 use crate::error::Result;
-use crate::handle::{Metadata, query, unpack_blob};
+use crate::handle::{Metadata, run_query, unpack_blob};
 use crate::objects::lookup::slices;
-use crate::objects::protection::{self, Scan, Strengthen, Underprotected};
+use crate::objects::protection::{self, Scan, Strengthen};
 
 impl Metadata {
     /// The placements in all regions of the blobs that hold a range of a version. Empty if the version is gone.
@@ -23,7 +23,7 @@ impl Metadata {
         version: Uuid,
         range: Range<u64>,
     ) -> Result<Vec<BlobLocation>> {
-        let packed = query!(self.reader, slices::blobs_in_all_regions(&version, &range))?;
+        let packed = run_query!(self.reader, slices::blobs_in_all_regions(&version, &range))?;
         self.named(|numbers| packed.iter().map(|it| unpack_blob(numbers, it)).collect())
             .await
     }
@@ -37,22 +37,13 @@ impl Metadata {
         self.run(command).await
     }
 
-    /// This region's underprotected blobs.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn underprotected(&self) -> Result<Underprotected> {
-        query!(self.reader, protection::underprotected(&self.inner.region))
-    }
-
     /// This region's progress in the scan for underprotected blobs.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn protection_scan(&self) -> Result<Scan> {
-        query!(self.reader, protection::scan(&self.inner.region))
+        run_query!(self.reader, protection::scan(&self.inner.region))
     }
 
     /// Saves this region's progress in the scan for underprotected blobs.

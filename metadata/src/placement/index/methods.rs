@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, BlobLocation, Generation, Layout, Region};
 
 use crate::error::{MetadataError, Result};
-use crate::handle::{Metadata, query};
+use crate::handle::{Metadata, run_query};
 use crate::placement::drive_numbers::{DriveNumbers, PackedPlacement, UnknownNumber};
 use crate::placement::index::current::{self, Current, Placed};
 use crate::placement::index::read::{self, SetRow};
@@ -89,7 +89,7 @@ impl Metadata {
 
     async fn index_state(&self) -> Result<read::IndexState> {
         let floors = self.queue_floors();
-        query!(self.reader, read::state(floors))
+        run_query!(self.reader, read::state(floors))
     }
 
     fn region_of(&self, walk: &SetWalk) -> Region {
@@ -113,12 +113,12 @@ impl Metadata {
     /// Reads a page of the queue. The queue is read before the sets, so a blob that is indexed in
     /// between is seen twice instead of being missed.
     async fn read_queue(&self, walk: &mut SetWalk, after: i64, last: i64) -> Result<Stage> {
-        let queued = query!(self.reader, read::queued(after, last, PAGE))?;
+        let queued = run_query!(self.reader, read::queued(after, last, PAGE))?;
         let mut blobs: Vec<BlobId> = queued.iter().filter_map(|it| it.1).collect();
         blobs.retain(|blob| !walk.queued.contains(blob));
         blobs.sort_unstable();
         blobs.dedup();
-        let memberships = query!(self.reader, read::memberships(&blobs))?;
+        let memberships = run_query!(self.reader, read::memberships(&blobs))?;
         self.add_singly(walk, &blobs).await?;
         for (set, bytes) in memberships {
             let stale = walk.stale.entry(set).or_default();
@@ -133,7 +133,7 @@ impl Metadata {
 
     async fn scan(&self, walk: &mut SetWalk, after: Option<BlobId>) -> Result<Stage> {
         let (region, only_damaged) = (&self.region_of(walk), walk.filter == SetFilter::Damaged);
-        let blobs = query!(self.reader, read::scan(region, only_damaged, after, PAGE))?;
+        let blobs = run_query!(self.reader, read::scan(region, only_damaged, after, PAGE))?;
         self.add_singly(walk, &blobs).await?;
         let after = blobs.last().copied();
         Ok(match blobs.len() {
@@ -193,14 +193,14 @@ impl Metadata {
     ) -> Result<Vec<SetRow>> {
         let known = &self.inner.drives;
         match filter {
-            SetFilter::All => query!(self.reader, read::all_sets(region, after.1, PAGE)),
-            SetFilter::Damaged => query!(self.reader, read::damaged_sets(region, after, PAGE)),
+            SetFilter::All => run_query!(self.reader, read::all_sets(region, after.1, PAGE)),
+            SetFilter::Damaged => run_query!(self.reader, read::damaged_sets(region, after, PAGE)),
             SetFilter::OnDrives(drives) => {
                 if drives.iter().any(|drive| known.number(*drive).is_none()) {
                     self.learn_drives().await?;
                 }
                 let drives: Vec<u32> = drives.iter().filter_map(|it| known.number(*it)).collect();
-                query!(
+                run_query!(
                     self.reader,
                     read::sets_on_drives(region, &drives, after.1, PAGE)
                 )
@@ -260,7 +260,7 @@ impl Metadata {
     /// `Unavailable`, `Database`; `Corrupt` if one of the placements can't be read.
     #[boxed]
     pub async fn placed_everywhere(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
-        let found = query!(self.reader, current::of_blobs(blobs))?;
+        let found = run_query!(self.reader, current::of_blobs(blobs))?;
         match self.unpack_current(found).await? {
             (placed, 0) => Ok(placed),
             _ => Err(MetadataError::Corrupt(
@@ -271,7 +271,7 @@ impl Metadata {
 
     /// Returns the placements of `blobs` in `region`, and the number of unreadable ones.
     async fn read_placed(&self, region: &Region, blobs: &[BlobId]) -> Result<(Vec<OwedBlob>, u64)> {
-        let mut found = query!(self.reader, current::of_blobs(blobs))?;
+        let mut found = run_query!(self.reader, current::of_blobs(blobs))?;
         found.retain(|it| it.region == region.as_str());
         self.unpack_current(found).await
     }
@@ -327,7 +327,7 @@ impl Metadata {
                     let others = walk.sets.iter().take(SETS_AT_ONCE - 1);
                     let others = others.take_while(|it| it.rank == chosen.rank).count();
                     let wanted = (limit / (others + 1)).max(1);
-                    let blobs = query!(self.reader, read::members(id, chosen.after, wanted))?;
+                    let blobs = run_query!(self.reader, read::members(id, chosen.after, wanted))?;
                     taken += blobs.len().max(1);
                     turns.extend(blobs.iter().enumerate().map(|(at, it)| (*it, (ranks, at))));
                     if blobs.len() == wanted {
@@ -340,7 +340,7 @@ impl Metadata {
         if !small.is_empty() {
             let ids: Vec<i64> = small.iter().map(|it| it.0).collect();
             let most = 2 * (limit + run);
-            let members = query!(self.reader, read::members_of_several(&ids, most))?;
+            let members = run_query!(self.reader, read::members_of_several(&ids, most))?;
             if members.len() == most {
                 // One of the small sets has grown, so each is paged separately.
                 for (_, _, mut chosen) in small.into_iter().rev() {

@@ -7,6 +7,7 @@
 use std::slice;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 use uuid::Uuid;
 
@@ -17,14 +18,18 @@ use crate::placement::reencode::queries::{job_columns, read_job};
 use crate::placement::reencode::{JobKind, JobProgress, JobState, ReencodeJob, SaveJob};
 use crate::sql::{Tx, Value, values};
 
-/// Creates a job for a bucket that has no open job, and deletes the bucket's ended jobs.
-pub(crate) async fn start_job(
+/// Begins a re-encode of a bucket's objects whose keys begin with `prefix`.
+///
+/// # Errors
+/// `NoSuchBucket`; `Exists` while the bucket has an open one; `Unavailable`, `Database`.
+#[command]
+pub async fn start_reencode(
     tx: &mut Tx<'_>,
-    bucket: String,
-    prefix: Vec<u8>,
+    bucket: &str,
+    prefix: &[u8],
     kind: JobKind,
 ) -> Result<ReencodeJob> {
-    let bucket = crate::buckets::commands::lock_for_publish(tx, &bucket).await?;
+    let bucket = crate::buckets::commands::lock_for_publish(tx, bucket).await?;
     tx.execute(
         "DELETE FROM reencode_jobs WHERE bucket_id = $1 AND is_open = 0",
         values![bucket.id.0],
@@ -44,7 +49,7 @@ pub(crate) async fn start_job(
             values![
                 bucket.id.0,
                 &bucket.name,
-                prefix.as_slice(),
+                prefix,
                 kind_text(kind),
                 created_ms,
                 &progress
@@ -59,13 +64,13 @@ pub(crate) async fn start_job(
     Ok(job)
 }
 
-/// Resumes, pauses or ends a bucket's open job.
-pub(crate) async fn tell_job(
-    tx: &mut Tx<'_>,
-    bucket: String,
-    state: JobState,
-) -> Result<ReencodeJob> {
-    let bucket = crate::buckets::commands::lock_for_publish(tx, &bucket).await?;
+/// Resumes, pauses or ends a bucket's open re-encode.
+///
+/// # Errors
+/// `NoSuchBucket`; `NotFound` if none is open; `Unavailable`, `Database`.
+#[command]
+pub async fn tell_reencode(tx: &mut Tx<'_>, bucket: &str, state: JobState) -> Result<ReencodeJob> {
+    let bucket = crate::buckets::commands::lock_for_publish(tx, bucket).await?;
     let ended_ms = (!state.is_open()).then_some(tx.now_ms());
     let row = tx
         .fetch_one(

@@ -6,13 +6,13 @@ use uuid::Uuid;
 
 use super::queries;
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
 use crate::model::BucketId;
 use crate::placement::owners;
 use crate::placement::reencode::commands::abandon_move;
-use crate::placement::reencode::jobs::{start_job, take_job, tell_job};
+use crate::placement::reencode::jobs::take_job;
 use crate::placement::reencode::{
-    BeginMove, Begun, BlobOwners, Cursor, JobKind, JobState, LayoutCheck, ReencodeJob, SaveJob,
+    BeginMove, Begun, BlobOwners, Cursor, JobState, LayoutCheck, ReencodeJob, SaveJob,
     SettleLayoutChecks, SwitchOutcome, SwitchPlacement, VisitedBlob, layout_checks,
 };
 
@@ -35,7 +35,7 @@ impl Metadata {
         let limit = limit.clamp(1, MAX_ROWS);
         let (region, mut after) = (&self.inner.region, after.cloned());
         let packed = loop {
-            let mut page = query!(
+            let mut page = run_query!(
                 self.reader,
                 queries::page(region, bucket, prefix, after.as_ref(), limit)
             )?;
@@ -71,7 +71,7 @@ impl Metadata {
         if blobs.is_empty() {
             return Ok(Vec::new());
         }
-        query!(self.reader, owners::of_blobs(blobs))
+        run_query!(self.reader, owners::of_blobs(blobs))
     }
 
     /// This region's layout checks that are due.
@@ -81,7 +81,7 @@ impl Metadata {
     #[boxed]
     pub async fn due_layout_checks(&self, limit: usize) -> Result<Vec<LayoutCheck>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
-        let due = query!(self.reader, layout_checks::due(region, limit))?;
+        let due = run_query!(self.reader, layout_checks::due(region, limit))?;
         self.named(|numbers| {
             due.iter()
                 .map(|(check, packed)| {
@@ -103,7 +103,7 @@ impl Metadata {
     #[boxed]
     pub async fn pending_layout_checks(&self) -> Result<u64> {
         let region = &self.inner.region;
-        query!(self.reader, layout_checks::count(region, MAX_ROWS))
+        run_query!(self.reader, layout_checks::count(region, MAX_ROWS))
     }
 
     /// Completes or postpones layout checks.
@@ -147,39 +147,7 @@ impl Metadata {
     #[boxed]
     pub async fn abandon_move(&self, blob: BlobId, generation: Generation) -> Result<()> {
         let region = &self.inner.region;
-        command!(self, abandon_move(blob, region, generation))
-    }
-
-    /// Begins a re-encode of a bucket's objects whose keys begin with `prefix`.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`; `Exists` while the bucket has an open one; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn start_reencode(
-        &self,
-        bucket: &str,
-        prefix: &[u8],
-        kind: JobKind,
-    ) -> Result<ReencodeJob> {
-        command!(self, start_job(bucket, prefix, kind))
-    }
-
-    /// Resumes, pauses or ends a bucket's open re-encode.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`; `NotFound` if none is open; `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn tell_reencode(&self, bucket: &str, state: JobState) -> Result<ReencodeJob> {
-        command!(self, tell_job(bucket, state))
-    }
-
-    /// The newest re-encode of a bucket.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn reencode_of(&self, bucket: BucketId) -> Result<Option<ReencodeJob>> {
-        query!(self.reader, queries::job_of(bucket))
+        run_command!(self, abandon_move(blob, region, generation))
     }
 
     /// The newest re-encode of each bucket, newest first.
@@ -188,7 +156,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn reencodes(&self, limit: usize) -> Result<Vec<ReencodeJob>> {
-        query!(self.reader, queries::jobs(limit.min(MAX_ROWS)))
+        run_query!(self.reader, queries::jobs(limit.min(MAX_ROWS)))
     }
 
     /// Leases a running job that no other worker holds, for `lease_ms`.
@@ -198,7 +166,7 @@ impl Metadata {
     #[boxed]
     pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
         let region = self.inner.region.clone();
-        command!(self, take_job(region, holder, lease_ms))
+        run_command!(self, take_job(region, holder, lease_ms))
     }
 
     /// Saves a job's progress and renews its lease. Returns the job's current state, or `None` if

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 
 use super::regions;
@@ -325,8 +326,12 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJo
     Ok(jobs)
 }
 
-/// Returns the newest job of a bucket.
-pub(crate) async fn job_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<ReencodeJob>> {
+/// The newest re-encode of a bucket.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn reencode_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<ReencodeJob>> {
     let row = tx
         .fetch_one(
             concat!(

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, FragmentId};
@@ -122,7 +123,11 @@ async fn doom(
 }
 
 /// Records that doomed strays were deleted from their drive.
-pub(crate) async fn forget_strays(
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn forget_strays(
     tx: &mut Tx<'_>,
     drive: DriveId,
     fragments: Vec<FragmentId>,

@@ -1,5 +1,6 @@
 //! Creates and deletes the records of backups.
 
+use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use crate::cleanup::horizon;
@@ -51,7 +52,11 @@ pub(crate) async fn begin_backup(
 }
 
 /// Records that a backup is complete.
-pub(crate) async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Result<()> {
+///
+/// # Errors
+/// `NotFound`, `Unavailable`, `Database`.
+#[command]
+pub async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Result<()> {
     let found = tx
         .execute(
             "UPDATE backups SET bytes = $2 WHERE backup_id = $1",
@@ -64,8 +69,12 @@ pub(crate) async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Resu
     }
 }
 
-/// Deletes a backup's record, so that the data it protected may be deleted.
-pub(crate) async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
+/// Removes a backup's record, so that the data it pinned may be deleted.
+///
+/// # Errors
+/// `NotFound`, `Unavailable`, `Database`.
+#[command]
+pub async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
     if id == PIN {
         return Err(MetadataError::NotFound("backup"));
     }

@@ -7,9 +7,9 @@ use uuid::Uuid;
 
 use crate::cleanup::horizon;
 use crate::error::Result;
-use crate::handle::{Metadata, command, query};
+use crate::handle::{Metadata, run_command, run_query};
 use crate::recovery::backup::Backup;
-use crate::recovery::backup::commands::{begin_backup, finish_backup, forget_backup};
+use crate::recovery::backup::commands::begin_backup;
 
 /// Backups.
 impl Metadata {
@@ -22,34 +22,7 @@ impl Metadata {
     pub async fn begin_backup(&self, place: &str, keep: Duration) -> Result<Backup> {
         let id = Uuid::now_v7();
         let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX >> 2);
-        command!(self, begin_backup(id, place, keep_ms))
-    }
-
-    /// Records that a backup is complete.
-    ///
-    /// # Errors
-    /// `NotFound`, `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn finish_backup(&self, id: Uuid, bytes: u64) -> Result<()> {
-        command!(self, finish_backup(id, bytes))
-    }
-
-    /// Removes a backup's record, so that the data it pinned may be deleted.
-    ///
-    /// # Errors
-    /// `NotFound`, `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn forget_backup(&self, id: Uuid) -> Result<()> {
-        command!(self, forget_backup(id))
-    }
-
-    /// All backups, newest first.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn backups(&self) -> Result<Vec<Backup>> {
-        query!(self.reader, horizon::backups())
+        run_command!(self, begin_backup(id, place, keep_ms))
     }
 
     /// Returns the number of deleted bytes that each backup keeps on the drives. `backups` must be
@@ -67,21 +40,11 @@ impl Metadata {
                 held.push(0);
                 continue;
             }
-            sum += query!(self.reader, horizon::held_bytes(backup.taken_ms, until_ms))?;
+            sum += run_query!(self.reader, horizon::held_bytes(backup.taken_ms, until_ms))?;
             until_ms = backup.taken_ms;
             held.push(sum);
         }
         Ok(held)
-    }
-
-    /// Returns the time since which restored metadata has been waiting to be reconciled with the
-    /// drives, or `None` if it is not waiting. No data is deleted while it waits.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
-    #[boxed]
-    pub async fn reconcile_pending(&self) -> Result<Option<u64>> {
-        query!(self.reader, horizon::reconcile_pending())
     }
 
     /// Ends the reconcile state, so that data can be deleted again. Returns whether the metadata

@@ -3,25 +3,17 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
 use crate::engine::apply::json;
 use crate::engine::{Engine, Snapshot};
 use crate::error::Result;
-use crate::handle::{Metadata, query};
+use crate::handle::Metadata;
 use crate::recovery::drill::{DrillPass, DrillRecord};
 use crate::sql::{Row, Tx, values};
 
 impl Metadata {
-    /// The results of the drills, by region.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
-    #[boxed]
-    pub async fn drills(&self) -> Result<BTreeMap<String, DrillRecord>> {
-        query!(self.reader, records())
-    }
-
     /// The results in this region.
     ///
     /// # Errors
@@ -102,8 +94,14 @@ impl Metadata {
     }
 }
 
+/// The results of the drills, by region.
+///
 /// An unreadable record counts as none, so the next drill replaces it.
-async fn records(tx: &mut Tx<'_>) -> Result<BTreeMap<String, DrillRecord>> {
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn drills(tx: &mut Tx<'_>) -> Result<BTreeMap<String, DrillRecord>> {
     let sql = "SELECT substr(name, 7), value FROM settings WHERE name LIKE 'drill/%'";
     let read = |row: &Row| Ok((row.text(0)?, row.json(1).unwrap_or_default()));
     tx.fetch(sql, values![]).await?.iter().map(read).collect()

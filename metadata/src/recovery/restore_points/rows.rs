@@ -4,6 +4,7 @@
 //! nothing either. A later time would be wrong, because this database's garbage may be live in a
 //! state that diverged from it. The second row blocks writes.
 
+use holdfast_metadata_macros::{command, query};
 use holdfast_types::Region;
 use uuid::Uuid;
 
@@ -66,7 +67,12 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
     tx.execute(sql, values![&PIN, expires_ms]).await.map(drop)
 }
 
-pub(crate) async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
+/// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim has changed. Only for PostgreSQL.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
     if !lock_if(tx, new.epoch, new.claim).await? {
         return Ok(());
     }
@@ -135,17 +141,21 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<Re
     Ok(ledger.points)
 }
 
-/// Confirms the database's state. Returns the points that were open, or `None` if no confirmation
-/// was pending.
-pub(crate) async fn confirm(
+/// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points that were open, or
+/// `None` if the database was not waiting.
+///
+/// # Errors
+/// `Conflict` if a point must be named; `Unavailable`, `Database`.
+#[command]
+pub async fn confirm_discarding(
     tx: &mut Tx<'_>,
-    named: Vec<String>,
+    named: &[String],
 ) -> Result<Option<Vec<RestorePoint>>> {
     if horizon::reconcile_pending(tx).await?.is_none() {
         return Ok(None);
     }
     let mut ledger = lock(tx).await?;
-    let discarded = ledger.confirm(&named)?;
+    let discarded = ledger.confirm(named)?;
     tx.execute(
         "DELETE FROM meta WHERE name = 'reconcile_pending' OR (name = $1 AND value = $2)",
         values![ASYNCHRONOUS_ROW, PROMOTED],
@@ -155,21 +165,40 @@ pub(crate) async fn confirm(
     Ok(Some(discarded))
 }
 
-pub(crate) async fn extend(tx: &mut Tx<'_>, name: String, keep_ms: u64) -> Result<RestorePoint> {
+/// Keeps a point for at least `keep_ms` from now.
+///
+/// # Errors
+/// `NotFound`, `Unavailable`, `Database`.
+#[command]
+pub async fn extend_restore_point(
+    tx: &mut Tx<'_>,
+    name: &str,
+    keep_ms: u64,
+) -> Result<RestorePoint> {
     let mut ledger = lock(tx).await?;
-    let point = ledger.extend(&name, keep_ms)?;
+    let point = ledger.extend(name, keep_ms)?;
     write(tx, &ledger).await.map(|()| point)
 }
 
-pub(crate) async fn release(tx: &mut Tx<'_>, name: String) -> Result<RestorePoint> {
+/// Ends a point, so that its data may be deleted.
+///
+/// # Errors
+/// `Conflict` while it is open; `NotFound`, `Unavailable`, `Database`.
+#[command]
+pub async fn release_restore_point(tx: &mut Tx<'_>, name: &str) -> Result<RestorePoint> {
     let mut ledger = lock(tx).await?;
     // An older release may have confirmed the database.
     ledger.update(&Evidence::default());
-    let point = ledger.release(&name)?;
+    let point = ledger.release(name)?;
     write(tx, &ledger).await.map(|()| point)
 }
 
-pub(crate) async fn used_node(tx: &mut Tx<'_>) -> Result<Option<String>> {
+/// While the database is empty: the first node that was found with drives of another cluster.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn used_node(tx: &mut Tx<'_>) -> Result<Option<String>> {
     let sql = concat!(
         "SELECT value FROM meta WHERE name = 'used_node' AND ",
         is_empty!()
@@ -180,16 +209,26 @@ pub(crate) async fn used_node(tx: &mut Tx<'_>) -> Result<Option<String>> {
         .transpose()
 }
 
-pub(crate) async fn note_used_node(tx: &mut Tx<'_>, node: String) -> Result<()> {
+/// Sets [`crate::Metadata::used_node`].
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn note_used_node(tx: &mut Tx<'_>, node: &str) -> Result<()> {
     let sql = concat!(
         "INSERT INTO meta (name, value) SELECT 'used_node', $1 WHERE ",
         is_empty!(),
         " ON CONFLICT (name) DO NOTHING"
     );
-    tx.execute(sql, values![&node]).await.map(drop)
+    tx.execute(sql, values![node]).await.map(drop)
 }
 
-pub(crate) async fn forget_used_node(tx: &mut Tx<'_>, node: String) -> Result<()> {
+/// Clears [`crate::Metadata::used_node`] if it is this node.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn forget_used_node(tx: &mut Tx<'_>, node: &str) -> Result<()> {
     let sql = "DELETE FROM meta WHERE name = 'used_node' AND value = $1";
-    tx.execute(sql, values![&node]).await.map(drop)
+    tx.execute(sql, values![node]).await.map(drop)
 }

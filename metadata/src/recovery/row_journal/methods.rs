@@ -4,7 +4,7 @@ use async_recursion::async_recursion as boxed;
 
 use crate::engine::{Extent, Reader};
 use crate::error::Result;
-use crate::handle::{Metadata, command, query};
+use crate::handle::{Metadata, run_command, run_query};
 use crate::recovery::row_journal::state::{self, BeginChain, end_chain, record_gap, trim_queue};
 use crate::recovery::row_journal::{Confirmation, RecoveryPoint, RegionJournal};
 
@@ -18,7 +18,7 @@ impl Metadata {
         if self.is_embedded() {
             return Ok(Vec::new());
         }
-        query!(self.reader, state::all())
+        run_query!(self.reader, state::all())
     }
 
     /// Returns the recovery point of each region that has a journal.
@@ -47,7 +47,7 @@ impl Metadata {
     #[boxed]
     pub async fn trim_journal_queue(&self) -> Result<bool> {
         let floor = self.queue_floors().journal_queue;
-        command!(self, trim_queue(floor))
+        run_command!(self, trim_queue(floor))
     }
 
     /// Sets [`RegionJournal::gap`] of this region. A gap starts a walk.
@@ -57,13 +57,13 @@ impl Metadata {
     #[boxed]
     pub async fn record_journal_gap(&self, gap: u64) -> Result<()> {
         let region = self.region();
-        command!(self, record_gap(region, gap))
+        run_command!(self, record_gap(region, gap))
     }
 
     /// Ends this region's chain, so that all tables are copied again.
     pub(crate) async fn end_chain(&self) -> Result<()> {
         let region = self.region();
-        command!(self, end_chain(region))
+        run_command!(self, end_chain(region))
     }
 
     pub(crate) async fn begin_chain(&self, begin: BeginChain) -> Result<()> {

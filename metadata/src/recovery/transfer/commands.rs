@@ -1,5 +1,6 @@
 //! The final steps of a metadata migration, which run in the destination database.
 
+use holdfast_metadata_macros::command;
 use holdfast_types::Drive;
 
 use crate::cluster::StorageNode;
@@ -22,17 +23,25 @@ pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(found > 0)
 }
 
-/// Turns a copy into the store's own database. Returns whether it was still marked as a copy.
-pub(crate) async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
+/// Turns a copy into the store's own database. Returns whether it was a copy.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
     let found = tx
         .execute("DELETE FROM meta WHERE name = $1", values![COPY])
         .await?;
     Ok(found > 0)
 }
 
-/// Assigns all drives of a store to a storage node, which turns the store into a cluster.
-/// `settings` are the store's fixed settings that change with this step.
-pub(crate) async fn hand_to_node(
+/// Assigns all drives of a store to a storage node. `settings` are the store's settings that
+/// change with this step.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn hand_to_node(
     tx: &mut Tx<'_>,
     node: StorageNode,
     drives: Vec<Drive>,

@@ -1,5 +1,7 @@
 //! Queries for the database's epoch and for whether it is a copy.
 
+use holdfast_metadata_macros::query;
+
 use crate::error::{MetadataError, Result};
 use crate::recovery::journal::FIRST_EPOCH;
 use crate::recovery::transfer::COPY;
@@ -12,8 +14,12 @@ async fn meta(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     row.map(|row| row.text(0)).transpose()
 }
 
-/// Returns the epoch of the metadata.
-pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
+/// Returns the epoch, which increases with each restore and each migration.
+///
+/// # Errors
+/// `Unavailable`, `Database`, `Corrupt`.
+#[query]
+pub async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
     let Some(epoch) = meta(tx, "cluster_epoch").await? else {
         return Ok(FIRST_EPOCH);
     };
@@ -22,7 +28,11 @@ pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
         .map_err(|_| MetadataError::Corrupt("cluster_epoch is not a number".to_owned()))
 }
 
-/// Whether the database is a copy from which no store has been served yet.
-pub(crate) async fn is_copy(tx: &mut Tx<'_>) -> Result<bool> {
+/// Returns whether this database is a copy that has not yet served a store.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn is_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(meta(tx, COPY).await?.is_some())
 }

@@ -1,5 +1,6 @@
 //! Sets and removes [bandwidth limits](crate::regions::bandwidth).
 
+use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
 use crate::error::Result;
@@ -7,7 +8,11 @@ use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::sql::{Tx, values};
 
 /// Adds a limit, or replaces the one with the same regions and window.
-pub(crate) async fn set_limit(tx: &mut Tx<'_>, limit: BandwidthLimit) -> Result<()> {
+///
+/// # Errors
+/// See above.
+#[command]
+pub async fn set_bandwidth_limit(tx: &mut Tx<'_>, limit: BandwidthLimit) -> Result<()> {
     tx.execute(
         "INSERT INTO bandwidth_limits (from_region, to_region, start_minute, end_minute, \
          bytes_per_second) VALUES ($1, $2, $3, $4, $5) \
@@ -25,8 +30,12 @@ pub(crate) async fn set_limit(tx: &mut Tx<'_>, limit: BandwidthLimit) -> Result<
     Ok(())
 }
 
-/// Removes a limit and returns whether it existed.
-pub(crate) async fn remove_limit(
+/// Removes a limit, and returns whether it existed.
+///
+/// # Errors
+/// See above.
+#[command]
+pub async fn remove_bandwidth_limit(
     tx: &mut Tx<'_>,
     from: Region,
     to: Region,

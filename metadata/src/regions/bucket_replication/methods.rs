@@ -3,14 +3,13 @@
 use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;
 
-use crate::buckets;
 use crate::buckets::settings::SetBucketSetting;
 use crate::error::{MetadataError, Result};
-use crate::handle::{Metadata, command, query};
-use crate::model::{Bucket, BucketId};
+use crate::handle::{Metadata, run_command, run_query};
+use crate::model::BucketId;
 use crate::regions::bucket_replication::{SetRegionState, SetReplicationRules, set_outage};
 use crate::regions::destinations::ReplicationRule;
-use crate::regions::{self, Outage, RegionState};
+use crate::regions::{Outage, RegionState};
 use crate::snapshots::copies::is_any_pending_in;
 
 /// The bucket setting that keeps the rules as their client wrote them.
@@ -52,16 +51,6 @@ impl Metadata {
         self.bucket_setting(bucket, DOCUMENT).await
     }
 
-    /// Returns the buckets that have replication rules or accept writes without some region, in
-    /// name order.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    #[boxed]
-    pub async fn buckets_with_replication(&self) -> Result<Vec<Bucket>> {
-        query!(self.reader, buckets::queries::with_replication())
-    }
-
     /// Whether any policy, replication rule or pending snapshot names this region.
     ///
     /// # Errors
@@ -78,16 +67,7 @@ impl Metadata {
         }
         let buckets = self.buckets_with_replication().await?;
         Ok(buckets.iter().any(|it| it.replication.names(self.region()))
-            || query!(self.reader, is_any_pending_in(self.region()))?)
-    }
-
-    /// The regions that are declared down, and since when.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    #[boxed]
-    pub async fn regions_down(&self) -> Result<Vec<(Region, u64)>> {
-        query!(self.reader, regions::queries::down())
+            || run_query!(self.reader, is_any_pending_in(self.region()))?)
     }
 
     /// Declares a region down, so that buckets can be set to accept writes without it.
@@ -108,7 +88,7 @@ impl Metadata {
     pub async fn set_outage(&self, bucket: &str, region: &Region, outage: Outage) -> Result<()> {
         let (bucket, region) = (bucket.to_owned(), region.clone());
         let is_waived = !matches!(outage, Outage::Stop);
-        command!(self, set_outage(bucket, region, outage))?;
+        run_command!(self, set_outage(bucket, region, outage))?;
         if is_waived {
             // A PUT with an earlier context would still wait for the region, and fail.
             self.outlast_cached_contexts().await;

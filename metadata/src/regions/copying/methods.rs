@@ -1,15 +1,13 @@
 //! The queries and commands of a region's copy worker, and its bandwidth limits.
 
 use async_recursion::async_recursion as boxed;
-use holdfast_types::{BlobId, Generation, Region};
+use holdfast_types::{BlobId, Generation};
 
 use super::queries;
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, command, query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::BucketId;
 use crate::placement::reencode::{Begun, SwitchOutcome};
-use crate::regions::bandwidth::commands::{remove_limit, set_limit};
-use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::regions::copying::commands::{BeginCopies, RenewCopy, SettleCopies};
 use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
 use crate::regions::{BeginCopy, SettleCopy};
@@ -24,7 +22,7 @@ impl Metadata {
     #[boxed]
     pub async fn owed_lists(&self) -> Result<Vec<OwedList>> {
         let floor = self.time_floors().owed_copies;
-        let (lists, first_ms) = query!(self.reader, queries::lists(&self.inner.region, floor))?;
+        let (lists, first_ms) = run_query!(self.reader, queries::lists(&self.inner.region, floor))?;
         self.inner
             .floors
             .lock()
@@ -47,7 +45,7 @@ impl Metadata {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
         let floor = self.time_floors().owed_copies;
         let mut unpacked = Vec::with_capacity(pages.len());
-        for page in query!(self.reader, queries::pages(region, floor, pages, limit))? {
+        for page in run_query!(self.reader, queries::pages(region, floor, pages, limit))? {
             unpacked.push(self.unpack_owed(page).await?);
         }
         Ok(unpacked)
@@ -64,7 +62,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<OwedCopy>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
-        let page = query!(self.reader, queries::for_next_point(region, bucket, limit))?;
+        let page = run_query!(self.reader, queries::for_next_point(region, bucket, limit))?;
         self.unpack_owed(page).await
     }
 
@@ -117,37 +115,5 @@ impl Metadata {
     #[boxed]
     pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<SwitchOutcome>> {
         self.run(SettleCopies(copies)).await
-    }
-
-    /// The bandwidth limits between all regions.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    #[boxed]
-    pub async fn bandwidth_limits(&self) -> Result<Vec<BandwidthLimit>> {
-        query!(self.reader, queries::limits())
-    }
-
-    /// Adds a limit, or replaces the one with the same regions and window.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn set_bandwidth_limit(&self, limit: BandwidthLimit) -> Result<()> {
-        command!(self, set_limit(limit))
-    }
-
-    /// Removes a limit, and returns whether it existed.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn remove_bandwidth_limit(
-        &self,
-        from: Region,
-        to: Region,
-        during: DailyWindow,
-    ) -> Result<bool> {
-        command!(self, remove_limit(from, to, during))
     }
 }

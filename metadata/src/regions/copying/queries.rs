@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, Region};
 
 use crate::error::Result;
@@ -316,8 +317,12 @@ fn checksum(row: &Row) -> Option<StoredChecksum> {
     of_version.or_else(|| row.optional_json(7).ok()?)
 }
 
-/// Returns all bandwidth limits, ordered by regions and time of day.
-pub(crate) async fn limits(tx: &mut Tx<'_>) -> Result<Vec<BandwidthLimit>> {
+/// The bandwidth limits between all regions.
+///
+/// # Errors
+/// See above; `Corrupt`.
+#[query]
+pub async fn bandwidth_limits(tx: &mut Tx<'_>) -> Result<Vec<BandwidthLimit>> {
     let rows = tx
         .fetch(
             "SELECT from_region, to_region, start_minute, end_minute, bytes_per_second \

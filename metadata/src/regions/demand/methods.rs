@@ -7,11 +7,11 @@ use holdfast_types::{BlobId, Region};
 
 use super::queries;
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, query, unpack_blob};
+use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::regions::demand::commands::{
     DropCopies, QueueCopies, RecordReads, ReleaseEnded, ReportReads, TakeReports,
 };
-use crate::regions::demand::{ColdCopy, DemandUsage, ReadReport};
+use crate::regions::demand::{ColdCopy, ReadReport};
 
 /// Copies on demand in this handle's region. All of these methods fail with `Unavailable` or
 /// `Database` if the database cannot be queried.
@@ -47,25 +47,6 @@ impl Metadata {
         self.run(ReleaseEnded { region, limit }).await
     }
 
-    /// The budgets of all regions and their use, by region and policy.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    #[boxed]
-    pub async fn demand_usage(&self) -> Result<Vec<DemandUsage>> {
-        query!(self.reader, queries::usage())
-    }
-
-    /// Returns the length of each blob, or `None` for a blob that needs no copy because it is
-    /// already here, queued, deleted or lost.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn absent_blobs(&self, blobs: &[BlobId]) -> Result<Vec<Option<u64>>> {
-        query!(self.reader, queries::absent(self.region(), blobs))
-    }
-
     /// Up to `limit` copies of a policy, the oldest recorded read first.
     ///
     /// # Errors
@@ -73,7 +54,7 @@ impl Metadata {
     #[boxed]
     pub async fn coldest_copies(&self, policy: &str, limit: usize) -> Result<Vec<ColdCopy>> {
         let limit = limit.min(MAX_ROWS);
-        let packed = query!(self.reader, queries::coldest(self.region(), policy, limit))?;
+        let packed = run_query!(self.reader, queries::coldest(self.region(), policy, limit))?;
         let mut copies = Vec::with_capacity(packed.len());
         for (mut copy, places) in packed {
             for place in &places {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, Region};
 
 use crate::error::Result;
@@ -41,9 +42,15 @@ macro_rules! is_queued {
     };
 }
 
+/// The budgets of all regions and their use, by region and policy.
+///
 /// Returns the usage of each region and policy that has a rule or copies. Counting the pending
 /// copies is cheap, because the copy worker limits their number.
-pub(crate) async fn usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
+///
+/// # Errors
+/// See above; `Corrupt`.
+#[query]
+pub async fn demand_usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     let mut reads = Reads::new();
     let policies = reads.add(Policies::all_in_any_case());
     let totals = reads.add(Statement::new(
@@ -115,12 +122,14 @@ pub(crate) fn len_if_absent<'v>(blob: &'v BlobId, region: &'v Region) -> Stateme
     )
 }
 
-/// Runs [`len_if_absent`] for each blob, in one round trip.
-pub(crate) async fn absent(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    blobs: &[BlobId],
-) -> Result<Vec<Option<u64>>> {
+/// Returns the length of each blob, or `None` for a blob that needs no copy because it is
+/// already here, queued, deleted or lost.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn absent_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Option<u64>>> {
+    let region = &tx.region.clone();
     if blobs.is_empty() {
         return Ok(Vec::new());
     }

@@ -93,7 +93,7 @@ pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage> {
         return Ok(damage);
     }
     if debts > most {
-        let added = regions::queries::all(tx).await?;
+        let added = regions::queries::regions(tx).await?;
         if added.is_empty() {
             return Ok(damage);
         }

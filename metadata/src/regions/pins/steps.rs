@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::{command, query};
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
@@ -218,8 +219,12 @@ impl PinWindow {
     }
 }
 
-/// Reads the next window of a pin whose listing has finished. Must run in a database snapshot.
-pub(crate) async fn window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
+/// The next blobs of a listed pin that are not known to be here.
+///
+/// # Errors
+/// If the database fails.
+#[query(snapshot)]
+pub async fn pin_window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
     const GONE: u64 = 0;
     const PRESENT: u64 = 1;
     const LOST: u64 = 2;
@@ -385,57 +390,53 @@ impl Apply for PinStep {
     }
 }
 
-/// Deletes a batch of an ended pin's rows, and finally the pin itself. Returns whether rows remain.
-pub(crate) struct EndPin(pub(crate) PinJob);
-
-#[async_trait]
-impl Apply for EndPin {
-    type Outcome = bool;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        /// Selects the listed blobs with a pending copy on demand that no pin needs any more.
-        static UNWANTED: ListSql = ListSql::new(
-            BLOB,
-            concat!(
-                "SELECT blob_id FROM owed_copies WHERE blob_id {IN_LIST} AND region || '' = $2 AND bucket_id + 0 = 0 AND NOT ",
-                is_pinned!("owed_copies.blob_id", "$2"),
-                " ORDER BY blob_id"
-            ),
-        );
-        let (job, region) = (&self.0, self.0.region.as_str());
-        // If the progress has changed, the pin was renewed.
-        let sql = "SELECT 1 FROM pins WHERE pin_id = $1 AND progress = $2 FOR UPDATE";
-        if !tx.exists(sql, values![&job.id, &job.stored]).await? {
-            return Ok(false);
-        }
-        let sql = "SELECT blob_id FROM pinned_blobs WHERE pin_id = $1 ORDER BY blob_id LIMIT $2";
-        let rows = tx.fetch(sql, values![&job.id, RELEASED_AT_ONCE]).await?;
-        let blobs = rows
-            .iter()
-            .map(|row| row.blob(0))
-            .collect::<Result<Vec<_>, _>>()?;
-        let (listed, has_more) = (blob_list(&blobs)?, blobs.len() == RELEASED_AT_ONCE);
-        tx.execute_statement(&UNPIN.with(tx, values![&listed, &job.id]))
-            .await?;
-        let unwanted = tx
-            .fetch_statement(&UNWANTED.with(tx, values![&listed, region]))
-            .await?;
-        let unwanted = unwanted
-            .iter()
-            .map(|row| row.blob(0))
-            .collect::<Result<Vec<_>, _>>()?;
-        let mut writes = Vec::from_iter(unwanted.iter().map(crate::placement::blobs::locked_state));
-        for blob in &unwanted {
-            writes.extend(crate::regions::demand::table::cancel(blob, &job.region));
-        }
-        writes.push(MARK_RELEASED.with(tx, values![&listed, region, RELEASED_MS]));
-        if !has_more {
-            writes.push(Statement::new(
-                "DELETE FROM pins WHERE pin_id = $1",
-                values![&job.id],
-            ));
-        }
-        tx.fetch_in_turn(&writes).await.map(|()| has_more)
+/// Removes some rows of a pin that has ended. Returns whether more rows remain.
+///
+/// # Errors
+/// If the database fails.
+#[command(keeps_settings)]
+pub async fn end_pin(tx: &mut Tx<'_>, job: PinJob) -> Result<bool> {
+    /// Selects the listed blobs with a pending copy on demand that no pin needs any more.
+    static UNWANTED: ListSql = ListSql::new(
+        BLOB,
+        concat!(
+            "SELECT blob_id FROM owed_copies WHERE blob_id {IN_LIST} AND region || '' = $2 AND bucket_id + 0 = 0 AND NOT ",
+            is_pinned!("owed_copies.blob_id", "$2"),
+            " ORDER BY blob_id"
+        ),
+    );
+    let region = job.region.as_str();
+    // If the progress has changed, the pin was renewed.
+    let sql = "SELECT 1 FROM pins WHERE pin_id = $1 AND progress = $2 FOR UPDATE";
+    if !tx.exists(sql, values![&job.id, &job.stored]).await? {
+        return Ok(false);
     }
+    let sql = "SELECT blob_id FROM pinned_blobs WHERE pin_id = $1 ORDER BY blob_id LIMIT $2";
+    let rows = tx.fetch(sql, values![&job.id, RELEASED_AT_ONCE]).await?;
+    let blobs = rows
+        .iter()
+        .map(|row| row.blob(0))
+        .collect::<Result<Vec<_>, _>>()?;
+    let (listed, has_more) = (blob_list(&blobs)?, blobs.len() == RELEASED_AT_ONCE);
+    tx.execute_statement(&UNPIN.with(tx, values![&listed, &job.id]))
+        .await?;
+    let unwanted = tx
+        .fetch_statement(&UNWANTED.with(tx, values![&listed, region]))
+        .await?;
+    let unwanted = unwanted
+        .iter()
+        .map(|row| row.blob(0))
+        .collect::<Result<Vec<_>, _>>()?;
+    let mut writes = Vec::from_iter(unwanted.iter().map(crate::placement::blobs::locked_state));
+    for blob in &unwanted {
+        writes.extend(crate::regions::demand::table::cancel(blob, &job.region));
+    }
+    writes.push(MARK_RELEASED.with(tx, values![&listed, region, RELEASED_MS]));
+    if !has_more {
+        writes.push(Statement::new(
+            "DELETE FROM pins WHERE pin_id = $1",
+            values![&job.id],
+        ));
+    }
+    tx.fetch_in_turn(&writes).await.map(|()| has_more)
 }

@@ -6,12 +6,11 @@ use uuid::Uuid;
 
 use super::{queries, row_queries};
 use crate::error::Result;
-use crate::events::LogBounds;
-use crate::handle::{MAX_ROWS, Metadata, query};
+use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::repair::audit::{
-    AuditSize, BlobAudit, BlobPage, ChangePage, FragmentAudit, LimitAudit, NamedDrive, OwnerName,
-    PartAudit, UsageAudit, UsagePage, VersionAudit, VersionCursor,
+    AuditSize, BlobAudit, BlobPage, ChangePage, FragmentAudit, NamedDrive, OwnerName, PartAudit,
+    VersionAudit, VersionCursor,
 };
 
 /// Audit queries. All of them fail with `Unavailable` or `Database` if the database cannot be
@@ -24,24 +23,6 @@ impl Metadata {
     #[boxed]
     pub async fn audit_size(&self) -> Result<AuditSize> {
         self.audit_size_up_to(MOST_COUNTED).await
-    }
-
-    /// Like `audit_size`, but counts no more than about `most` versions and blobs.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn audit_size_up_to(&self, most: u64) -> Result<AuditSize> {
-        query!(self.reader, queries::size(most))
-    }
-
-    /// Returns the problems that the database's own integrity check finds, if it has such a check.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn audit_database(&self, limit: usize) -> Result<Vec<String>> {
-        query!(self.reader, queries::database(limit))
     }
 
     /// Returns a page of the versions that follow `after`.
@@ -57,17 +38,17 @@ impl Metadata {
         let limit = limit.min(MAX_ROWS);
         let mut bucket = after.map_or(BucketId(i64::MIN), |after| after.bucket);
         if after.is_some() {
-            let page = query!(self.reader, queries::versions(bucket, after, limit))?;
+            let page = run_query!(self.reader, queries::versions(bucket, after, limit))?;
             if !page.is_empty() {
                 return Ok(page);
             }
         }
         loop {
-            match query!(self.reader, queries::next_bucket(bucket))? {
+            match run_query!(self.reader, queries::next_bucket(bucket))? {
                 None => return Ok(Vec::new()),
                 Some(next) => bucket = next,
             }
-            let page = query!(self.reader, queries::versions(bucket, None, limit))?;
+            let page = run_query!(self.reader, queries::versions(bucket, None, limit))?;
             // The bucket's last version may have been deleted in the meantime.
             if !page.is_empty() {
                 return Ok(page);
@@ -98,7 +79,7 @@ impl Metadata {
 
     async fn blob_page(&self, ids: &queries::Ids, limit: usize) -> Result<BlobPage> {
         let region = &self.inner.region;
-        let (mut blobs, end) = query!(self.snapshot, queries::blobs(region, ids, limit))?;
+        let (mut blobs, end) = run_query!(self.snapshot, queries::blobs(region, ids, limit))?;
         // Another process may have numbered a drive.
         let mut is_refreshed = false;
         for blob in &mut blobs {
@@ -134,7 +115,7 @@ impl Metadata {
                 self.inner.drives.number(drive).unwrap_or(0)
             }
         };
-        query!(self.snapshot, queries::found(number, fragment))
+        run_query!(self.snapshot, queries::found(number, fragment))
     }
 
     /// Returns the owners that refer to a blob.
@@ -143,21 +124,7 @@ impl Metadata {
     /// See above.
     #[boxed]
     pub async fn audit_owners(&self, blob: BlobId, limit: usize) -> Result<Vec<OwnerName>> {
-        query!(self.snapshot, queries::owners(&blob, limit))
-    }
-
-    /// Versions that refer to a blob and are locked at `now_ms`.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn audit_locked_owners(
-        &self,
-        blob: BlobId,
-        now_ms: u64,
-        limit: usize,
-    ) -> Result<Vec<OwnerName>> {
-        query!(self.reader, queries::locked_owners(&blob, now_ms, limit))
+        run_query!(self.snapshot, queries::owners(&blob, limit))
     }
 
     /// Checks a page of slices. Returns the owner and blob of each slice whose owner is missing,
@@ -172,7 +139,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<(Vec<(Uuid, BlobId)>, Option<(Uuid, u64)>)> {
         let limit = limit.clamp(1, MAX_ROWS);
-        query!(self.reader, row_queries::ownerless_slices(after, limit))
+        run_query!(self.reader, row_queries::ownerless_slices(after, limit))
     }
 
     /// Checks a page of object parts. Returns the owners that are missing, and the cursor of the
@@ -187,7 +154,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<(Vec<Uuid>, Option<(Uuid, u64)>)> {
         let limit = limit.clamp(1, MAX_ROWS);
-        query!(self.reader, row_queries::ownerless_parts(after, limit))
+        run_query!(self.reader, row_queries::ownerless_parts(after, limit))
     }
 
     /// Checks a page of upload parts. Returns those that are inconsistent with their upload or
@@ -202,33 +169,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<(Vec<PartAudit>, Option<(Uuid, u64)>)> {
         let limit = limit.clamp(1, MAX_ROWS);
-        query!(self.reader, row_queries::bad_parts(after, limit))
-    }
-
-    /// Returns the recorded and the actual usage of the buckets that follow `after`.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn audit_usage(&self, after: BucketId, limit: usize) -> Result<Vec<UsageAudit>> {
-        query!(self.reader, row_queries::usage(after, limit.min(MAX_ROWS)))
-    }
-
-    /// Sums about `limit` versions of a bucket, starting at the key that follows `after`.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn audit_usage_page(
-        &self,
-        bucket: BucketId,
-        after: &[u8],
-        limit: usize,
-    ) -> Result<UsagePage> {
-        query!(
-            self.reader,
-            row_queries::usage_page(bucket, after, limit.min(MAX_ROWS))
-        )
+        run_query!(self.reader, row_queries::bad_parts(after, limit))
     }
 
     /// Checks the rows of the change log that follow the number `after`. Reports those that other
@@ -239,16 +180,6 @@ impl Metadata {
     #[boxed]
     pub async fn audit_changes(&self, after: u64, limit: usize) -> Result<ChangePage> {
         let limit = limit.clamp(1, MAX_ROWS);
-        query!(self.reader, row_queries::contradicted(after, limit))
-    }
-
-    /// Returns the queues in the metadata that exceed their limits: the dead letters, and the
-    /// change log with the bounds in `log`.
-    ///
-    /// # Errors
-    /// See above.
-    #[boxed]
-    pub async fn audit_limits(&self, log: LogBounds, limit: usize) -> Result<Vec<LimitAudit>> {
-        query!(self.snapshot, row_queries::limits(log, limit))
+        run_query!(self.reader, row_queries::contradicted(after, limit))
     }
 }

@@ -3,6 +3,7 @@
 //! Every statement is bounded by a page size or limit, so it does not slow down a live store.
 //! `OFFSET 0` in an `EXISTS` keeps PostgreSQL from hashing the whole table for every page.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
 use crate::error::{MetadataError, Result};
@@ -32,9 +33,14 @@ pub(super) fn span(row: &Row, column: usize) -> Result<Span> {
     })
 }
 
-/// Counts versions, blobs and bytes. Above `most` versions or blobs, the result is estimated from
-/// the usage counters.
-pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
+/// Like `audit_size`, but counts no more than about `most` versions and blobs.
+///
+/// Above `most` versions or blobs, the result is estimated from the usage counters.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn audit_size_up_to(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
     let row = tx
         .fetch_one(
             "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM versions ORDER BY uid LIMIT $1) AS front), COUNT(*), \
@@ -60,8 +66,14 @@ pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
     })
 }
 
-/// Returns the problems that SQLite's integrity check finds. Always empty on PostgreSQL.
-pub(crate) async fn database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String>> {
+/// Returns the problems that the database's own integrity check finds, if it has such a check.
+///
+/// Always empty on PostgreSQL.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn audit_database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String>> {
     let sql = tx
         .dialect()
         .pick("PRAGMA integrity_check(100)", "SELECT 'ok'");
@@ -429,11 +441,16 @@ pub(crate) async fn owners(tx: &mut Tx<'_>, blob: &BlobId, limit: usize) -> Resu
     Ok(owners)
 }
 
-/// Returns the versions that refer to a blob and are locked at `now_ms`. Governance locks count
-/// although they can be bypassed.
-pub(crate) async fn locked_owners(
+/// Versions that refer to a blob and are locked at `now_ms`.
+///
+/// Governance locks count although they can be bypassed.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn audit_locked_owners(
     tx: &mut Tx<'_>,
-    blob: &BlobId,
+    blob: BlobId,
     now_ms: u64,
     limit: usize,
 ) -> Result<Vec<OwnerName>> {
@@ -443,7 +460,7 @@ pub(crate) async fn locked_owners(
              LEFT JOIN buckets b ON b.bucket_id = v.bucket_id WHERE s.blob_id = $1 \
              AND (COALESCE(v.legal_hold, 0) <> 0 OR COALESCE(v.retain_until_ms, 0) > $2) \
              ORDER BY b.name, v.key, v.sequence LIMIT $3",
-            values![blob, now_ms, limit],
+            values![&blob, now_ms, limit],
         )
         .await?;
     rows.iter()

@@ -6,12 +6,14 @@
 //! in one statement, because they are exact only in a single state and readers don't block writers.
 //! Only very large buckets are counted in pages.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::BlobId;
 use uuid::Uuid;
 
 use super::queries::span;
 use crate::error::{MetadataError, Result};
 use crate::events::{LogBounds, MAX_DEAD_LETTERS};
+use crate::handle::MAX_ROWS;
 use crate::model::{BucketId, RemovedLock};
 use crate::placement::reencode::queries::end_of;
 use crate::repair::audit::{
@@ -141,13 +143,17 @@ pub(crate) async fn bad_parts(
 /// The most versions that one statement adds up.
 const LARGE_BUCKET: i64 = 5_000_000;
 
-/// Returns the recorded and the recounted totals of the buckets after `after`, from one consistent
-/// state.
-pub(crate) async fn usage(
+/// Returns the recorded and the actual usage of the buckets that follow `after`.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn audit_usage(
     tx: &mut Tx<'_>,
     after: BucketId,
     limit: usize,
 ) -> Result<Vec<UsageAudit>> {
+    let limit = limit.min(MAX_ROWS);
     let rows = tx
         .fetch(
             "SELECT b.bucket_id, b.name, \
@@ -189,13 +195,18 @@ pub(crate) async fn usage(
         .collect()
 }
 
-/// Sums about `limit` versions of the keys after `after`. Includes all versions of the last key.
-pub(crate) async fn usage_page(
+/// Sums about `limit` versions of a bucket, starting at the key that follows `after`.
+///
+/// # Errors
+/// See above.
+#[query]
+pub async fn audit_usage_page(
     tx: &mut Tx<'_>,
     bucket: BucketId,
     after: &[u8],
     limit: usize,
 ) -> Result<UsagePage> {
+    let limit = limit.min(MAX_ROWS);
     let sql =
         "SELECT key FROM versions WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT 1 OFFSET $3";
     let last = tx.fetch_one(sql, values![bucket.0, after, limit]).await?;
@@ -295,8 +306,13 @@ impl ChangeAudit {
     }
 }
 
-/// Returns the metadata queues that exceed their length limits.
-pub(crate) async fn limits(
+/// Returns the queues in the metadata that exceed their limits: the dead letters, and the
+/// change log with the bounds in `log`.
+///
+/// # Errors
+/// See above.
+#[query(snapshot)]
+pub async fn audit_limits(
     tx: &mut Tx<'_>,
     log: LogBounds,
     limit: usize,

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::table;
 use crate::cluster::lease::Fence;
 use crate::error::{MetadataError, Result};
-use crate::handle::{Metadata, query};
+use crate::handle::{Metadata, run_query};
 use crate::repair::move_tasks::table::{ClaimTask, CollectTasks, PostTasks, Poster, ReportTask};
 use crate::repair::move_tasks::{COPY_WORKER, ClaimedTask, CollectedTasks};
 
@@ -80,7 +80,7 @@ impl Metadata {
     }
 
     async fn claim_from(&self, queue: &str) -> Result<Option<ClaimedTask>> {
-        if !query!(self.reader, table::any_waiting(queue))? {
+        if !run_query!(self.reader, table::any_waiting(queue))? {
             return Ok(None);
         }
         let claimed = self.run(ClaimTask(queue.to_owned())).await?;

@@ -1,5 +1,6 @@
 //! Read-back samples: blobs that are chosen at publish time to be read again later as a check.
 
+use holdfast_metadata_macros::command;
 use holdfast_types::BlobId;
 
 use crate::error::Result;
@@ -33,9 +34,12 @@ fn insertion(blob: &BlobId, due_ms: u64, stage: u32, written_ms: u64) -> Stateme
     )
 }
 
-/// Records that a sample was checked. Schedules the blob's next read-back, if there is one and the
-/// blob is still live.
-pub(crate) async fn settle_sample(tx: &mut Tx<'_>, sample: Sample) -> Result<()> {
+/// Records that a sample was checked, and schedules the next check of the same blob.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn settle_sample(tx: &mut Tx<'_>, sample: Sample) -> Result<()> {
     let settled = tx
         .execute(
             "DELETE FROM samples WHERE due_ms = $1 AND blob_id = $2 AND stage = $3",

@@ -1,5 +1,6 @@
 //! Queries for samples: written blobs that are read back later as a check.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 
 use crate::error::{MetadataError, Result};
@@ -40,8 +41,12 @@ pub(crate) async fn due(
         .collect()
 }
 
-/// Counts all pending samples, due or not, up to [`MOST_COUNTED`].
-pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<u64> {
+/// Returns the number of scheduled read-backs, due or not.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[query]
+pub async fn pending_samples(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx
         .fetch_one(
             "SELECT COUNT(*) FROM (SELECT 1 FROM samples ORDER BY due_ms LIMIT $1) AS front",

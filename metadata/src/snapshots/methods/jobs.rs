@@ -6,13 +6,13 @@ use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, stream};
 
 use crate::error::{MetadataError, Result};
-use crate::handle::{MAX_ROWS, Metadata, command, query};
+use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::base_denies::{BaseDenies, set_base_denies};
 use crate::snapshots::forks::{self, CreateFork, Inherit, OBJECTS_AT_ONCE, end_fork};
 use crate::snapshots::kept::CheckKept;
 use crate::snapshots::prune::{self, Prune};
-use crate::snapshots::restore::{self, CancelRestore};
+use crate::snapshots::restore;
 use crate::snapshots::review::{self, Review, Work, update_flags};
 use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
 
@@ -28,24 +28,6 @@ impl Metadata {
     pub async fn start_restore(&self, request: RestoreRequest) -> Result<Restore> {
         let (undo, restore) = self.run(request).await?;
         self.confirm_cuts(vec![undo]).await.map(|()| restore)
-    }
-
-    /// The newest restore of a bucket.
-    ///
-    /// # Errors
-    /// See the module.
-    #[boxed]
-    pub async fn newest_restore(&self, bucket: BucketId) -> Result<Option<Restore>> {
-        query!(self.reader(Lookup), restore::newest(bucket))
-    }
-
-    /// Stops a running restore.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `History`.
-    #[boxed]
-    pub async fn cancel_restore(&self, bucket: &str) -> Result<Restore> {
-        self.run(CancelRestore(bucket.to_owned())).await
     }
 
     /// Creates the bucket `name`, which the caller has validated, as `base` was at a point.
@@ -77,7 +59,7 @@ impl Metadata {
     #[boxed]
     pub async fn set_base_denies(&self, name: &str, denies: BaseDenies) -> Result<()> {
         let name = name.to_owned();
-        command!(self, set_base_denies(name, denies))
+        run_command!(self, set_base_denies(name, denies))
     }
 
     /// Requests that the worker turn a fork into an ordinary bucket, which no longer needs its
@@ -88,7 +70,7 @@ impl Metadata {
     #[boxed]
     pub async fn detach_fork(&self, name: &str) -> Result<()> {
         let state = ForkState::Detaching;
-        command!(self, end_fork(name, state))
+        run_command!(self, end_fork(name, state))
     }
 
     /// Requests that the worker delete a fork with all its objects.
@@ -98,7 +80,7 @@ impl Metadata {
     #[boxed]
     pub async fn delete_fork(&self, name: &str) -> Result<()> {
         let state = ForkState::Deleting;
-        command!(self, end_fork(name, state))
+        run_command!(self, end_fork(name, state))
     }
 
     /// The fork of this name; `None` if there is no such bucket, or it is an ordinary one.
@@ -107,7 +89,7 @@ impl Metadata {
     /// See the module.
     #[boxed]
     pub async fn fork(&self, name: &str) -> Result<Option<Fork>> {
-        Ok(query!(self.reader, forks::page(Some(name), "", 1))?.pop())
+        Ok(run_query!(self.reader, forks::page(Some(name), "", 1))?.pop())
     }
 
     /// The forks whose names follow `after`.
@@ -116,7 +98,7 @@ impl Metadata {
     /// See the module.
     #[boxed]
     pub async fn forks(&self, after: &str, limit: usize) -> Result<Vec<Fork>> {
-        query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
+        run_query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
     }
 
     /// Makes the objects that a fork inherits under these keys its own. This must come before every command that
@@ -130,7 +112,7 @@ impl Metadata {
             .chunks(OBJECTS_AT_ONCE)
             .filter(|_| bucket.mode.is_fork())
         {
-            let objects = query!(self.snapshot(Lookup), forks::inherited(bucket.id, keys))?;
+            let objects = run_query!(self.snapshot(Lookup), forks::inherited(bucket.id, keys))?;
             if !objects.is_empty() {
                 self.run(Inherit {
                     fork: bucket.id,
@@ -151,7 +133,7 @@ impl Metadata {
     #[boxed]
     pub async fn maintain_history(&self) -> Result<usize> {
         let mut by_bucket = BTreeMap::<_, Vec<_>>::new();
-        for (work, bucket) in query!(self.reader, review::pending())? {
+        for (work, bucket) in run_query!(self.reader, review::pending())? {
             by_bucket.entry(bucket).or_default().push(work);
         }
         let outcomes = stream::iter(by_bucket)
@@ -187,25 +169,25 @@ impl Metadata {
         match work {
             Work::Review => {
                 if self.run(Review(bucket)).await? {
-                    command!(self, update_flags(bucket))?;
+                    run_command!(self, update_flags(bucket))?;
                 }
             }
             Work::Prune => {
-                let cuts = query!(self.reader(Lookup), prune::dropped(bucket))?;
+                let cuts = run_query!(self.reader(Lookup), prune::dropped(bucket))?;
                 // A writer that has read one of these cuts may still add a row for it.
                 self.await_writers(&[bucket]).await?;
                 self.run(Prune { bucket, cuts }).await?;
             }
             Work::CheckKept => self.run(CheckKept(bucket)).await?,
-            Work::Restore => match query!(self.snapshot, restore::plan(bucket))? {
+            Work::Restore => match run_query!(self.snapshot, restore::plan(bucket))? {
                 Some(step) => self.run(step).await?,
                 None => return Ok(false),
             },
-            Work::Fork => match query!(self.snapshot, forks::plan(bucket))? {
+            Work::Fork => match run_query!(self.snapshot, forks::plan(bucket))? {
                 Some(step) => self.run(step).await?,
                 None => return Ok(false),
             },
-            Work::Copy => match query!(self.snapshot, copies::plan(bucket))? {
+            Work::Copy => match run_query!(self.snapshot, copies::plan(bucket))? {
                 Some(step) => self.run(step).await?,
                 None => return Ok(false),
             },

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
+use holdfast_metadata_macros::query;
 
 use crate::error::{MetadataError, Result};
-use crate::handle::{Metadata, query};
+use crate::handle::{Metadata, run_query};
 use crate::model::{
     Bucket, Detail, Found, ListPage, ListQuery, Version, VersionSelector, Versioning,
 };
@@ -22,21 +23,7 @@ impl Metadata {
     /// `NoSuchBucket`, `History`.
     #[boxed]
     pub async fn check_point(&self, bucket: &Bucket, point: &Point) -> Result<()> {
-        query!(self.reader(Lookup), View::at(bucket, Some(point))).map(drop)
-    }
-
-    /// Up to `limit` earlier objects of a key that history holds, newest first.
-    ///
-    /// # Errors
-    /// See the module.
-    #[boxed]
-    pub async fn past_objects(
-        &self,
-        bucket: &Bucket,
-        key: &[u8],
-        limit: usize,
-    ) -> Result<Vec<Version>> {
-        query!(self.reader, diff::past_objects(bucket, key, limit))
+        run_query!(self.reader(Lookup), View::at(bucket, Some(point))).map(drop)
     }
 
     /// Like [`Self::find_with`], for the object that was visible at `point`. With `None` it finds
@@ -88,20 +75,6 @@ impl Metadata {
         })
     }
 
-    /// The objects of up to 1,000 keys as [`Self::find_at`] finds them, in the order of the keys.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `History`.
-    #[boxed]
-    pub async fn objects_at(
-        &self,
-        bucket: &Bucket,
-        point: Option<&Point>,
-        keys: &[Vec<u8>],
-    ) -> Result<Vec<Version>> {
-        query!(self.snapshot(Lookup), objects_at(bucket, point, keys))
-    }
-
     /// Like [`Self::list_objects`], at `point`. With `None` it lists the current objects, including
     /// those that a fork inherits. A truncated page may have fewer entries than the limit, but has
     /// at least one.
@@ -137,7 +110,7 @@ impl Metadata {
         mut page: Listing,
     ) -> Result<Listing> {
         loop {
-            page = query!(
+            page = run_query!(
                 self.snapshot,
                 listing::advance(bucket, point, query, page.clone())
             )?;
@@ -199,7 +172,7 @@ impl Metadata {
         after: Option<&DiffCursor>,
         limit: usize,
     ) -> Result<DiffPage> {
-        query!(
+        run_query!(
             self.snapshot,
             diff::page(bucket, (from, to), prefix, after, limit.clamp(1, MAX_PAGE))
         )
@@ -216,14 +189,19 @@ impl Metadata {
         after: Option<FeedCursor>,
         limit: usize,
     ) -> Result<FeedPage> {
-        query!(
+        run_query!(
             self.snapshot,
             feed::page(bucket, after, limit.clamp(1, MAX_PAGE))
         )
     }
 }
 
-async fn objects_at(
+/// The objects of up to 1,000 keys as [`crate::Metadata::find_at`] finds them, in the order of the keys.
+///
+/// # Errors
+/// `NoSuchBucket`, `History`.
+#[query(snapshot, lookup)]
+pub async fn objects_at(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     point: Option<&Point>,

@@ -6,6 +6,7 @@
 //! copies that are not already pending.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -81,8 +82,14 @@ macro_rules! needs_cut {
     };
 }
 
+/// The pending work of the worker `safe-points`.
+///
 /// Returns the pending work in one round trip, with one index probe for each idle point.
-pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<DuePoints> {
+///
+/// # Errors
+/// If the database fails.
+#[query]
+pub async fn due_safe_points(tx: &mut Tx<'_>) -> Result<DuePoints> {
     let mut reads = Reads::new();
     let meta = reads.add(Statement::new(
         "SELECT value FROM meta WHERE name = 'context_generation'",

@@ -4,30 +4,19 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;
 
 use crate::error::Result;
-use crate::handle::{Metadata, command, query};
+use crate::handle::{Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
-use crate::regions::bucket_replication::set_safe_points;
 use crate::snapshots::safe_points::advance::{self, BeginPoints};
 use crate::snapshots::safe_points::recover::{self, name_loss_point};
-use crate::snapshots::safe_points::{self, NamePoint, align, set_dropped};
+use crate::snapshots::safe_points::{self, NamePoint, align};
 use crate::snapshots::{
-    Arrival, DiffCursor, DuePoints, LaterProtection, LossPoint, Reach, Recovered, Recovery,
-    SafePoint, SnapshotName,
+    Arrival, DiffCursor, LaterProtection, Reach, Recovered, Recovery, SafePoint, SnapshotName,
 };
 
 /// Buckets whose points are added or removed in one step.
 const ALIGNED_AT_ONCE: usize = 50;
 
 impl Metadata {
-    /// Enables or disables safe points for a bucket. Disabling drops its points.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`.
-    #[boxed]
-    pub async fn set_safe_points(&self, bucket: &str, are_on: bool) -> Result<()> {
-        command!(self, set_safe_points(bucket, are_on))
-    }
-
     /// All safe points, by bucket and region.
     ///
     /// # Errors
@@ -35,7 +24,7 @@ impl Metadata {
     #[boxed]
     pub async fn safe_points(&self) -> Result<Vec<SafePoint>> {
         let now_ms = self.now_ms();
-        query!(self.reader, safe_points::all(now_ms))
+        run_query!(self.reader, safe_points::all(now_ms))
     }
 
     /// Makes a snapshot of a bucket's current point in a region.
@@ -58,15 +47,6 @@ impl Metadata {
         .await
     }
 
-    /// The pending work of the worker `safe-points`.
-    ///
-    /// # Errors
-    /// If the database fails.
-    #[boxed]
-    pub async fn due_safe_points(&self) -> Result<DuePoints> {
-        query!(self.reader, advance::due())
-    }
-
     /// Adds and removes the points of some buckets to match their policies. Returns whether all
     /// buckets already matched.
     ///
@@ -74,7 +54,7 @@ impl Metadata {
     /// If the database fails.
     #[boxed]
     pub async fn align_safe_points(&self, reach: &Reach) -> Result<bool> {
-        let commands = query!(self.snapshot, align::plan(reach))?;
+        let commands = run_query!(self.snapshot, align::plan(reach))?;
         let was_right = commands.is_empty();
         for command in commands.into_iter().take(ALIGNED_AT_ONCE) {
             self.run(command).await?;
@@ -99,7 +79,7 @@ impl Metadata {
     /// If the database fails.
     #[boxed]
     pub async fn check_safe_point(&self, bucket: BucketId, region: &Region) -> Result<Arrival> {
-        let Some(step) = query!(self.snapshot, advance::check(bucket, region))? else {
+        let Some(step) = run_query!(self.snapshot, advance::check(bucket, region))? else {
             return Ok(Arrival::Waiting);
         };
         let arrival = step.arrival();
@@ -107,20 +87,6 @@ impl Metadata {
             self.run(step).await?;
         }
         Ok(arrival)
-    }
-
-    /// Gives up a point for lack of space, or lets a new one be taken.
-    ///
-    /// # Errors
-    /// If the database fails.
-    #[boxed]
-    pub async fn set_safe_point_dropped(
-        &self,
-        bucket: BucketId,
-        region: &Region,
-        is_dropped: bool,
-    ) -> Result<()> {
-        command!(self, set_dropped(bucket, region, is_dropped))
     }
 
     /// Makes snapshots of the points that a recovery from the loss of `region` needs. It must precede the removal of
@@ -131,24 +97,15 @@ impl Metadata {
     #[boxed]
     pub async fn keep_loss_points(&self, region: &Region) -> Result<()> {
         let since_ms = self.forgetting_since_ms(region).await?.unwrap_or(0);
-        if !query!(self.reader, recover::is_new_loss(region, since_ms))? {
+        if !run_query!(self.reader, recover::is_new_loss(region, since_ms))? {
             return Ok(());
         }
         self.put_setting(recover::LAST_LOSS, &self.now_ms().to_string())
             .await?;
-        for (bucket, survivor) in query!(self.reader, recover::losing(region))? {
-            command!(self, name_loss_point(bucket, survivor))?;
+        for (bucket, survivor) in run_query!(self.reader, recover::losing(region))? {
+            run_command!(self, name_loss_point(bucket, survivor))?;
         }
         Ok(())
-    }
-
-    /// Returns the snapshots that were taken at the loss of a region, by bucket and oldest first.
-    ///
-    /// # Errors
-    /// If the database fails.
-    #[boxed]
-    pub async fn loss_points(&self) -> Result<Vec<LossPoint>> {
-        query!(self.reader, recover::loss_points())
     }
 
     /// Gives each of these keys its newest surviving object, if its current one is lost.
@@ -163,7 +120,7 @@ impl Metadata {
         principal: Option<&str>,
         protection: LaterProtection,
     ) -> Result<Recovered> {
-        let step = query!(
+        let step = run_query!(
             self.snapshot,
             recover::plan_lost(bucket, keys, principal, protection)
         )?;
@@ -185,7 +142,7 @@ impl Metadata {
         recovery: &Recovery,
         after: Option<&DiffCursor>,
     ) -> Result<Recovered> {
-        let step = query!(self.snapshot, recover::plan(bucket, recovery, after))?;
+        let step = run_query!(self.snapshot, recover::plan(bucket, recovery, after))?;
         match recovery.is_dry_run || step.is_empty() {
             true => Ok(step.preview()),
             false => self.run(step).await,

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::ops::RangeInclusive;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 use uuid::Uuid;
 
@@ -83,8 +84,12 @@ pub struct LossPoint {
     pub is_used: bool,
 }
 
-/// Returns all loss snapshots, ordered by bucket and then oldest first.
-pub(crate) async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossPoint>> {
+/// Returns the snapshots that were taken at the loss of a region, by bucket and oldest first.
+///
+/// # Errors
+/// If the database fails.
+#[query]
+pub async fn loss_points(tx: &mut Tx<'_>) -> Result<Vec<LossPoint>> {
     let sql = concat!(
         "SELECT buckets.name, snapshots.name, (SELECT COALESCE(confirmed_ms, 0) FROM cuts \
          WHERE cuts.bucket_id = snapshots.bucket_id AND cuts.cut = snapshots.cut), snapshots.created_ms, \

@@ -5,6 +5,7 @@
 //! commits, so it visits every row whose due time came from other rules.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 
 use crate::buckets;
 use crate::buckets::lifecycle::{LifecycleChange, LifecycleRules};
@@ -96,21 +97,18 @@ impl SetLifecycle {
     }
 }
 
-/// Restarts every walk whose due times were computed with a different day length. Returns the
-/// number of restarted walks.
-pub(crate) struct RestartWalks;
-
-#[async_trait]
-impl Apply for RestartWalks {
-    type Outcome = u64;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
-        let day_ms = tx.rules().day().as_ms();
-        tx.execute(
-            "UPDATE lifecycle_rules SET day_ms = $1, walk = 'versions', after_key = NULL, \
-             after_sequence = NULL, after_upload = NULL, walked = 0 WHERE day_ms <> $1",
-            values![day_ms],
-        )
-        .await
-    }
+/// Restarts the walks of all buckets whose due times were computed with a different day length.
+/// Returns the number of those buckets.
+///
+/// # Errors
+/// `Unavailable`, `Database`.
+#[command]
+pub async fn restart_lifecycle_walks(tx: &mut Tx<'_>) -> Result<u64> {
+    let day_ms = tx.rules().day().as_ms();
+    tx.execute(
+        "UPDATE lifecycle_rules SET day_ms = $1, walk = 'versions', after_key = NULL, \
+         after_sequence = NULL, after_upload = NULL, walked = 0 WHERE day_ms <> $1",
+        values![day_ms],
+    )
+    .await
 }
