@@ -3,24 +3,19 @@
 
 use std::collections::HashMap;
 
-use futures::FutureExt;
-use holdfast_metadata::command::{Published, PutObject};
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, CommitMode, OpId};
-use holdfast_metadata::objects::foreign::ForeignWrite;
 use holdfast_metadata::objects::groups::{CommitGroup, GroupState, GroupWrite};
 use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::regions::{CommitRequirement, StoredBytes};
-use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::BucketName;
 use holdfast_s3::op::{CreateGroupInput, GroupEntry, GroupId, GroupInput, GroupOutput};
 use holdfast_types::Region;
 
 use super::error::Target;
-use super::handler::WriteMode;
 use super::{Handler, convert};
 use crate::access;
-use crate::pipeline::Arrival;
 
 impl Handler {
     pub(super) async fn create_group(
@@ -83,21 +78,6 @@ impl Handler {
         let bucket = self.bucket(&input.bucket).await?;
         let aborted = self.metadata.abort_group(bucket.id, input.id.0).await;
         aborted.map_err(|e| Target::bucket(&input.bucket).error(e))
-    }
-
-    /// Publishes an object, or stages it if the request names a group.
-    pub(super) async fn put_or_stage(&self, put: PutObject) -> Result<Published, MetadataError> {
-        match &self.mode {
-            WriteMode::Direct => {
-                let place = self.among_streams(&put.bucket, &put.key);
-                Arrival::overtake(place, self.metadata.put_object(put), may_have_committed).await
-            }
-            WriteMode::Staged(group) => self.metadata.stage_put(*group, put).await,
-            WriteMode::Foreign(foreign) => {
-                let write = ForeignWrite::Put(Box::new(put));
-                self.insert_foreign(foreign, write).boxed().await
-            }
-        }
     }
 
     /// Fails if the request names a group that is not open. Called before the body is read.

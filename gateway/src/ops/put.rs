@@ -1,4 +1,5 @@
-//! PutObject.
+//! PutObject: checks the request, makes its body durable (`write.rs`), and commits the new version.
+//! The SQL of that commit is in `metadata/src/objects/publish.rs`.
 //!
 //! The publishing command evaluates a write condition under the key's lock. The condition is also
 //! checked before the body is read, so that a request that already fails it need not upload its
@@ -8,10 +9,12 @@ pub(crate) mod from_stream;
 pub(crate) mod replica;
 pub(crate) mod streamed;
 
-use holdfast_metadata::MetadataError;
-use holdfast_metadata::command::PutObject;
+use futures::FutureExt;
+use holdfast_metadata::command::{Published, PutObject};
 use holdfast_metadata::model::{Attributes, Bucket, ChangeCause, VersionSelector};
+use holdfast_metadata::objects::foreign::ForeignWrite;
 use holdfast_metadata::regions::destinations::Candidate;
+use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::ObjectKey;
 use holdfast_s3::op::{
@@ -25,6 +28,7 @@ use super::handler::WriteMode;
 use super::object_lock::UploadKind;
 use super::write::Written;
 use super::write::quota::WriteTarget;
+use crate::pipeline::Arrival;
 
 /// A gateway far from the database leader writes this many bytes faster than it can check a
 /// condition there.
@@ -62,8 +66,8 @@ impl Handler {
         }
         let plan = self.plan(policy, bucket, &object)?;
         self.check_lock(bucket, &input.lock)?;
-        let is_asked = !input.lock.is_empty();
-        self.check_digest(bucket, is_asked, &input.claims, UploadKind::Object)?;
+        let has_lock = !input.lock.is_empty();
+        self.check_digest(bucket, has_lock, &input.claims, UploadKind::Object)?;
         let target = Target::object(&input.bucket, &input.key, None);
         let chosen = self
             .encryption_of_write(bucket, &input.encryption, &target)
@@ -109,7 +113,7 @@ impl Handler {
             lock: convert::stored_lock(input.lock),
             origin: self.origin.clone(),
         };
-        let published = self.publish(unpublished, self.put_or_stage(command)).await;
+        let published = self.publish(unpublished, self.commit_object(command)).await;
         if let Err(MetadataError::PreconditionFailed { .. } | MetadataError::NoSuchKey) = published
         {
             self.metadata.note_refused_condition();
@@ -126,6 +130,22 @@ impl Handler {
             checksum: Some(checksum),
             encryption: chosen.shown(),
         })
+    }
+
+    /// Commits the metadata of an object whose bytes are durable. In an atomic group it is only
+    /// staged, and a replica or an imported version keeps its identity.
+    pub(super) async fn commit_object(&self, put: PutObject) -> Result<Published, MetadataError> {
+        match &self.mode {
+            WriteMode::Direct => {
+                let place = self.among_streams(&put.bucket, &put.key);
+                Arrival::overtake(place, self.metadata.put_object(put), may_have_committed).await
+            }
+            WriteMode::Staged(group) => self.metadata.stage_put(*group, put).await,
+            WriteMode::Foreign(foreign) => {
+                let write = ForeignWrite::Put(Box::new(put));
+                self.insert_foreign(foreign, write).boxed().await
+            }
+        }
     }
 
     /// Fails if the condition is false now. Success is no guarantee, because the commit evaluates

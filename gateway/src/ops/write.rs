@@ -1,5 +1,8 @@
 //! Writes a request body to the drives, then commits its metadata.
 //!
+//! The body goes to every region that must have it before the response. If the commit mode can't be
+//! met, the write fails with a 503 that names the region. It never falls back to a weaker mode.
+//!
 //! A body that fails validation is never stored. If a body is stored but its commit is rejected,
 //! its blob id is first *condemned*: recorded in the table that publishing inserts into, so that
 //! the blob can never be published. Only then are its fragments deleted. If the outcome of a commit
@@ -15,20 +18,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_erasure::{QuorumLost, Receipt};
+use holdfast_erasure::{MultiRegionPutError, PutError, PutSpec, QuorumLost, Receipt};
 use holdfast_metadata::command::{CondemnOutcome, NewBlob, NewCopy};
 use holdfast_metadata::model::OpId;
 use holdfast_metadata::{MetadataError, may_have_committed};
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::op::{BodyDigests, MAX_SINGLE_BODY_LEN, ObjectBody};
 use holdfast_sealing::{Seal, sealed_len};
-use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
+use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Region};
 
+use self::plan::WritePlan;
 use super::Handler;
 use super::encryption::Chosen;
-use super::error::{commit_failure, corrupt, unavailable};
+use super::error::{commit_failure, corrupt, put_error, unavailable};
 use crate::metrics::PutFailure;
-use plan::WritePlan;
+use crate::outcomes::RegionFailed;
 
 /// A body that is durable but not yet published.
 pub(super) struct Written {
@@ -151,16 +155,16 @@ impl Handler {
                 .map_err(|error| (PutFailure::Internal, error))?;
         }
         let receipts = if len == 0 {
-            end_of_nothing(stream)
+            finish_empty_body(stream)
                 .await
                 .map_err(|error| (PutFailure::Body, error))?;
             None
         } else {
             let put = match &key {
-                None => self.put(plan, len, stream).await,
+                None => self.write_fragments(plan, len, stream).await,
                 Some(key) => {
                     let sealed = Seal::new(stream, key, len);
-                    self.put(plan, sealed_len(len), sealed).await
+                    self.write_fragments(plan, sealed_len(len), sealed).await
                 }
             };
             Some(put?)
@@ -207,6 +211,67 @@ impl Handler {
                 Err((PutFailure::Internal, corrupt(NoDigests)))
             }
         }
+    }
+
+    /// Writes a body durably to this region and to the other regions that must have it before it is
+    /// published.
+    async fn write_fragments(
+        &self,
+        plan: &WritePlan,
+        len: u64,
+        body: impl Stream<Item = Result<Bytes, S3Error>> + Send,
+    ) -> Result<(Receipt, Vec<Receipt>), (PutFailure, S3Error)> {
+        let policy = &plan.policy;
+        let (blob, here) = (BlobId::generate(), self.metadata.region());
+        let in_region = |region: &Region| PutSpec::new(blob, len, policy.scheme_in(region, len));
+        let own = in_region(here);
+        let (mut others, least) = plan.awaited(here);
+        if least == 0 {
+            return match self.blobs.put(own, body).await {
+                Ok(receipt) => Ok((receipt, Vec::new())),
+                Err(error) => Err(self.give_up(error, &[])),
+            };
+        }
+        // Prefer regions that can accept the write now, and among those the nearest.
+        others.sort_by_cached_key(|region| {
+            let is_unable = self.blobs.choose(&in_region(region)).is_err();
+            (is_unable, self.blobs.round_trip(region))
+        });
+        let others = others.iter().take(least).map(in_region);
+        let specs = std::iter::once(own).chain(others).collect();
+        match self.blobs.put_together(specs, body).await {
+            Ok(mut receipts) => {
+                let others = receipts.split_off(1);
+                match receipts.pop() {
+                    Some(receipt) => Ok((receipt, others)),
+                    None => Err(self.give_up(PutError::Empty, &others)),
+                }
+            }
+            Err(MultiRegionPutError {
+                region,
+                error,
+                left,
+            }) => {
+                let is_elsewhere = region != *here && !is_of_body(&error);
+                let why = error.to_string();
+                let (failure, error) = self.give_up(error, &left);
+                match is_elsewhere {
+                    true => Err((failure, not_in(&region, &why))),
+                    false => Err((failure, error)),
+                }
+            }
+        }
+    }
+
+    /// Discards the fragments that a failed write left behind, and converts its error.
+    fn give_up(&self, error: PutError<S3Error>, left: &[Receipt]) -> (PutFailure, S3Error) {
+        let lost = match &error {
+            PutError::Quorum(lost) => Unpublished::left_by(lost),
+            _ => None,
+        };
+        let left = left.iter().map(Unpublished::of);
+        self.discard(lost.into_iter().chain(left).reduce(Unpublished::and));
+        put_error(error)
     }
 
     /// Awaits the publishing command, and discards the fragments if the command definitely failed.
@@ -257,8 +322,25 @@ impl Handler {
     }
 }
 
+const fn is_of_body(error: &PutError<S3Error>) -> bool {
+    matches!(
+        error,
+        PutError::Body(_) | PutError::LengthMismatch { .. } | PutError::Busy(_)
+    )
+}
+
+/// Returns the 503 error for a required region that is unavailable. `cause` names drives and hosts,
+/// so it goes only to the log.
+fn not_in(region: &Region, cause: &str) -> S3Error {
+    let message = format!(
+        "Region {region} is unavailable for writes, and the commit mode requires a copy there. Please retry later."
+    );
+    S3Error::message(ErrorCode::ServiceUnavailable, message)
+        .because(RegionFailed(format!("region {region}: {cause}")))
+}
+
 /// Reads an empty body to its end, which is where its digests are verified.
-async fn end_of_nothing(
+async fn finish_empty_body(
     stream: impl Stream<Item = Result<Bytes, S3Error>> + Send,
 ) -> Result<(), S3Error> {
     let mut stream = std::pin::pin!(stream);

@@ -82,7 +82,7 @@ impl Handler {
             lock: object_lock::stored_lock(input.lock),
             origin: self.origin.clone(),
         };
-        let published = self.publish(unpublished, self.put_or_stage(command)).await;
+        let published = self.publish(unpublished, self.commit_object(command)).await;
         let published = published.map_err(|e| target.error(e))?;
         Ok(Some(CopyObjectOutput {
             etag: convert::etag(&published.etag),
