@@ -49,7 +49,6 @@ pub struct Alerts {
 
 impl Alerts {
     /// Starts the background task. Needs a Tokio runtime.
-    #[must_use]
     pub fn start(settings: AlertSettings) -> Self {
         let AlertSettings {
             poster,

@@ -91,7 +91,6 @@ pub struct Console {
 
 impl Console {
     /// Creates the console. No task starts until a request needs one.
-    #[must_use]
     pub fn new(parts: ConsoleParts) -> Self {
         Self {
             parts: Arc::new(parts),

@@ -37,7 +37,6 @@ impl Default for Activity {
 impl Blobs {
     /// Returns whether this process read and wrote almost nothing in the latest sampling interval.
     /// Rebuilds do not count.
-    #[must_use]
     pub fn is_idle(&self) -> bool {
         let mut last = self.shared.activity.0.lock();
         let elapsed = last.at.elapsed();

@@ -101,7 +101,6 @@ pub(crate) struct Shared {
 
 impl Blobs {
     /// Creates the data path over the fragments in `store`.
-    #[must_use]
     pub fn new(
         store: Arc<dyn FragmentStore>,
         codec: Arc<dyn Codec>,
@@ -112,7 +111,6 @@ impl Blobs {
     }
 
     /// Like `new`, but with a fixed random seed, so that placements are reproducible.
-    #[must_use]
     pub fn with_seed(
         store: Arc<dyn FragmentStore>,
         codec: Arc<dyn Codec>,
@@ -232,57 +230,48 @@ impl Blobs {
     }
 
     /// Returns the counters since the process started, for metrics.
-    #[must_use]
     pub fn counters(&self) -> Counters {
         self.shared.counting.read()
     }
 
     /// Returns the registry of whole-object reads in progress.
-    #[must_use]
     pub fn readers(&self) -> &Readers {
         &self.shared.readers
     }
 
     /// Returns the drives with their current state.
-    #[must_use]
     pub fn drives(&self) -> Vec<Drive> {
         self.shared.store.drives()
     }
 
     /// Returns the drives without copying the list, for callers that poll.
-    #[must_use]
     pub fn known_drives(&self) -> Arc<Vec<Drive>> {
         self.shared.store.known_drives()
     }
 
     /// Returns the drives that are consistently late to commit this process's writes, with their
     /// delay in milliseconds.
-    #[must_use]
     pub fn slow_drives(&self) -> BTreeMap<DriveId, u64> {
         self.shared.slow_drives.delays_ms()
     }
 
     /// Returns the traffic between this process and the drives of each zone, for metrics.
-    #[must_use]
     pub fn traffic(&self) -> Vec<ZoneTraffic> {
         self.shared.store.traffic()
     }
 
     /// Returns whether a write has been waiting for memory for seconds. Cheap to call.
-    #[must_use]
     pub fn write_memory_is_exhausted(&self) -> bool {
         self.shared.writes.is_exhausted()
     }
 
     /// Returns the memory budget for request and response documents. One caller may use at most
     /// half of it.
-    #[must_use]
     pub fn documents(&self) -> &Budget {
         &self.shared.documents
     }
 
     /// Returns the memory that requests currently hold, for metrics.
-    #[must_use]
     pub fn memory_use(&self) -> MemoryUse {
         MemoryUse {
             writes_bytes: self.shared.writes.used_bytes(),

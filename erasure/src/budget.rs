@@ -68,7 +68,6 @@ pub struct Sharer(pub u128);
 
 impl Sharer {
     /// The requests of `caller` from one address.
-    #[must_use]
     pub fn of_client(caller: Caller, address: u128) -> Self {
         Self(u128::from(caller.0) << 64 | u128::from(Caller::named(address).0))
     }
@@ -156,7 +155,6 @@ impl Budget {
 
     /// Creates a budget of which one sharer may hold only a part. Meant for memory that slow
     /// clients hold for a long time.
-    #[must_use]
     pub fn with_limit_per_sharer(bytes: u64, bytes_per_sharer: u64) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -221,7 +219,6 @@ impl Budget {
 
     /// Returns whether most of the budget would remain free after taking `bytes`. The caller may
     /// then use more than its minimum.
-    #[must_use]
     pub fn has_plenty_for(&self, bytes: u64) -> bool {
         self.used_bytes() + bytes <= (self.shared.units * UNIT_BYTES / 4).min(MAX_PLENTY_BYTES)
     }

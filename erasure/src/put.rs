@@ -100,7 +100,6 @@ pub struct PutSpec {
 
 impl PutSpec {
     /// Creates the parameters for a blob's first generation.
-    #[must_use]
     pub fn new(blob: BlobId, len: u64, scheme: Scheme) -> Self {
         Self {
             blob,
@@ -114,7 +113,6 @@ impl PutSpec {
     }
 
     /// Returns the minimum number of fragments that must be durable.
-    #[must_use]
     pub fn write_quorum(&self) -> u8 {
         write_quorum(self.layout, self.quorum)
     }

@@ -14,7 +14,6 @@ pub struct MetadataCredentials(Metadata);
 
 impl MetadataCredentials {
     /// Creates a credential store that reads from `metadata`.
-    #[must_use]
     pub const fn new(metadata: Metadata) -> Self {
         Self(metadata)
     }

@@ -69,7 +69,6 @@ pub const LATENCY_BUCKETS: [f64; 14] = [
 
 impl Metrics {
     /// Creates the counters, all at zero.
-    #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Counters {
             outcomes: Outcomes::default(),
@@ -173,7 +172,6 @@ impl Metrics {
     }
 
     /// Counts a request as in flight until the returned guard is finished or dropped.
-    #[must_use]
     pub fn request(&self, operation: &'static str) -> RequestTimer {
         self.in_flight.inc();
         RequestTimer {
@@ -218,7 +216,6 @@ impl Metrics {
     }
 
     /// Returns the number of requests so far: in total, with a 4xx status, and with a 5xx status.
-    #[must_use]
     pub fn request_totals(&self) -> [u64; 3] {
         let mut totals = [0; 3];
         for family in self.requests.collect() {
@@ -238,7 +235,6 @@ impl Metrics {
 
     /// Returns the cumulative number of responses for each of the [`LATENCY_BUCKETS`], followed by
     /// the total.
-    #[must_use]
     pub fn latency_totals(&self) -> [u64; LATENCY_BUCKETS.len() + 1] {
         let mut totals = [0; LATENCY_BUCKETS.len() + 1];
         for family in self.seconds.collect() {
@@ -311,7 +307,6 @@ pub enum PutFailure {
 
 impl PutFailure {
     /// Returns the metric label.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Body => "body",

@@ -208,13 +208,11 @@ impl Tally {
     }
 
     /// Returns the percentage of failed requests, or 0 if there were no requests.
-    #[must_use]
     pub fn failed_percent(&self) -> u64 {
         self.failed * 100 / (self.failed + self.succeeded).max(1)
     }
 
     /// Returns the most frequent error, with its latest cause.
-    #[must_use]
     pub fn commonest(&self) -> Option<Fault> {
         let (error, (_, cause)) = self.errors.iter().max_by_key(|(_, it)| it.0)?;
         Some(Fault::new(error, cause))

@@ -117,7 +117,6 @@ pub struct Pipeline {
 
 impl Pipeline {
     /// Creates a pipeline.
-    #[must_use]
     pub fn new(parts: PipelineParts) -> Self {
         Self {
             service: parts.service,

@@ -64,7 +64,6 @@ pub struct WrittenBy(pub Timestamp);
 impl Request {
     /// Creates an internal request with the permissions of the first account's root key. The change
     /// log records `name` as the access key.
-    #[must_use]
     pub fn internal(id: &str, name: &str, received: Timestamp) -> Self {
         Self {
             id: id.into(),
@@ -87,7 +86,6 @@ impl Request {
     }
 
     /// Returns the caller's identity, or `None` for an anonymous request.
-    #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         self.principal.identity()
     }

@@ -49,13 +49,11 @@ pub enum IamError {
 
 impl IamError {
     /// Returns the AWS IAM error code.
-    #[must_use]
     pub const fn code(&self) -> &'static str {
         self.code_and_status().0
     }
 
     /// Returns the HTTP status that AWS sends with the code.
-    #[must_use]
     pub const fn status(&self) -> StatusCode {
         self.code_and_status().1
     }
@@ -88,7 +86,6 @@ impl IamError {
 
     /// Returns a replacement message for the client if the error's own text can name hosts and so
     /// is only for the log.
-    #[must_use]
     pub fn public_message(&self) -> Option<String> {
         match self {
             Self::WebIdentity(OidcError::Unreachable(_)) => Some(

@@ -72,7 +72,6 @@ pub struct Iam {
 
 impl Iam {
     /// Creates the service.
-    #[must_use]
     pub fn new(metadata: Metadata, clock: Arc<dyn Clock>) -> Self {
         Self {
             metadata,
@@ -106,13 +105,11 @@ impl Iam {
     }
 
     /// Returns the clock by which keys and sessions expire.
-    #[must_use]
     pub const fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
     /// Returns a session for `caller` in its own account.
-    #[must_use]
     pub fn session(&self, caller: Arc<Identity>, connection: Connection) -> Session {
         Session {
             iam: self.clone(),
@@ -154,19 +151,16 @@ impl Session {
     }
 
     /// Returns the caller's identity.
-    #[must_use]
     pub fn caller(&self) -> &Identity {
         &self.caller
     }
 
     /// Returns the account that the calls apply to.
-    #[must_use]
     pub const fn account(&self) -> AccountId {
         self.account
     }
 
     /// Returns the checker for the account's policies.
-    #[must_use]
     pub fn policy_checker(&self) -> PolicyChecker<'_> {
         PolicyChecker {
             metadata: self.metadata(),
@@ -177,13 +171,11 @@ impl Session {
     }
 
     /// Returns the metadata handle. Reads through it bypass authorization.
-    #[must_use]
     pub const fn metadata(&self) -> &Metadata {
         &self.iam.metadata
     }
 
     /// Returns the current time from the service's clock.
-    #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.iam.clock.now_ms()
     }

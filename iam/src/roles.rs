@@ -45,7 +45,6 @@ pub struct RoleUpdate<'a> {
 }
 
 /// Returns the trust policy that lets the account's identity policies decide who may assume a role.
-#[must_use]
 pub fn account_trust(account: AccountId) -> String {
     let statement = json!({"Effect": "Allow", "Principal": {"AWS": arn::root(account)}, "Action": "sts:AssumeRole"});
     json!({"Version": "2012-10-17", "Statement": [statement]}).to_string()

@@ -21,7 +21,6 @@ impl AccountId {
     pub const FIRST: Self = Self(100_000_000_001);
 
     /// Returns `None` if the number has more than 12 digits.
-    #[must_use]
     pub const fn new(number: u64) -> Option<Self> {
         if number < 1_000_000_000_000 {
             Some(Self(number))
@@ -31,20 +30,17 @@ impl AccountId {
     }
 
     /// Parses an id of exactly 12 digits.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_valid = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
         text.parse().ok().filter(|_| is_valid).map(Self)
     }
 
     /// Returns the id as a number.
-    #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
     /// Whether this is [`Self::FIRST`].
-    #[must_use]
     pub const fn is_first(self) -> bool {
         self.0 == Self::FIRST.0
     }
@@ -83,7 +79,6 @@ pub struct Account {
 
 impl Account {
     /// Returns the account with the id [`AccountId::FIRST`].
-    #[must_use]
     pub fn first() -> Self {
         Self {
             id: AccountId::FIRST,

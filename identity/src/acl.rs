@@ -15,7 +15,6 @@ macro_rules! named_enum {
 
         impl $name {
             /// Parses AWS's spelling.
-            #[must_use]
             pub fn parse(text: &str) -> Option<Self> {
                 match text {
                     $($text => Some(Self::$variant),)+
@@ -24,7 +23,6 @@ macro_rules! named_enum {
             }
 
             /// Returns AWS's spelling.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text,)+
@@ -98,7 +96,6 @@ named_enum! {
 
 impl Acl {
     /// Returns an ACL with full control for the owner and no other grant.
-    #[must_use]
     pub fn private(owner: &Account) -> Self {
         let grant = Grant {
             grantee: Grantee::Account(owner.clone()),
@@ -110,26 +107,22 @@ impl Acl {
     }
 
     /// Whether it equals [`Self::private`] for this owner.
-    #[must_use]
     pub fn is_private(&self, owner: AccountId) -> bool {
         matches!(&self.grants[..], [grant]
             if grant.grantee.is_account(owner) && grant.permission == Permission::FullControl)
     }
 
     /// Whether it has a grant to all users or to all authenticated users.
-    #[must_use]
     pub fn is_public(&self) -> bool {
         self.grants.iter().any(|grant| grant.grantee.is_public())
     }
 
     /// Whether it has a grant to a group or to an account other than the owner.
-    #[must_use]
     pub fn grants_to_others(&self, owner: AccountId) -> bool {
         !self.grants.iter().all(|it| it.grantee.is_account(owner))
     }
 
     /// Returns the grants in response order: groups first, then accounts.
-    #[must_use]
     pub fn listed(&self) -> Vec<&Grant> {
         let mut grants: Vec<&Grant> = self.grants.iter().collect();
         grants.sort_by_key(|grant| matches!(grant.grantee, Grantee::Account(_)));
@@ -139,7 +132,6 @@ impl Acl {
 
 impl Grantee {
     /// Returns the group with this URI.
-    #[must_use]
     pub fn from_uri(uri: &str) -> Option<Self> {
         [Self::AllUsers, Self::AuthenticatedUsers, Self::LogDelivery]
             .into_iter()
@@ -147,7 +139,6 @@ impl Grantee {
     }
 
     /// Returns the URI of a group, or `None` for an account.
-    #[must_use]
     pub const fn uri(&self) -> Option<&'static str> {
         match self {
             Self::AllUsers => Some("http://acs.amazonaws.com/groups/global/AllUsers"),
@@ -160,7 +151,6 @@ impl Grantee {
     }
 
     /// Whether a grant to it is subject to the public access block.
-    #[must_use]
     pub const fn is_public(&self) -> bool {
         matches!(self, Self::AllUsers | Self::AuthenticatedUsers)
     }
@@ -178,7 +168,6 @@ impl Permission {
 
 impl CannedAcl {
     /// Expands the canned ACL to its grants. For the ACL of a bucket, pass its owner twice.
-    #[must_use]
     pub fn acl(self, owner: &Account, bucket_owner: &Account) -> Acl {
         use Permission::{FullControl, Read, ReadAcp, Write};
         let mut acl = Acl::private(owner);
@@ -205,7 +194,6 @@ impl CannedAcl {
     }
 
     /// Whether its grants are public.
-    #[must_use]
     pub const fn is_public(self) -> bool {
         matches!(
             self,

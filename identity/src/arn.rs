@@ -10,61 +10,51 @@ pub(crate) const IAM_PREFIX: &str = "arn:aws:iam::";
 pub(crate) const STS_PREFIX: &str = "arn:aws:sts::";
 
 /// `arn:aws:s3:::NAME`
-#[must_use]
 pub fn bucket(name: &str) -> String {
     [S3_PREFIX, name].concat()
 }
 
 /// `arn:aws:s3:::BUCKET/KEY`
-#[must_use]
 pub fn object(bucket: &str, key: &str) -> String {
     [S3_PREFIX, bucket, "/", key].concat()
 }
 
 /// `arn:aws:iam::ACCOUNT:root`
-#[must_use]
 pub fn root(account: AccountId) -> String {
     format!("{IAM_PREFIX}{account}:root")
 }
 
 /// `arn:aws:iam::ACCOUNT:user/PATH/NAME`
-#[must_use]
 pub fn user(account: AccountId, path: &str, name: &str) -> String {
     format!("{IAM_PREFIX}{account}:user{path}{name}")
 }
 
 /// `arn:aws:iam::ACCOUNT:group/PATH/NAME`
-#[must_use]
 pub fn group(account: AccountId, path: &str, name: &str) -> String {
     format!("{IAM_PREFIX}{account}:group{path}{name}")
 }
 
 /// `arn:aws:iam::ACCOUNT:role/PATH/NAME`
-#[must_use]
 pub fn role(account: AccountId, path: &str, name: &str) -> String {
     format!("{IAM_PREFIX}{account}:role{path}{name}")
 }
 
 /// `arn:aws:sts::ACCOUNT:assumed-role/ROLE/SESSION`
-#[must_use]
 pub fn assumed_role(account: AccountId, role: &str, session_name: &str) -> String {
     format!("{STS_PREFIX}{account}:assumed-role/{role}/{session_name}")
 }
 
 /// `arn:aws:iam::ACCOUNT:policy/PATH/NAME`
-#[must_use]
 pub fn policy(account: AccountId, path: &str, name: &str) -> String {
     format!("{IAM_PREFIX}{account}:policy{path}{name}")
 }
 
 /// Returns the account in an ARN. The ARNs of buckets, objects and built-in policies have none.
-#[must_use]
 pub fn account_of(arn: &str) -> Option<AccountId> {
     AccountId::parse(arn.strip_prefix("arn:")?.split(':').nth(3)?)
 }
 
 /// Whether two ARNs name the same user or role, ignoring paths and letter case.
-#[must_use]
 pub fn is_same_entity(one: &str, other: &str) -> bool {
     fn ends(arn: &str) -> Option<(&str, &str)> {
         let (kind, path) = arn.strip_prefix(IAM_PREFIX)?.split_once('/')?;
@@ -75,7 +65,6 @@ pub fn is_same_entity(one: &str, other: &str) -> bool {
 }
 
 /// Returns a provider's name, given its issuer, name or ARN.
-#[must_use]
 pub fn provider_name(text: &str) -> &str {
     let name = match text.split_once(":oidc-provider/") {
         Some((_, name)) if text.starts_with("arn:") => name,

@@ -86,7 +86,6 @@ pub struct BaseBucket {
 
 impl BucketAccess {
     /// Returns the default settings: no policy, ACLs disabled, public access blocked.
-    #[must_use]
     pub fn private(owner: Account) -> Self {
         Self {
             acl: Acl::private(&owner),
@@ -100,7 +99,6 @@ impl BucketAccess {
     }
 
     /// Whether a public policy or a public bucket ACL is in effect. Object ACLs are not considered.
-    #[must_use]
     pub fn is_public(&self) -> bool {
         let by_policy = self.has_public_policy() && !self.block.restrict_public_buckets;
         let by_acl = self.uses_acls() && self.acl.is_public() && !self.block.ignore_public_acls;
@@ -109,7 +107,6 @@ impl BucketAccess {
 
     /// Whether a bucket that is not public can still serve anonymous requests, through object ACLs
     /// or through a policy for certain networks.
-    #[must_use]
     pub fn is_conditionally_public(&self) -> bool {
         let policy = self.policy.as_deref();
         let by_policy = policy.is_some_and(|it| it.may_allow_anonymous() && !it.is_public());
@@ -119,7 +116,6 @@ impl BucketAccess {
 
     /// Returns the owner of a new object. An anonymous upload (`writer` is `None`) belongs to the
     /// bucket's owner.
-    #[must_use]
     pub fn object_owner<'a>(
         &'a self,
         writer: Option<&'a Account>,
@@ -154,7 +150,6 @@ pub struct ObjectAccess {
 
 impl ObjectAccess {
     /// Returns the access settings of an object with the ACL `private`.
-    #[must_use]
     pub fn private(owner: Account) -> Self {
         Self {
             acl: Acl::private(&owner),

@@ -25,13 +25,11 @@ pub struct Builtin {
 }
 
 /// Returns all built-in policies, sorted by name.
-#[must_use]
 pub fn all() -> &'static [Builtin] {
     &*ALL
 }
 
 /// Finds a built-in policy by its ARN, name or short name.
-#[must_use]
 pub fn find(name: &str) -> Option<&'static Builtin> {
     let mut all = all().iter();
     all.find(|it| it.arn == name || it.name == name || it.short_name == Some(name))

@@ -32,7 +32,6 @@ pub struct TokenClaims {
 
 impl TokenClaims {
     /// Builds the claims of a session that was stored without any. Only `sub` is known.
-    #[must_use]
     pub fn only_subject(account: AccountId, provider: &str, subject: &str) -> Self {
         Self {
             account,
@@ -45,7 +44,6 @@ impl TokenClaims {
 
     /// Returns the value of a condition key in a policy of `account`, or `None` if the key is not
     /// about this token.
-    #[must_use]
     pub fn condition(&self, key: &str, account: AccountId) -> Option<Lookup<'_>> {
         let name = claim_in(key, &self.provider)?;
         Some(match account == self.account {
@@ -56,7 +54,6 @@ impl TokenClaims {
 
     /// Looks up a claim by its name, or by a path such as `realm_access.roles`. A JSON object can't
     /// be compared, so it counts as unknown.
-    #[must_use]
     pub fn get(&self, name: &str) -> Lookup<'_> {
         let is_below = |parent: &String| {
             strip_prefix(name, parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
@@ -87,7 +84,6 @@ impl TokenClaims {
     }
 
     /// Returns the values of a claim, or an empty list if it is absent or unknown.
-    #[must_use]
     pub fn values(&self, name: &str) -> Vec<Cow<'_, str>> {
         match self.get(name) {
             Lookup::One(value) => vec![value],

@@ -49,7 +49,6 @@ pub enum Lookup<'a> {
 
 impl<'a> Lookup<'a> {
     /// Looks up a bucket tag. Returns `None` if `key` does not refer to one.
-    #[must_use]
     pub fn bucket_tag(tags: &'a BTreeMap<String, String>, key: &str) -> Option<Self> {
         let (kind, name) = key.split_once('/')?;
         matches!(kind, "aws:resourcetag" | "s3:buckettag").then(|| Self::tag(tags, name))

@@ -91,14 +91,12 @@ impl Reason<'_> {
 
 impl Decision<'_> {
     /// Whether the request is allowed. Returns false if the outcome depends on the object.
-    #[must_use]
     pub fn is_allowed(&self) -> bool {
         self.outcome == Outcome::Allowed
     }
 
     /// Whether the decision came from a Deny statement, or from the audit log's protection, which
     /// acts like one.
-    #[must_use]
     pub const fn is_explicit_deny(&self) -> bool {
         matches!(
             self.reason,
@@ -129,7 +127,6 @@ impl Decision<'_> {
 
     /// Appends to `text` why the client's address is unknown, if it is unknown and the denial may
     /// depend on it.
-    #[must_use]
     pub fn with_address_note(&self, text: String, unknown: Option<impl fmt::Display>) -> String {
         match unknown.filter(|_| self.tests_address()) {
             Some(note) => format!("{}. {note}", text.trim_end_matches('.')),
@@ -139,7 +136,6 @@ impl Decision<'_> {
 
     /// Whether the decision came from a Deny that applies regardless of the undecided condition
     /// keys, and in every session of the identity.
-    #[must_use]
     pub fn is_certain_deny(&self) -> bool {
         const OF_ROLE_SESSION: [&str; 3] =
             ["aws:userid", "aws:principaltag/", "aws:federatedprovider"];
@@ -158,7 +154,6 @@ impl Decision<'_> {
 
     /// Describes the deciding statement or the missing permission, without the action and the
     /// outcome.
-    #[must_use]
     pub fn explanation(&self) -> String {
         let is_assumed = self.identity.is_some_and(Identity::is_assumed);
         let (text, near_miss) = match self.reason {
@@ -175,19 +170,16 @@ impl Decision<'_> {
     }
 
     /// Returns the action that was evaluated.
-    #[must_use]
     pub const fn action(&self) -> &str {
         self.action
     }
 
     /// Returns the resource that was evaluated.
-    #[must_use]
     pub const fn resource(&self) -> &str {
         self.resource
     }
 
     /// Returns the message for a 403 response. It reveals nothing about policies or the object.
-    #[must_use]
     pub fn client_message(&self) -> String {
         let (action, resource) = (self.action, self.resource);
         match (self.identity, self.reason) {

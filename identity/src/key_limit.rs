@@ -22,7 +22,6 @@ pub enum KeyLimit {
 
 impl KeyLimit {
     /// Reads the policy that `holdfast admin key create` stored. An unreadable policy allows nothing.
-    #[must_use]
     pub fn of_root_key(stored: &str) -> Self {
         match serde_json::from_str(stored) {
             Ok(policy) => Self::Released(Arc::new(policy)),
@@ -31,7 +30,6 @@ impl KeyLimit {
     }
 
     /// Parses a key's policy that was set through IAM. An unreadable policy allows nothing.
-    #[must_use]
     pub fn of_iam_policy(stored: &str) -> Self {
         let policy = AccessPolicy::parse_stored(stored, PolicyKind::Identity);
         Self::Policy(Arc::new(policy))
@@ -102,7 +100,6 @@ const READS: &[&str] = &["s3:Get*", "s3:List*"];
 impl KeyPolicy {
     /// Creates a policy that allows all S3 actions, or only reads, on the named buckets. An empty
     /// list means all buckets.
-    #[must_use]
     pub fn new(read_only: bool, buckets: &[impl AsRef<str>]) -> Self {
         let actions = if read_only { READS } else { ALL };
         let names = buckets.iter().map(AsRef::as_ref);
@@ -124,19 +121,16 @@ impl KeyPolicy {
     }
 
     /// Whether it allows reading all objects of a bucket.
-    #[must_use]
     pub fn reads(&self, bucket: &str) -> bool {
         self.allows("s3:GetObject", &arn::object(bucket, "*"))
     }
 
     /// Whether it allows the action on the resource with this ARN.
-    #[must_use]
     pub fn allows(&self, action: &str, resource: &str) -> bool {
         self.resources(action).any(|it| it.matches_text(resource))
     }
 
     /// Whether it allows the action on at least some objects of a bucket.
-    #[must_use]
     pub fn allows_some_objects(&self, action: &str, bucket: &str) -> bool {
         let prefix = arn::object(bucket, "");
         self.allows(action, &arn::object(bucket, "*"))

@@ -30,7 +30,6 @@ pub const VARIABLE_VALUE_BYTES: usize = 1024;
 const _: () = assert!(MANAGED_POLICY_CHARS <= IDENTITY_POLICY_CHARS);
 
 /// Returns the size of a policy as IAM counts it: characters excluding white space.
-#[must_use]
 pub fn policy_chars(text: &str) -> usize {
     text.chars().filter(|c| !c.is_ascii_whitespace()).count()
 }

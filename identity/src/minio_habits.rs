@@ -68,7 +68,6 @@ const VARIABLES: &[(&str, &str, Treatment)] = &[
 ];
 
 /// Parses a boolean setting, accepting the same words as MinIO.
-#[must_use]
 pub fn switch(value: &str) -> Option<bool> {
     match &*value.trim().to_ascii_lowercase() {
         "on" | "true" | "t" | "1" | "yes" | "enabled" => Some(true),
@@ -78,7 +77,6 @@ pub fn switch(value: &str) -> Option<bool> {
 }
 
 /// Returns how to handle a variable with this value, and the value that needs no handling.
-#[must_use]
 pub fn variable(name: &str, value: &str) -> (Treatment, &'static str) {
     let Some(&(_, neutral, treatment)) = VARIABLES.iter().find(|it| action_matches(it.0, name))
     else {
@@ -123,7 +121,6 @@ const UPLOADS: &[&str] = &[
 ];
 
 /// Whether MinIO lets a caller who may run `operation` do so without an Allow of `action`.
-#[must_use]
 pub fn is_implied(action: &str, operation: &str) -> bool {
     IMPLIED_RIGHTS
         .iter()
@@ -141,7 +138,6 @@ const REFUSED_ACTIONS: [&str; 5] = [
 ];
 
 /// Whether the pattern matches an action that only MinIO has.
-#[must_use]
 pub fn has_refused_action(pattern: &str) -> bool {
     REFUSED_ACTIONS.iter().any(|it| action_matches(pattern, it))
 }
@@ -168,7 +164,6 @@ pub(crate) const ALSO_DENIED: [(&str, &str); 3] = [
 pub(crate) const OWN_SESSION_ACTIONS: [&str; 2] = ["sts:AssumeRole", "sts:GetSessionToken"];
 
 /// Completes the lifecycle rules that MinIO accepts and AWS does not.
-#[must_use]
 pub fn translate_lifecycle(document: &str) -> String {
     with_filters(&with_noncurrent_days(document))
 }

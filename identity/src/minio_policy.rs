@@ -144,7 +144,6 @@ pub fn translate(
 
 /// Returns the text that releases up to 0.22 stored for a MinIO bucket policy. That text could
 /// allow more than the original.
-#[must_use]
 pub fn rewrite_of_0_22(policy: &Value) -> Option<String> {
     let (kept, _) = rewrite(policy, PolicyKind::Bucket, Coverage::ObjectsAndBucket).ok()?;
     Some(document(&kept))
@@ -153,7 +152,6 @@ pub fn rewrite_of_0_22(policy: &Value) -> Option<String> {
 /// Whether [`rewrite_of_0_22`] may have added a bucket-level permission to a stored bucket policy.
 /// If the bucket is not among the resources, MinIO accepts a bucket action only through a wildcard
 /// or `NotAction`.
-#[must_use]
 pub fn may_be_widened(stored: &str) -> bool {
     let policy: Value = serde_json::from_str(stored).unwrap_or_default();
     items(&policy["Statement"]).iter().any(|statement| {
@@ -169,7 +167,6 @@ pub fn may_be_widened(stored: &str) -> bool {
 
 /// Whether a rewritten bucket policy has a Deny that can apply to signed requests. In MinIO, bucket
 /// policies never apply to those.
-#[must_use]
 pub fn denies_users(document: &str) -> bool {
     let policy: Value = serde_json::from_str(document).unwrap_or_default();
     let mut statements = items(&policy["Statement"]).iter();

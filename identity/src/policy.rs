@@ -93,14 +93,12 @@ impl AccessPolicy {
     }
 
     /// Parses a stored document. An unreadable one may contain a Deny, so it denies everything.
-    #[must_use]
     pub fn parse_stored(text: &str, kind: PolicyKind) -> Self {
         Self::parse(text, kind).unwrap_or_else(|_| Self::deny_all())
     }
 
     /// Combines the statements of several policies into one, because a session's policies apply
     /// together.
-    #[must_use]
     pub fn union<'a>(policies: impl IntoIterator<Item = &'a Self>) -> Self {
         let statements = policies.into_iter().flat_map(|it| &it.statements);
         Self {
@@ -111,7 +109,6 @@ impl AccessPolicy {
     }
 
     /// Returns the policy that stands in for an unreadable stored one.
-    #[must_use]
     pub fn deny_all() -> Self {
         Self {
             statements: vec![Statement::unconditional(Effect::Deny)],
@@ -123,13 +120,11 @@ impl AccessPolicy {
     /// Whether a bucket policy is public by AWS's definition: it has an Allow for the principal `*`
     /// that no condition restricts to fixed principals, sources or narrow networks. Unlike on AWS,
     /// narrow networks that add up to a large part of the internet count as public.
-    #[must_use]
     pub const fn is_public(&self) -> bool {
         self.is_public
     }
 
     /// Whether it has a Deny statement.
-    #[must_use]
     pub fn has_deny(&self) -> bool {
         self.with_effect(Effect::Deny).next().is_some()
     }
@@ -158,7 +153,6 @@ impl AccessPolicy {
 
     /// Returns the indexes of the Denies that can apply, for some caller, to the action on
     /// `resource`. A final `*` in `resource` stands for any text.
-    #[must_use]
     pub fn possible_denies(
         &self,
         action: &str,

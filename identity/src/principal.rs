@@ -16,7 +16,6 @@ pub enum Principal {
 
 impl Principal {
     /// Returns the identity of a signed request.
-    #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         match self {
             Self::Anonymous => None,
@@ -89,7 +88,6 @@ pub struct GrantedPolicy {
 
 impl Identity {
     /// Creates the identity of a root key without a limit.
-    #[must_use]
     pub fn root(account: Account, access_key_id: impl Into<String>) -> Self {
         Self {
             account,
@@ -102,19 +100,16 @@ impl Identity {
     }
 
     /// Whether the key belongs to the account and not to a user. It may still have a limit.
-    #[must_use]
     pub const fn is_root(&self) -> bool {
         self.user.is_none()
     }
 
     /// Whether the key has full permissions in its account.
-    #[must_use]
     pub const fn is_unlimited_root(&self) -> bool {
         self.is_root() && self.key_limit.is_none()
     }
 
     /// Whether the key has full permissions in the first account.
-    #[must_use]
     pub const fn is_cluster_root(&self) -> bool {
         self.is_unlimited_root() && self.account.id.is_first()
     }
@@ -122,7 +117,6 @@ impl Identity {
     /// Returns the limit of a key made by `holdfast admin key create`. Such a key must not widen
     /// access to a bucket, so callers must deny it new grants, ownership changes and a weaker
     /// public access block.
-    #[must_use]
     pub fn released_limit(&self) -> Option<&KeyPolicy> {
         match &self.key_limit {
             Some(KeyLimit::Released(policy)) => Some(policy),
@@ -144,7 +138,6 @@ impl Identity {
 
     /// Returns this key's id if it is permanent, or else that of the permanent key that its session
     /// was obtained with.
-    #[must_use]
     pub fn permanent_key(&self) -> Option<&str> {
         match self.session.as_ref().map(|it| &it.origin) {
             None => Some(&self.access_key_id),
@@ -154,25 +147,21 @@ impl Identity {
     }
 
     /// Returns the claims of the token that the session was obtained with.
-    #[must_use]
     pub fn claims(&self) -> Option<&TokenClaims> {
         self.session.as_ref()?.claims.as_ref()
     }
 
     /// Returns the user, unless it is a role or a federated user.
-    #[must_use]
     pub fn iam_user(&self) -> Option<&User> {
         self.user.as_ref().filter(|it| it.kind == UserKind::Iam)
     }
 
     /// Whether this is the session of a role or of a federated user. Neither owns access keys.
-    #[must_use]
     pub fn is_assumed(&self) -> bool {
         self.user.is_some() && self.iam_user().is_none()
     }
 
     /// Returns the ARN that GetCallerIdentity reports.
-    #[must_use]
     pub fn arn(&self) -> String {
         let account = self.account.id;
         let Some(user) = &self.user else {
@@ -191,7 +180,6 @@ impl Identity {
     }
 
     /// Returns the value of `aws:PrincipalArn`. For a role session, that is the ARN of the role.
-    #[must_use]
     pub fn principal_arn(&self) -> String {
         match &self.user {
             Some(user) if matches!(user.kind, UserKind::Role { .. }) => {
@@ -202,7 +190,6 @@ impl Identity {
     }
 
     /// Returns the value of `aws:userid`.
-    #[must_use]
     pub fn user_id(&self) -> String {
         let Some(user) = &self.user else {
             return self.account.id.to_string();

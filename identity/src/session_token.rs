@@ -5,13 +5,11 @@
 //! `InvalidToken`.
 
 /// Formats a session token. `random` must not be guessable.
-#[must_use]
 pub fn session_token(expires_ms: u64, random: &str) -> String {
     format!("{}.{random}", expires_ms / 1000)
 }
 
 /// Returns the expiry that a token states. It is not authenticated.
-#[must_use]
 pub fn token_expiry_seconds(token: &str) -> Option<u64> {
     token.split_once('.')?.0.parse().ok()
 }

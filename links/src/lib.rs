@@ -33,13 +33,11 @@ pub struct Engine {
 
 impl Engine {
     /// Reaches other stores at the addresses of their links.
-    #[must_use]
     pub fn new(gateway: Gateway) -> Self {
         Self::attach(gateway, &Remotes::new(None))
     }
 
     /// Gives the requests of all links to `transport`, so that the other store can be in this process.
-    #[must_use]
     pub fn with_transport(gateway: Gateway, transport: impl Transport + 'static) -> Self {
         Self::attach(gateway, &Remotes::new(Some(Client::new(transport))))
     }
@@ -49,7 +47,6 @@ impl Engine {
     }
 
     /// Returns the gateway, which has been extended to serve buckets that are being imported.
-    #[must_use]
     pub const fn gateway(&self) -> &Gateway {
         &self.gateway
     }

@@ -82,7 +82,6 @@ pub struct ImportWorker {
 
 impl ImportWorker {
     /// The worker `import`.
-    #[must_use]
     pub fn new(metadata: Metadata, engine: Engine) -> Self {
         Self {
             metadata,
@@ -197,7 +196,6 @@ pub struct LinkWorker {
 
 impl LinkWorker {
     /// The worker `links`.
-    #[must_use]
     pub fn new(metadata: Metadata, engine: Engine, first_region: Region) -> Self {
         Self {
             metadata,

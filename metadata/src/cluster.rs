@@ -236,7 +236,6 @@ pub struct AuditFailure {
 
 impl ClusterProcess {
     /// Returns the URL for requests from other gateways and workers.
-    #[must_use]
     pub fn peer_url(&self) -> String {
         match self.admin_address.strip_prefix("http:") {
             Some(rest) if self.accepts_peer_tls => format!("https:{rest}"),
@@ -245,7 +244,6 @@ impl ClusterProcess {
     }
 
     /// Whether the process has reported that it has this master key.
-    #[must_use]
     pub fn has_master_key(&self, key: &str) -> bool {
         let mut keys = self.master_keys.iter().flatten();
         keys.any(|own| own == key)
@@ -264,7 +262,6 @@ pub struct SeenProcess {
 impl SeenProcess {
     /// Whether the process may still be serving requests. A crashed process's row stays for a day,
     /// but a paused process may resume.
-    #[must_use]
     pub const fn may_serve(&self) -> bool {
         self.seen_ms_ago < SERVES_MS
     }

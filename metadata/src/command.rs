@@ -94,7 +94,6 @@ impl NewBlob {
     }
 
     /// Returns the length before encryption, which is what slices refer to.
-    #[must_use]
     pub fn content_len(&self) -> u64 {
         self.seal.as_ref().map_or(self.len, |seal| seal.content_len)
     }
@@ -133,7 +132,6 @@ pub enum EtagSet {
 
 impl EtagSet {
     /// Whether the set contains `etag`.
-    #[must_use]
     pub fn contains(&self, etag: &str) -> bool {
         match self {
             Self::Any => true,

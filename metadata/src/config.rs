@@ -70,7 +70,6 @@ pub struct MetadataConfig {
 
 impl MetadataConfig {
     /// Returns the default configuration for the database at `url`.
-    #[must_use]
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
@@ -96,7 +95,6 @@ impl MetadataConfig {
     }
 
     /// Returns 32, a number of concurrent commits that suits PostgreSQL's group commit.
-    #[must_use]
     pub const fn default_postgres_connections() -> u32 {
         32
     }

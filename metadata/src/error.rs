@@ -274,7 +274,6 @@ const LOCK_TIMEOUT: &str = "lock timeout: another transaction holds a lock that 
 
 impl MetadataError {
     /// The error's class.
-    #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         use HistoryError as H;
         match self {
@@ -324,13 +323,11 @@ impl MetadataError {
     }
 
     /// Whether the database was offline or busy, before or during a commit. Idempotent work can be repeated later.
-    #[must_use]
     pub const fn is_outage(&self) -> bool {
         matches!(self, Self::Unavailable(_) | Self::OutcomeUnknown(_))
     }
 
     /// The refusal of a change that is based on outdated history settings.
-    #[must_use]
     pub fn history_settings_changed() -> Self {
         Self::conflict(
             "another request has changed the history settings meanwhile: check them and try again",

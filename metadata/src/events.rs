@@ -227,14 +227,12 @@ pub const MAX_DEAD_LETTERS: u64 = 10_000;
 
 /// Returns the name that identifies a webhook as a consumer of the change log and as the owner of
 /// pending events. Unlike the webhook's own name, it is never reused.
-#[must_use]
 pub fn webhook_consumer(name: &str, number: u64) -> String {
     format!("webhook/{number}/{name}")
 }
 
 impl Webhook {
     /// See [`webhook_consumer`].
-    #[must_use]
     pub fn consumer(&self) -> String {
         webhook_consumer(&self.name, self.number)
     }

@@ -228,7 +228,6 @@ impl Metadata {
     }
 
     /// False while queries wait for a PostgreSQL leader, or are refused without one.
-    #[must_use]
     pub fn has_leader(&self) -> bool {
         self.inner.engine.has_leader()
     }
@@ -254,7 +253,6 @@ impl Metadata {
     }
 
     /// PostgreSQL's leader, if most recent commits of this process were slow.
-    #[must_use]
     pub fn slow_database(&self) -> Option<SlowDatabase> {
         match &self.inner.engine {
             Engine::Sqlite(_) => None,
@@ -263,7 +261,6 @@ impl Metadata {
     }
 
     /// Settings of PostgreSQL that an operator should correct, although writes continue.
-    #[must_use]
     pub fn database_warnings(&self) -> Vec<String> {
         match &self.inner.engine {
             Engine::Sqlite(_) => Vec::new(),

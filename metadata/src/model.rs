@@ -43,7 +43,6 @@ pub struct OpId(pub Uuid);
 impl OpId {
     /// Generates a new id. Each attempt has its own, so a retry after a definite failure needs a
     /// new one.
-    #[must_use]
     pub fn generate() -> Self {
         Self(Uuid::now_v7())
     }
@@ -93,7 +92,6 @@ pub struct Bucket {
 
 impl Bucket {
     /// Returns whether the bucket's bytes may be stored in a region.
-    #[must_use]
     pub fn admits(&self, region: &Region) -> bool {
         self.regions.is_empty() || self.regions.contains(region)
     }
@@ -101,7 +99,6 @@ impl Bucket {
     /// Returns whether an object in this bucket may share bytes with one in `other`. A confined
     /// bucket cannot share, because the other bucket may get a new region and take the shared bytes
     /// there.
-    #[must_use]
     pub fn shares_with(&self, other: &Self) -> bool {
         self.id == other.id || self.regions.is_empty() && other.regions.is_empty()
     }
@@ -135,7 +132,6 @@ pub struct AccessKey {
 
 impl AccessKey {
     /// An enabled root key of the first account, without policy or expiry.
-    #[must_use]
     pub fn root(
         access_key: impl Into<String>,
         secret_key: impl Into<String>,
@@ -157,7 +153,6 @@ impl AccessKey {
     }
 
     /// Its `policy`, as requests evaluate it.
-    #[must_use]
     pub fn limit(&self) -> Option<KeyLimit> {
         let text = self.policy.as_deref()?;
         Some(if self.has_iam_limit || self.user.is_some() {
@@ -168,14 +163,12 @@ impl AccessKey {
     }
 
     /// Whether it belongs to the first account itself and never expires. It may still be disabled or have a policy.
-    #[must_use]
     pub fn has_root_owner(&self) -> bool {
         self.account == AccountId::FIRST && self.user.is_none() && self.expires_ms.is_none()
     }
 
     /// Returns whether the key is like those that [`AccessKey::root`] creates, and so has all
     /// rights permanently.
-    #[must_use]
     pub fn is_unlimited_root(&self) -> bool {
         self.has_root_owner() && !self.disabled && self.policy.is_none()
     }

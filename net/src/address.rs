@@ -35,7 +35,6 @@ pub struct Allowance {
 
 impl Allowance {
     /// Whether `ip` may be connected to.
-    #[must_use]
     pub fn admits(self, ip: IpAddr) -> bool {
         match reach(ip) {
             Reach::Public => true,
@@ -48,7 +47,6 @@ impl Allowance {
 }
 
 /// Returns the class of `ip`.
-#[must_use]
 pub fn reach(ip: IpAddr) -> Reach {
     match ip {
         IpAddr::V4(ip) => reach_v4(ip),

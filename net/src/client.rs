@@ -29,7 +29,6 @@ use crate::{Allowance, HttpUrl, Net, PostError, SystemNet};
 const DEADLINE: Duration = Duration::from_secs(3);
 
 /// Returns a builder for a connection pool.
-#[must_use]
 pub fn pool() -> Builder {
     let mut builder = Client::builder(TokioExecutor::new());
     builder.pool_timer(TokioTimer::new());

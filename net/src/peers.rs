@@ -54,7 +54,6 @@ pub enum PeerRole {
 
 impl PeerRole {
     /// Returns the role's name as it appears in certificates and signatures.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Gateway => "gateway",
@@ -147,7 +146,6 @@ pub struct PeerFiles {
 
 impl PeerFiles {
     /// Returns the standard paths in a folder that `holdfast admin certs` created.
-    #[must_use]
     pub fn in_folder(folder: &Path) -> Self {
         Self {
             cert: folder.join("cert.pem"),
@@ -158,7 +156,6 @@ impl PeerFiles {
     }
 
     /// The certificate and key with which a worker signs renewals. The file is optional.
-    #[must_use]
     pub fn renewer(&self) -> PathBuf {
         self.cert.with_file_name("renewer.pem")
     }

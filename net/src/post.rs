@@ -111,7 +111,6 @@ impl Drop for Task {
 impl Poster {
     /// Creates a client that posts to `url` over `wire` with this Authorization header. `deadline`
     /// applies to each POST.
-    #[must_use]
     pub fn new(
         url: HttpUrl,
         wire: Wire,

@@ -93,43 +93,36 @@ impl HttpUrl {
     }
 
     /// Returns the original text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
     /// Whether it is `https`.
-    #[must_use]
     pub const fn is_tls(&self) -> bool {
         self.is_tls
     }
 
     /// The host: a name or an IP address without brackets.
-    #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
 
     /// The host if it is an IP address.
-    #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 
     /// The port.
-    #[must_use]
     pub const fn port(&self) -> u16 {
         self.port
     }
 
     /// Returns the value for the `Host` header.
-    #[must_use]
     pub fn authority(&self) -> &str {
         &self.authority
     }
 
     /// Returns the path and the query.
-    #[must_use]
     pub fn path_and_query(&self) -> &str {
         &self.path_and_query
     }

@@ -103,7 +103,6 @@ impl Error {
     }
 
     /// The HTTP status, if the service responded with an error.
-    #[must_use]
     pub const fn status(&self) -> Option<u16> {
         match self {
             Self::Status { status, .. } => Some(status.as_u16()),
@@ -112,7 +111,6 @@ impl Error {
     }
 
     /// S3's error code; empty if there is none.
-    #[must_use]
     pub fn code(&self) -> &str {
         match self {
             Self::Status { code, .. } => code,
@@ -121,7 +119,6 @@ impl Error {
     }
 
     /// A header of the error response.
-    #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         match self {
             Self::Status { headers, .. } => headers.get(name)?.to_str().ok(),
@@ -131,13 +128,11 @@ impl Error {
 
     /// Returns whether the response lacks S3's request id. A 404 may then come from a proxy without
     /// a route.
-    #[must_use]
     pub fn may_be_from_proxy(&self) -> bool {
         self.header("x-amz-request-id").is_none()
     }
 
     /// Whether the same request may succeed later.
-    #[must_use]
     pub const fn is_transient(&self) -> bool {
         matches!(
             self,

@@ -82,13 +82,11 @@ impl Client {
 
     /// Returns the service's response, if its throttling has been delaying background requests for
     /// a long time.
-    #[must_use]
     pub fn throttling(&self) -> Option<String> {
         self.backoff.lasting_cause()
     }
 
     /// Returns the transport, for a wrapper to delegate to.
-    #[must_use]
     pub fn transport(&self) -> &dyn Transport {
         &*self.transport
     }

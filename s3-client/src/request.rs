@@ -27,13 +27,11 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 /// Percent-encodes a name or a value of a query.
-#[must_use]
 pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
 /// Whether these are the headers of a response from AWS.
-#[must_use]
 pub fn is_from_aws(headers: &HeaderMap) -> bool {
     headers.get("server").is_some_and(|it| it == "AmazonS3")
 }
@@ -249,13 +247,11 @@ impl Response {
     }
 
     /// Returns a header's value, if it is ASCII.
-    #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
     /// Returns a header's value as a number.
-    #[must_use]
     pub fn number(&self, name: &str) -> Option<u64> {
         self.header(name)?.parse().ok()
     }

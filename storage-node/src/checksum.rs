@@ -23,7 +23,6 @@ pub struct BlockChecksum {
 
 impl BlockChecksum {
     /// Creates the checksum state for the fragment `id`.
-    #[must_use]
     pub fn new(id: &FragmentId) -> Self {
         let mut seeded = Crc64::default();
         seeded.update(id.blob.as_bytes());
@@ -42,7 +41,6 @@ impl BlockChecksum {
     }
 
     /// Returns whether `block` matches the checksum `expected` for block `number`.
-    #[must_use]
     pub fn holds(&self, number: u64, block: &Bytes, expected: u64) -> bool {
         mutant::active(Mutant::SkipChecksum) || self.of(number, block) == expected
     }

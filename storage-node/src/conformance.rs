@@ -27,7 +27,6 @@ impl Sample {
     ///
     /// # Panics
     /// If `layout` is invalid.
-    #[must_use]
     pub fn new(layout: &str, blob_len: u64, seed: u64) -> Self {
         Self::of(BlobId::generate(), layout, blob_len, seed)
     }
@@ -36,7 +35,6 @@ impl Sample {
     ///
     /// # Panics
     /// If `layout` is invalid.
-    #[must_use]
     pub fn of(blob: BlobId, layout: &str, blob_len: u64, seed: u64) -> Self {
         let header = FragmentHeader {
             id: FragmentId {
@@ -89,7 +87,6 @@ impl Sample {
     }
 
     /// Returns the expected result of reading the intact fragment.
-    #[must_use]
     pub fn whole(&self) -> Vec<Option<Bytes>> {
         self.blocks.iter().cloned().map(Some).collect()
     }

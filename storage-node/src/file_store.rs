@@ -204,7 +204,6 @@ impl ReadOnlyFileStore {
     }
 
     /// Returns the drive's identity.
-    #[must_use]
     pub const fn identity(&self) -> DriveIdentity {
         self.identity
     }

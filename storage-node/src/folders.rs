@@ -51,14 +51,12 @@ pub fn look<T: Send + 'static>(
 }
 
 /// Returns the paths in a folder, or an empty list if it can't be listed.
-#[must_use]
 pub fn paths_in(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten();
     entries.flatten().map(|entry| entry.path()).collect()
 }
 
 /// Whether two paths lead to one folder, by links or by mounts.
-#[must_use]
 pub fn same_folder(one: &Path, other: &Path) -> bool {
     match (folder_id(one), folder_id(other)) {
         (Some(one), Some(other)) => one == other,

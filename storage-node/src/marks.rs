@@ -28,7 +28,6 @@ pub struct LocalMarks {
 
 impl LocalMarks {
     /// Creates a mark store for the current and future drives of `store`.
-    #[must_use]
     pub fn new(store: Arc<LocalStore>) -> Self {
         Self {
             store,

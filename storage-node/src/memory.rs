@@ -82,7 +82,6 @@ struct Fragment {
 
 impl MemoryStore {
     /// Creates a store with these drives, all empty.
-    #[must_use]
     pub fn new(drives: Vec<Drive>) -> Self {
         let inner = Inner {
             drives: drives.into_iter().map(MemoryDrive::new).collect(),
@@ -102,7 +101,6 @@ impl MemoryStore {
     ///
     /// # Panics
     /// If `zones` is 0.
-    #[must_use]
     pub fn with_drives(count: usize, zones: usize) -> Self {
         let drive = |number: usize| Drive {
             id: DriveId::generate(),
@@ -215,26 +213,22 @@ impl MemoryStore {
     }
 
     /// Whether a drive has a fragment, whatever its state is.
-    #[must_use]
     pub fn has(&self, drive: DriveId, id: &FragmentId) -> bool {
         self.with(drive, |drive| drive.fragments.contains_key(id))
     }
 
     /// Returns a stored block, or `None` if it is corrupt or missing.
-    #[must_use]
     pub fn block(&self, drive: DriveId, id: &FragmentId, block: u64) -> Option<Bytes> {
         self.with(drive, |drive| drive.fragments.get(id)?.block(block))
     }
 
     /// Returns the number of fragments on all drives.
-    #[must_use]
     pub fn fragment_count(&self) -> usize {
         let inner = self.lock();
         inner.drives.iter().map(|it| it.fragments.len()).sum()
     }
 
     /// Returns whether any stored block contains these bytes.
-    #[must_use]
     pub fn holds(&self, bytes: &[u8]) -> bool {
         let inner = self.lock();
         let fragments = inner.drives.iter().flat_map(|it| it.fragments.values());
@@ -248,20 +242,17 @@ impl MemoryStore {
     }
 
     /// Returns the total bytes of the blocks read from a drive.
-    #[must_use]
     pub fn bytes_read(&self, drive: DriveId) -> usize {
         self.lock().bytes_read.get(&drive).copied().unwrap_or(0)
     }
 
     /// Returns the number of fragments that are being written.
-    #[must_use]
     pub fn open_writers(&self) -> usize {
         let inner = self.lock();
         inner.drives.iter().map(|it| it.pending.len()).sum()
     }
 
     /// Returns the fragments that are being written, with their drives.
-    #[must_use]
     pub fn writing(&self) -> Vec<(DriveId, FragmentId)> {
         let inner = self.lock();
         let on = |it: &MemoryDrive| {
@@ -273,7 +264,6 @@ impl MemoryStore {
     }
 
     /// Returns the number of blocks in `write_block` calls that have not returned.
-    #[must_use]
     pub fn held_blocks(&self) -> usize {
         self.shared.held_blocks.load(Ordering::SeqCst)
     }

@@ -150,31 +150,26 @@ impl Scrub {
     }
 
     /// The drive.
-    #[must_use]
     pub fn drive(&self) -> DriveId {
         self.drive.id()
     }
 
     /// Returns the drive's path, for display.
-    #[must_use]
     pub fn place(&self) -> String {
         self.drive.place()
     }
 
     /// Returns the scrub's progress.
-    #[must_use]
     pub fn progress(&self) -> ScrubProgress {
         self.drive.scrub_progress()
     }
 
     /// Whether the drive could not be read at the last step.
-    #[must_use]
     pub const fn is_away(&self) -> bool {
         self.is_away
     }
 
     /// How long to wait before the next step.
-    #[must_use]
     pub fn pause(&self) -> Duration {
         self.due.saturating_duration_since(Instant::now())
     }

@@ -303,7 +303,6 @@ impl LocalStore {
     }
 
     /// Returns each drive's counters since the store was opened.
-    #[must_use]
     pub fn stats(&self) -> Vec<(DriveId, DriveStats)> {
         let drives = self.all().into_iter();
         drives.map(|drive| (drive.id(), drive.stats())).collect()
@@ -311,7 +310,6 @@ impl LocalStore {
 
     /// Returns one scrub per drive, for the caller to step as long as the process runs. Only one
     /// set may be in use at a time.
-    #[must_use]
     pub fn scrubs(&self, clock: &Arc<dyn Clock>) -> Vec<Scrub> {
         let drives = self.all().into_iter();
         drives
@@ -320,7 +318,6 @@ impl LocalStore {
     }
 
     /// The scrub of one drive: see [`LocalStore::scrubs`].
-    #[must_use]
     pub fn scrub(&self, id: DriveId, clock: &Arc<dyn Clock>) -> Option<Scrub> {
         let drive = self.drive(id).ok()?;
         Some(Scrub::new(drive, Arc::clone(clock)))
@@ -438,7 +435,6 @@ impl LocalStore {
     }
 
     /// Returns the file store for `folder` on each drive.
-    #[must_use]
     pub fn shelves(&self, folder: FileStoreFolder) -> Vec<Arc<dyn FileStore>> {
         let drives = self.all().into_iter();
         drives
@@ -447,7 +443,6 @@ impl LocalStore {
     }
 
     /// Returns each drive's counters and scrub progress.
-    #[must_use]
     pub fn stats_and_scrubs(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
         let drives = self.all().into_iter();
         drives
@@ -456,7 +451,6 @@ impl LocalStore {
     }
 
     /// The length of these blocks, if they are valid and their fragment is long enough for [`LocalStore::splice`].
-    #[must_use]
     pub fn splice_len(&self, header: &FragmentHeader, first: u64, count: u64) -> Option<usize> {
         check_range(header, first, count).ok()?;
         let lens = (first..first + count).map(|number| header.block_len(number) as usize);

@@ -27,7 +27,6 @@ fn silent() -> MutexGuard<'static, BTreeMap<String, usize>> {
 }
 
 /// Returns whether an access to `place` has timed out and is still blocked.
-#[must_use]
 pub(crate) fn is_silent(place: &str) -> bool {
     silent().contains_key(place)
 }

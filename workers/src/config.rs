@@ -76,7 +76,6 @@ impl WorkerConfig {
     pub const DEFAULT_WEBHOOK_PATIENCE_SECONDS: u64 = 3600;
 
     /// Returns the rule for read-back sampling.
-    #[must_use]
     pub const fn sample_rule(&self) -> SampleRule {
         SampleRule {
             share: self.sample_share,
@@ -123,7 +122,6 @@ impl WorkerConfig {
     }
 
     /// Returns the settings that are valid but unwise in production, as (field, reason).
-    #[must_use]
     pub fn warnings(&self) -> Vec<(&'static str, String)> {
         // No request takes longer than the default grace.
         let longest = Self::DEFAULT_GARBAGE_GRACE_SECONDS;
@@ -162,7 +160,6 @@ impl WorkerConfig {
     }
 
     /// Returns the length of a lifecycle day in seconds, if it is shorter than a real day.
-    #[must_use]
     pub fn short_lifecycle_day(&self) -> Option<u64> {
         self.lifecycle_day_seconds
             .filter(|seconds| *seconds > 0 && *seconds < Self::DAY_SECONDS)

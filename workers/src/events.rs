@@ -71,7 +71,6 @@ impl Notifier {
 
     /// Creates the worker, and a handle to its status. `patience` is how long an event may be
     /// refused before it becomes a dead letter.
-    #[must_use]
     pub fn new(
         metadata: Metadata,
         facts: EventFacts,

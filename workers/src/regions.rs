@@ -91,7 +91,6 @@ pub struct Copier {
 impl Copier {
     /// Creates a worker that copies the pending blobs of `metadata`'s region from other regions'
     /// drives to its own.
-    #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs) -> Self {
         Self {
             metadata,

@@ -49,14 +49,12 @@ struct Running {
 
 impl Workers {
     /// Creates an empty set without leases. Its workers run even if another process runs them too.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Creates an empty set in which exclusive workers run under their leases. Must be called
     /// within a tokio runtime.
-    #[must_use]
     pub fn leased(leases: Leases) -> Self {
         let table = WorkerTable::default();
         let pending = queues::Pending::default();
@@ -105,7 +103,6 @@ impl Workers {
     }
 
     /// Returns the cluster-wide name of the lease for this region's workers that move fragments.
-    #[must_use]
     pub fn moving_lease(&self) -> String {
         let leases = self.0.leases.as_ref();
         leases.map_or_else(
@@ -115,7 +112,6 @@ impl Workers {
     }
 
     /// Returns a live view of the workers.
-    #[must_use]
     pub fn table(&self) -> WorkerTable {
         self.0.table.clone()
     }

@@ -18,7 +18,6 @@ pub struct HistoryCuts {
 
 impl HistoryCuts {
     /// The worker `history-cuts`.
-    #[must_use]
     pub const fn new(metadata: Metadata) -> Self {
         Self {
             metadata,
@@ -76,7 +75,6 @@ pub struct HistoryJobs {
 
 impl HistoryJobs {
     /// The worker `history`.
-    #[must_use]
     pub const fn new(metadata: Metadata) -> Self {
         Self { metadata, steps: 0 }
     }

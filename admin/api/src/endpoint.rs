@@ -150,7 +150,6 @@ impl<V> ApiRequest<V> {
     }
 
     /// Drops the response type, for a client that reads only the status of the response.
-    #[must_use]
     pub fn untyped(self) -> ApiRequest {
         ApiRequest {
             method: self.method,

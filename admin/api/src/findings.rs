@@ -192,7 +192,6 @@ pub struct Subject {
 impl Code {
     /// Returns whether the finding comes from persistently failing requests rather than from the
     /// state of a component.
-    #[must_use]
     pub const fn is_outcome(self) -> bool {
         matches!(
             self,
@@ -203,7 +202,6 @@ impl Code {
 
 impl Verdict {
     /// Returns the verdict that corresponds to the most severe of `findings`.
-    #[must_use]
     pub fn of(findings: &[Finding]) -> Self {
         match findings.iter().map(|finding| finding.severity).max() {
             Some(Severity::Critical) => Self::Critical,
@@ -215,7 +213,6 @@ impl Verdict {
 
 impl Finding {
     /// Creates a finding about the whole store.
-    #[must_use]
     pub fn new(
         severity: Severity,
         code: Code,
@@ -282,7 +279,6 @@ pub enum RegionState {
 
 impl RegionState {
     /// Derives the state of `region` from the drives of all regions.
-    #[must_use]
     pub fn of(region: &Region, drives: &[Drive]) -> Self {
         let states = || {
             drives

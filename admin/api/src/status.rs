@@ -249,7 +249,6 @@ pub struct UnreadableView {
 impl UnreadableView {
     /// Returns a summary such as `1 object, 20.0 MiB, is unreadable`, or `None` if no unreadable
     /// object was found.
-    #[must_use]
     pub fn headline(&self) -> Option<String> {
         let at_least = if self.is_partial { "at least " } else { "" };
         let verb = if self.objects == 1 { "is" } else { "are" };

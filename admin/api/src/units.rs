@@ -3,7 +3,6 @@
 const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
 /// Formats a size in binary units, with about three digits.
-#[must_use]
 pub fn bytes(bytes: u64) -> String {
     let mut unit = 0;
     #[allow(clippy::cast_precision_loss, reason = "three digits are shown")]
@@ -21,7 +20,6 @@ pub fn bytes(bytes: u64) -> String {
 }
 
 /// Formats a duration in at most two units.
-#[must_use]
 pub fn duration(seconds: u64) -> String {
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
     match (days, hours, minutes) {
@@ -33,7 +31,6 @@ pub fn duration(seconds: u64) -> String {
 }
 
 /// Formats a count with its noun: `1 blob`, `2 blobs`.
-#[must_use]
 pub fn count(number: u64, noun: &str) -> String {
     match number {
         1 => format!("1 {noun}"),

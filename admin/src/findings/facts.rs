@@ -175,7 +175,6 @@ pub struct Sources {
 
 impl Sources {
     /// Starts to watch `drives`. Needs a Tokio runtime.
-    #[must_use]
     pub fn start(drives: &Arc<dyn FragmentStore>, config: &WorkerConfig) -> Self {
         Self {
             timer: RepairTimer::start(drives),

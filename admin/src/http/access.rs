@@ -65,7 +65,6 @@ pub(crate) fn authorize(route: &Route, request: &Checked) -> Result<(), AdminErr
 }
 
 /// Returns the actions of all routes that `identity` may call from `origin`.
-#[must_use]
 pub fn allowed_actions(
     identity: &Arc<Identity>,
     origin: Origin,

@@ -36,7 +36,6 @@ impl Origin {
     }
 
     /// Returns the proxy that hides the client, if the client's address is unknown.
-    #[must_use]
     pub fn unknown_client(self) -> Option<UnknownClient> {
         self.is_proxy.then(|| UnknownClient::behind(self.address))
     }

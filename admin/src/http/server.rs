@@ -32,7 +32,6 @@ pub struct Api {
 
 impl Api {
     /// Creates the full API, with the routes of `admin`.
-    #[must_use]
     pub fn new(admin: Arc<Admin>) -> Self {
         let catalog = Arc::clone(&admin.catalog);
         let router = crate::http::router::router(&catalog, Some(&admin));
@@ -40,7 +39,6 @@ impl Api {
     }
 
     /// Creates an API with only the routes that need no worker.
-    #[must_use]
     pub fn of_catalog(catalog: Arc<Catalog>) -> Self {
         let router = crate::http::router::router(&catalog, None);
         Self { catalog, router }

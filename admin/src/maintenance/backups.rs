@@ -137,7 +137,6 @@ async fn publish(admin: &Admin, points: &[RestorePoint]) {
 }
 
 /// Converts a restore point to the form that the API and the commands show.
-#[must_use]
 pub fn restore_point_view(point: &RestorePoint) -> RestorePointView {
     RestorePointView {
         name: point.name(),

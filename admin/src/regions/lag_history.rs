@@ -23,7 +23,6 @@ pub struct LagHistory(Mutex<VecDeque<LagReading>>);
 
 impl LagHistory {
     /// In a cluster, starts to take readings until the result is dropped. Needs a Tokio runtime.
-    #[must_use]
     pub fn start(metadata: &Metadata, nodes: Option<RemoteStore>) -> Arc<Self> {
         let history = Arc::new(Self::default());
         if let Some(nodes) = nodes {

@@ -58,7 +58,6 @@ impl Https {
     }
 
     /// Returns the path of the saved replacement in a data folder.
-    #[must_use]
     pub fn file_in(data: &Path) -> PathBuf {
         data.join("https.pem")
     }
@@ -78,13 +77,11 @@ impl Https {
     }
 
     /// Returns the TLS configuration for the S3 listener.
-    #[must_use]
     pub fn tls(&self) -> Option<Tls> {
         self.tls.clone()
     }
 
     /// Returns the TLS configuration for the admin listener, which other processes connect to.
-    #[must_use]
     pub fn admin_tls(&self) -> Option<Tls> {
         match self.tls() {
             Some(tls) => Some(self.peers.iter().fold(tls, Tls::with_peers)),
@@ -99,7 +96,6 @@ impl Https {
     }
 
     /// Describes the served certificate. Returns `None` with plain HTTP.
-    #[must_use]
     pub fn report(&self) -> Option<HttpsReport> {
         let pair = self.tls.as_ref()?.served()?;
         Some(HttpsReport {
@@ -166,7 +162,6 @@ pub struct Expiry {
 impl Expiry {
     /// Returns the problem with a certificate's dates, if any. ACME clients renew when a third of
     /// the lifetime is left, so the warning begins at a fifth.
-    #[must_use]
     pub fn of(begins_ms: u64, ends_ms: u64, now_ms: u64) -> Option<Self> {
         let (life_ms, left_ms) = (
             ends_ms.saturating_sub(begins_ms),

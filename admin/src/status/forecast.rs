@@ -44,7 +44,6 @@ pub struct SpaceHistory(Mutex<VecDeque<Sample>>);
 
 impl SpaceHistory {
     /// Samples the drives until the result is dropped. Needs a Tokio runtime.
-    #[must_use]
     pub fn start(store: &Arc<dyn FragmentStore>) -> Arc<Self> {
         let history = Arc::new(Self::default());
         let (weak, store) = (Arc::downgrade(&history), Arc::downgrade(store));

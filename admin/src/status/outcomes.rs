@@ -78,7 +78,6 @@ struct Results {
 impl RequestHealth {
     /// Creates the tracker. Failures are reported after a minute, or after `alert_delay` if that is
     /// shorter.
-    #[must_use]
     pub fn new(process: String, alert_delay: Duration) -> Self {
         Self {
             name: process,
@@ -171,7 +170,6 @@ impl RequestHealth {
     }
 
     /// Returns the report for a heartbeat.
-    #[must_use]
     pub fn report(&self) -> ServiceReport {
         let state = self.state.lock();
         let address = state.address.as_ref();

@@ -52,7 +52,6 @@ pub(crate) fn with_hold(mut readiness: Readiness, hold: Option<Hold>) -> Readine
 ///
 /// A process in a cluster that lacks master keys is not ready, because it can't read what the
 /// others can.
-#[must_use]
 pub(crate) fn readiness(
     metadata: Result<(), String>,
     metadata_writes: Result<(), String>,

@@ -42,7 +42,6 @@ pub struct TrafficHistory {
 
 impl TrafficHistory {
     /// Samples `metrics` until the result is dropped. Needs a Tokio runtime.
-    #[must_use]
     pub fn start(metrics: Metrics, clock: Arc<dyn Clock>) -> Arc<Self> {
         let history = Arc::new(Self::new());
         let weak = Arc::downgrade(&history);

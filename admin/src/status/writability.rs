@@ -67,7 +67,6 @@ pub(crate) struct Writability {
 impl PolicyCache {
     /// Creates the cache and starts to refresh it in the background, because the database may
     /// already be down when the first probe arrives.
-    #[must_use]
     pub fn start(metadata: Metadata) -> Self {
         let known = Arc::<Mutex<Arc<KnownPolicies>>>::default();
         let shared = Arc::clone(&known);

@@ -59,7 +59,6 @@ impl Crc64 {
     }
 
     /// Returns the checksum of the bytes so far.
-    #[must_use]
     pub const fn finalize(self) -> u64 {
         !self.state
     }

@@ -29,7 +29,6 @@ enum State {
 impl Hasher {
     /// Starts a checksum with the algorithm that S3 calls `name`. Returns `None` for an unknown
     /// name.
-    #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {
         Some(Self(match name {
             "CRC32" => State::Crc32(CrcDigest::new(CrcAlgorithm::Crc32IsoHdlc)),
@@ -70,7 +69,6 @@ impl Hasher {
     }
 
     /// Returns the checksum of all bytes. Numeric checksums are big-endian, as S3 writes them.
-    #[must_use]
     pub fn finish(self) -> Vec<u8> {
         match self.0 {
             State::Crc32(state) => state.finalize().to_be_bytes()[4..].to_vec(),

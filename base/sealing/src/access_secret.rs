@@ -28,7 +28,6 @@ pub enum SecretError {
 
 impl MasterKey {
     /// Encrypts the secret of `access_key`.
-    #[must_use]
     pub fn seal_secret(&self, access_key: &str, secret: &str) -> String {
         let mut nonce = [0; NONCE_LEN];
         key::fill(&mut nonce);

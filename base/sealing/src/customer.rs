@@ -15,25 +15,21 @@ pub struct CustomerKey(Secret);
 
 impl CustomerKey {
     /// Creates a key from `bytes`. Returns `None` unless there are exactly 32.
-    #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
         Secret::of(bytes).map(Self)
     }
 
     /// Generates a random key, for a key service to wrap.
-    #[must_use]
     pub fn random() -> Self {
         Self(Secret::random())
     }
 
     /// Returns the key's bytes, for callers that must repeat a computation of the client.
-    #[must_use]
     pub fn bytes(&self) -> &[u8; 32] {
         self.0.bytes()
     }
 
     /// Wraps the data key of a blob.
-    #[must_use]
     pub fn wrap(&self, blob: &[u8; 16], data: &DataKey) -> WrappedKey {
         key::wrap(&self.0, WRAPS, blob, data)
     }
@@ -48,7 +44,6 @@ impl CustomerKey {
 
     /// Derives an ETag from the content's MD5, without revealing the MD5 to anyone who lacks the
     /// key. `write` identifies the write, so that no two writes have the same ETag.
-    #[must_use]
     pub fn etag(&self, write: &[u8; 16], md5: &[u8; 16]) -> [u8; 16] {
         let derived = self.0.derive(ETAG, &[write, md5]);
         let mut etag = [0; 16];
@@ -65,7 +60,6 @@ impl CustomerKey {
     }
 
     /// Creates a verifier against which the keys of later requests are checked.
-    #[must_use]
     pub fn verifier(&self) -> KeyVerifier {
         let mut salt = [0; 16];
         fill(&mut salt);
@@ -76,7 +70,6 @@ impl CustomerKey {
     }
 
     /// Returns whether the verifier was made with this key. The comparison takes constant time.
-    #[must_use]
     pub fn is_of(&self, verifier: &KeyVerifier) -> bool {
         let (Ok(salt), Ok(code)) = (
             STANDARD.decode(&verifier.salt),

@@ -20,14 +20,12 @@ pub struct Fingerprint {
 
 impl Fingerprint {
     /// Computes the fingerprint of a key.
-    #[must_use]
     pub fn of(access_key: &str, secret: &str) -> Self {
         let pair = Zeroizing::new(format!("{access_key}\n{secret}"));
         Self::from_fast(hex::encode(digest(&SHA256, pair.as_bytes())))
     }
 
     /// Creates a fingerprint from its fast form.
-    #[must_use]
     pub fn from_fast(fast: String) -> Self {
         Self {
             fast: Zeroizing::new(fast),
@@ -36,20 +34,17 @@ impl Fingerprint {
     }
 
     /// Returns whether a stored fingerprint has the slow form.
-    #[must_use]
     pub fn is_slow(stored: &str) -> bool {
         salt_of(stored).is_some()
     }
 
     /// Returns the fast form.
-    #[must_use]
     pub fn fast(&self) -> String {
         self.fast.to_string()
     }
 
     /// Returns the slow form. It reuses a salt from the store's `others`, so that one hash can be
     /// compared with all of them.
-    #[must_use]
     pub fn slow<'a>(&self, others: impl IntoIterator<Item = &'a String>) -> String {
         let mut random = [0; 16];
         key::fill(&mut random);
@@ -58,7 +53,6 @@ impl Fingerprint {
     }
 
     /// Returns whether `stored` is this fingerprint, in either form.
-    #[must_use]
     pub fn matches(&self, stored: &str) -> bool {
         match salt_of(stored) {
             Some(salt) => self.with_salt(salt) == stored,

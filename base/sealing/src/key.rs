@@ -83,7 +83,6 @@ pub struct DataKey(Secret);
 
 impl DataKey {
     /// Generates a random key.
-    #[must_use]
     pub fn random() -> Self {
         Self(Secret::random())
     }

@@ -23,7 +23,6 @@ pub struct MasterKeyId(String);
 
 impl MasterKeyId {
     /// Returns the id as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -57,7 +56,6 @@ pub struct MasterKey {
 
 impl MasterKey {
     /// Generates a random key.
-    #[must_use]
     pub fn random(now_ms: u64) -> Self {
         Self::of(Secret::random(), now_ms)
     }
@@ -82,19 +80,16 @@ impl MasterKey {
     }
 
     /// Returns the key's id.
-    #[must_use]
     pub const fn id(&self) -> &MasterKeyId {
         &self.id
     }
 
     /// Returns the creation time, or 0 if it is unknown.
-    #[must_use]
     pub const fn created_ms(&self) -> u64 {
         self.created_ms
     }
 
     /// Formats the key as a line of the key file: id, key and creation time.
-    #[must_use]
     pub fn line(&self) -> Zeroizing<String> {
         let key = Zeroizing::new(STANDARD.encode(self.secret.bytes()));
         Zeroizing::new(format!("{} {} {}", self.id, *key, self.created_ms))
@@ -217,14 +212,12 @@ impl Keyring {
     }
 
     /// Creates the keyring of a single server that has no key yet. The newest key added will wrap.
-    #[must_use]
     pub fn empty() -> Self {
         Self::of(Vec::new(), Wraps::Newest)
     }
 
     /// Creates the keyring of a process that shares stored data with other processes. No key wraps
     /// until [`Keyring::wrap_by`] selects one. `keys` may be empty.
-    #[must_use]
     pub fn shared(keys: impl IntoIterator<Item = MasterKey>) -> Self {
         Self::of(each_once(keys), Wraps::Shared(None))
     }
@@ -246,7 +239,6 @@ impl Keyring {
     }
 
     /// Returns all keys, newest first.
-    #[must_use]
     pub fn keys(&self) -> Vec<Arc<MasterKey>> {
         self.read().keys.clone()
     }
@@ -278,7 +270,6 @@ impl Keyring {
     }
 
     /// Returns whether the wrapping key is chosen together with other processes.
-    #[must_use]
     pub fn is_shared(&self) -> bool {
         matches!(self.read().wraps, Wraps::Shared(_))
     }

@@ -41,7 +41,6 @@ pub struct Open<S> {
 impl<S> Open<S> {
     /// Decrypts the stream `sealed`, which must yield the range `span.sealed` of a blob with
     /// `content_len` bytes of plaintext.
-    #[must_use]
     pub fn new(sealed: S, key: &DataKey, content_len: u64, span: &Span) -> Self {
         Self {
             sealed,
@@ -56,7 +55,6 @@ impl<S> Open<S> {
 
     /// Decrypts a range of the content. Returns `None` if the range is empty or exceeds the
     /// content.
-    #[must_use]
     pub fn range(
         key: &DataKey,
         content_len: u64,

@@ -32,7 +32,6 @@ pub struct Seal<S> {
 
 impl<S> Seal<S> {
     /// Encrypts `content`, which has `content_len` bytes. The length must be at least 1.
-    #[must_use]
     pub fn new(content: S, key: &DataKey, content_len: u64) -> Self {
         Self {
             content,

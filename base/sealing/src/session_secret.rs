@@ -16,26 +16,22 @@ pub struct SessionSalt(String);
 
 impl SessionSalt {
     /// Generates a salt for `token`. The token must be random.
-    #[must_use]
     pub fn new(token: &str) -> Self {
         let salt = hex::encode(Secret::random().bytes());
         Self(format!("{salt}:{}", hash(token)))
     }
 
     /// Restores a salt from the text that [`Self::as_str`] returned.
-    #[must_use]
     pub const fn from_stored(text: String) -> Self {
         Self(text)
     }
 
     /// Returns `SALT:HASH`, both in hexadecimal.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Derives the secret access key. Returns `None` if `token` is not the session's token.
-    #[must_use]
     pub fn secret(&self, token: &str) -> Option<String> {
         // Comparing hashes need not take constant time, because it reveals nothing about the token.
         let (salt, _) = self.0.split_once(':').filter(|it| it.1 == hash(token))?;

@@ -12,7 +12,6 @@ use crate::key;
 ///
 /// # Panics
 /// Unless `threshold` is from 1 to `count`.
-#[must_use]
 pub fn split(secret: &[u8], threshold: usize, count: u8) -> Vec<Zeroizing<Vec<u8>>> {
     assert!((1..=count.into()).contains(&threshold));
     let mut random = Zeroizing::new(vec![0; secret.len() * (threshold - 1)]);
@@ -29,7 +28,6 @@ pub fn split(secret: &[u8], threshold: usize, count: u8) -> Vec<Zeroizing<Vec<u8
 
 /// Rebuilds a secret from shares with different numbers. Too few or altered shares give wrong bytes, so the caller must
 /// verify the result.
-#[must_use]
 pub fn combine(shares: &[(u8, &[u8])]) -> Zeroizing<Vec<u8>> {
     let mut secret = Zeroizing::new(vec![0; shares.first().map_or(0, |it| it.1.len())]);
     for (x, share) in shares {

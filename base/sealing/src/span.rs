@@ -14,7 +14,6 @@ pub const CHUNK_LEN: u64 = 64 << 10;
 pub const TAG_LEN: u64 = 16;
 
 /// Returns the length in bytes of the sealed blob for `content_len` bytes of content.
-#[must_use]
 pub const fn sealed_len(content_len: u64) -> u64 {
     content_len + content_len.div_ceil(CHUNK_LEN) * TAG_LEN
 }
@@ -34,7 +33,6 @@ pub struct Span {
 
 impl Span {
     /// Returns the chunks that `range` overlaps, or `None` if it is empty or exceeds the content.
-    #[must_use]
     pub const fn of(content_len: u64, range: &Range<u64>) -> Option<Self> {
         if range.start >= range.end || range.end > content_len {
             return None;

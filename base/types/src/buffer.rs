@@ -69,7 +69,6 @@ impl Buffer {
     pub const CACHED_CRC_LEN: usize = SLOT_BYTES;
 
     /// Returns a buffer of `len` bytes. Buffers of 32 KiB or more are pooled and page-aligned.
-    #[must_use]
     pub fn new(len: usize) -> Self {
         if len < GRAIN {
             return Self {
@@ -82,7 +81,6 @@ impl Buffer {
     }
 
     /// Returns a pooled, page-aligned buffer of `len` bytes, even if `len` is small.
-    #[must_use]
     pub fn aligned(len: usize) -> Self {
         let size = len.next_multiple_of(GRAIN);
         let slot = (size == SLOT_BYTES).then(|| free_slots().pop()).flatten();
@@ -98,13 +96,11 @@ impl Buffer {
     }
 
     /// Whether `bytes` begin on a page boundary.
-    #[must_use]
     pub fn is_aligned(bytes: &[u8]) -> bool {
         bytes.as_ptr().addr().is_multiple_of(ALIGNMENT)
     }
 
     /// Converts the buffer to shared, read-only bytes without copying.
-    #[must_use]
     pub fn freeze(self) -> Bytes {
         if let Some(mut crc) = crc_of_slot(&self) {
             *crc = None;

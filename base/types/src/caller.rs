@@ -15,7 +15,6 @@ impl Caller {
     pub const UNNAMED: Self = Self(1);
 
     /// The caller with this key or address.
-    #[must_use]
     pub fn named(name: impl Hash) -> Self {
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);

@@ -45,7 +45,6 @@ pub struct ManualClock(AtomicU64);
 
 impl ManualClock {
     /// Creates a clock that shows `now_ms`.
-    #[must_use]
     pub const fn new(now_ms: u64) -> Self {
         Self(AtomicU64::new(now_ms))
     }
@@ -81,7 +80,6 @@ pub struct JumpingClock {
 
 impl JumpingClock {
     /// Creates the clock of a machine that has just booted, with the wall-clock time `now_ms`.
-    #[must_use]
     pub const fn new(now_ms: u64) -> Self {
         Self {
             shown_ms: AtomicU64::new(now_ms),

@@ -15,7 +15,6 @@ pub struct CommitDelay(Duration);
 impl CommitDelay {
     /// Returns the delay before a group begins, given the number of writers queued behind its
     /// first.
-    #[must_use]
     pub const fn before(&self, waiting: usize) -> Duration {
         match waiting < ENOUGH_WAITING {
             true => self.0,

@@ -28,25 +28,21 @@ pub struct FragmentHeader {
 
 impl FragmentHeader {
     /// Returns the number of blocks in the fragment.
-    #[must_use]
     pub const fn blocks(&self) -> u64 {
         self.layout.stripes(self.blob_len)
     }
 
     /// Returns the length of block `block` in bytes.
-    #[must_use]
     pub const fn block_len(&self, block: u64) -> u32 {
         self.layout.block_len_at(block, self.blob_len)
     }
 
     /// Returns the total length of the blocks in bytes.
-    #[must_use]
     pub const fn len(&self) -> u64 {
         self.layout.fragment_len(self.blob_len)
     }
 
     /// Returns whether the fragment has no bytes. A store may refuse an empty fragment.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.blob_len == 0
     }

@@ -30,19 +30,16 @@ macro_rules! uuid_id {
 
         impl $name {
             /// Generates a new unique id.
-            #[must_use]
             pub fn generate() -> Self {
                 Self(Uuid::$new())
             }
 
             /// The id with these 16 bytes.
-            #[must_use]
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(Uuid::from_bytes(bytes))
             }
 
             /// Returns the 16 bytes of the id. They are big-endian, so they sort like the id.
-            #[must_use]
             pub const fn as_bytes(&self) -> &[u8; 16] {
                 self.0.as_bytes()
             }
@@ -92,14 +89,12 @@ uuid_id!(
 impl BlobId {
     /// Returns a lower bound for the ids that are generated at or after `at_ms` (milliseconds since
     /// 1970).
-    #[must_use]
     pub const fn first_made(at_ms: u64) -> Self {
         Self::from_bytes(((at_ms as u128) << 80).to_be_bytes())
     }
 
     /// Returns when the id was generated, in milliseconds since 1970 by the generating process's
     /// clock. Returns `None` if the id is not time-ordered.
-    #[must_use]
     pub fn made_ms(&self) -> Option<u64> {
         let bytes = self.as_bytes();
         let is_time_ordered = bytes[6] >> 4 == 7;
@@ -153,7 +148,6 @@ impl Region {
     }
 
     /// The name.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -121,7 +121,6 @@ impl Layout {
     }
 
     /// Returns the number of fragments that are needed to read the blob.
-    #[must_use]
     pub const fn k(self) -> u8 {
         match self {
             Self::Copies { .. } => 1,
@@ -130,7 +129,6 @@ impl Layout {
     }
 
     /// Returns the number of fragments that may be lost.
-    #[must_use]
     pub const fn m(self) -> u8 {
         match self {
             Self::Copies { n } => n - 1,
@@ -139,20 +137,17 @@ impl Layout {
     }
 
     /// Returns the total number of fragments, `k + m`.
-    #[must_use]
     pub const fn width(self) -> u8 {
         self.k() + self.m()
     }
 
     /// How many fragments must be durable before a write is acknowledged: `k + ceil(m / 2)`,
     /// which is at least `k + 1` when there is parity, and `k` when there is none.
-    #[must_use]
     pub const fn write_quorum(self) -> u8 {
         self.k() + self.m().div_ceil(2)
     }
 
     /// Bytes of a block in a full stripe.
-    #[must_use]
     pub const fn block_len(self) -> u32 {
         match self {
             Self::Copies { .. } => Self::DEFAULT_BLOCK_LEN,
@@ -161,20 +156,17 @@ impl Layout {
     }
 
     /// Data bytes of a full stripe: `k * block_len`.
-    #[must_use]
     pub const fn stripe_data_len(self) -> u64 {
         self.k() as u64 * self.block_len() as u64
     }
 
     /// How many stripes a blob of `blob_len` bytes has: 0 for an empty one.
-    #[must_use]
     pub const fn stripes(self, blob_len: u64) -> u64 {
         blob_len.div_ceil(self.stripe_data_len())
     }
 
     /// Bytes of each block of stripe `stripe` of a blob of `blob_len` bytes: `block_len`, or less
     /// in the last stripe, or 0 past it.
-    #[must_use]
     pub const fn block_len_at(self, stripe: u64, blob_len: u64) -> u32 {
         let start = stripe.saturating_mul(self.stripe_data_len());
         let rest = blob_len.saturating_sub(start);
@@ -186,7 +178,6 @@ impl Layout {
     }
 
     /// Bytes of each fragment of a blob of `blob_len` bytes (blocks only, no header).
-    #[must_use]
     pub const fn fragment_len(self, blob_len: u64) -> u64 {
         let full = blob_len / self.stripe_data_len();
         let rest = blob_len % self.stripe_data_len();
@@ -197,7 +188,6 @@ impl Layout {
     ///
     /// # Panics
     /// If `offset >= blob_len`.
-    #[must_use]
     pub fn block_at(self, offset: u64, blob_len: u64) -> Block {
         assert!(
             offset < blob_len,
@@ -304,7 +294,6 @@ impl SizeRule {
     pub const DEFAULT_COPIES_UP_TO_BYTES: u64 = 64 << 10;
 
     /// The rule for `layout` with the default threshold.
-    #[must_use]
     pub const fn new(layout: Layout) -> Self {
         Self {
             layout,
@@ -314,7 +303,6 @@ impl SizeRule {
     }
 
     /// The layout for a blob of `blob_len` bytes.
-    #[must_use]
     pub const fn layout_for(self, blob_len: u64) -> Layout {
         match self.layout {
             Layout::Erasure { k, m, .. } if k > 1 && blob_len <= self.copies_up_to_bytes => {

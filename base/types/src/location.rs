@@ -16,7 +16,6 @@ pub struct BlobLocation {
 
 impl BlobLocation {
     /// The identity of fragment `index` in this placement.
-    #[must_use]
     pub fn fragment_id(&self, index: FragmentIndex) -> FragmentId {
         self.placement.fragment_id(self.blob, index)
     }

@@ -78,7 +78,6 @@ pub trait MarkStore: Send + Sync + 'static {
 
 impl Epoch {
     /// Whether a database in this epoch may use a drive that was marked in `marked`.
-    #[must_use]
     pub fn may_use(self, marked: Self) -> bool {
         self.id == marked.id || self.number > marked.number
     }

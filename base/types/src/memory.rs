@@ -13,7 +13,6 @@ pub fn set_available(bytes: u64) {
 }
 
 /// The size of a pool that has `full_size` with 2 GiB of memory or more, in any unit. At least 1.
-#[must_use]
 pub fn scaled(full_size: usize) -> usize {
     let size = full_size as u64 * AVAILABLE_BYTES.load(Ordering::Relaxed) / AMPLE_BYTES;
     (size as usize).max(1)

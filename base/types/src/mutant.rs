@@ -143,7 +143,6 @@ pub enum Mutant {
 
 impl Mutant {
     /// Returns the mutant's name in `HOLDFAST_MUTANT`.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::NoFileFsync => "no-file-fsync",
@@ -222,7 +221,6 @@ pub fn disable() {
 }
 
 /// Whether `mutant` is switched on.
-#[must_use]
 #[inline(always)]
 pub fn active(mutant: Mutant) -> bool {
     cfg!(debug_assertions) && is_chosen(mutant)

@@ -25,13 +25,11 @@ impl DriveClass {
     const DEFAULT_NAME: &str = "default";
 
     /// Whether it is [`DriveClass::DEFAULT`].
-    #[must_use]
     pub const fn is_default(&self) -> bool {
         self.0.is_none()
     }
 
     /// The name.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_deref().unwrap_or(Self::DEFAULT_NAME)
     }
@@ -94,7 +92,6 @@ pub struct Pool {
 
 impl Pool {
     /// The pool of the class `default`.
-    #[must_use]
     pub const fn default_in(region: Region) -> Self {
         Self {
             region,
@@ -103,7 +100,6 @@ impl Pool {
     }
 
     /// The pool that a placement lies in. Cost: one pass over `drives`.
-    #[must_use]
     pub fn of(placement: &Placement, drives: &[Drive]) -> Self {
         let used = drives
             .iter()
@@ -115,13 +111,11 @@ impl Pool {
     }
 
     /// Whether the drive belongs to the pool, in whatever state.
-    #[must_use]
     pub fn admits(&self, drive: &Drive) -> bool {
         drive.class == self.class && drive.region == self.region
     }
 
     /// Whether the drive belongs to the pool and can take `bytes` more now.
-    #[must_use]
     pub fn can_write(&self, drive: &Drive, bytes: u64) -> bool {
         drive.state == DriveState::Online && drive.free_bytes >= bytes && self.admits(drive)
     }

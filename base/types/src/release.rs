@@ -7,7 +7,6 @@ pub const OURS: &str = env!("CARGO_PKG_VERSION");
 pub const OLDEST_PEER: &str = "0.23.0";
 
 /// Whether `release` is `needed` or newer. False if either is not three numbers.
-#[must_use]
 pub fn at_least(release: &str, needed: &str) -> bool {
     let numbers = |text: &str| -> Option<[u64; 3]> {
         let mut fields = text.split('.').map(|field| field.parse().ok());

@@ -25,7 +25,6 @@ pub struct Extent {
 
 impl Extent {
     /// Returns the number of the chunk in which the extent begins.
-    #[must_use]
     pub const fn chunk(self) -> u64 {
         self.offset / CHUNK_BYTES
     }

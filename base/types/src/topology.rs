@@ -42,20 +42,17 @@ impl DriveState {
     ];
 
     /// Returns whether fragments can be read in this state.
-    #[must_use]
     pub const fn readable(self) -> bool {
         matches!(self, Self::Online | Self::Draining | Self::ReadOnly)
     }
 
     /// Returns whether the drive is healthy, even if it is draining. Its reports of present and
     /// missing fragments can then be trusted.
-    #[must_use]
     pub const fn is_well(self) -> bool {
         matches!(self, Self::Online | Self::Draining)
     }
 
     /// Returns the state's name as shown to users and in APIs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Online => "online",
@@ -144,20 +141,17 @@ impl Drive {
     pub const LOW_INODES: &str = "low on inodes: ";
 
     /// The free bytes above the reserve.
-    #[must_use]
     pub const fn usable_bytes(&self) -> u64 {
         self.free_bytes.saturating_sub(self.reserve_bytes)
     }
 
     /// Returns whether the drive works but has lost many fragments, so that new ones should go to
     /// other drives.
-    #[must_use]
     pub fn is_damaged(&self) -> bool {
         self.state == DriveState::Online && self.reason.starts_with(Self::DAMAGED)
     }
 
     /// Returns whether the drive refuses writes because it has no free space.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.state == DriveState::ReadOnly && self.reason.starts_with(Self::FULL)
     }
@@ -184,7 +178,6 @@ pub struct Topology {
 
 impl Topology {
     /// The drive with this id.
-    #[must_use]
     pub fn drive(&self, id: DriveId) -> Option<&Drive> {
         self.drives.iter().find(|drive| drive.id == id)
     }
@@ -206,7 +199,6 @@ pub struct Placement {
 
 impl Placement {
     /// The identity of fragment `index` of `blob` in this placement.
-    #[must_use]
     pub fn fragment_id(&self, blob: BlobId, index: FragmentIndex) -> FragmentId {
         FragmentId {
             blob,

@@ -40,19 +40,16 @@ impl Code {
     }
 
     /// Returns the number of data blocks in a stripe.
-    #[must_use]
     pub const fn k(self) -> usize {
         self.k as usize
     }
 
     /// Returns the number of parity blocks in a stripe.
-    #[must_use]
     pub const fn m(self) -> usize {
         self.m as usize
     }
 
     /// Returns the number of blocks in a stripe, `k + m`.
-    #[must_use]
     pub const fn width(self) -> usize {
         self.k() + self.m()
     }

@@ -33,7 +33,6 @@ impl Default for Reference {
 
 impl Reference {
     /// Creates the codec. Matrices are built on first use.
-    #[must_use]
     pub fn new() -> Self {
         let codes = usize::from(Code::MAX_K) * (usize::from(Code::MAX_M) + 1);
         Self {

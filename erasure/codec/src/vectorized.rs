@@ -21,13 +21,11 @@ impl Default for Vectorized {
 impl Vectorized {
     /// Chooses the kernel. Each candidate is first checked against lookup tables, in about 0.1 ms,
     /// so that a faulty processor or hypervisor does not cause wrong parity.
-    #[must_use]
     pub fn new() -> Self {
         Self::choose(kernel::available())
     }
 
     /// Returns one codec for each kernel that this machine can run, for tests and benchmarks.
-    #[must_use]
     pub fn with_each_kernel() -> Vec<Self> {
         kernel::available()
             .into_iter()
@@ -54,14 +52,12 @@ impl Vectorized {
 
     /// Returns the kernel in use: "avx512-gfni", "avx2-gfni", "avx2", "neon", "portable" or
     /// "table".
-    #[must_use]
     pub fn kernel(&self) -> &'static str {
         self.kernel.name()
     }
 
     /// Returns the faster kernels that failed the self-check. Report them to the operator, because
     /// the processor may be faulty.
-    #[must_use]
     pub fn rejected(&self) -> &[&'static str] {
         &self.rejected
     }

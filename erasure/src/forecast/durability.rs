@@ -42,20 +42,17 @@ pub struct DurabilityInputs {
 impl DurabilityInputs {
     /// Converts an annualised failure rate (AFR) to a continuous failure rate. At an AFR of 0.03,
     /// 97 of 100 drives survive a year.
-    #[must_use]
     pub fn rate_of_afr(afr: f64) -> f64 {
         -(1.0 - afr).ln()
     }
 
     /// Returns `q`, the fraction of time for which a fragment is missing or corrupt.
-    #[must_use]
     pub fn share_gone(&self) -> f64 {
         let unnoticed = self.scrub_years / 2.0 + self.repair_years;
         self.failures_per_year * self.repair_years + self.rot_per_year * unnoticed
     }
 
     /// Returns the rate at which a fragment fails from either cause.
-    #[must_use]
     pub fn rate(&self) -> f64 {
         self.failures_per_year + self.rot_per_year
     }
@@ -64,7 +61,6 @@ impl DurabilityInputs {
     ///
     /// This is the leading term in `q` of the Markov chain's result. It is accurate while `q` is
     /// far below 1, and too high otherwise.
-    #[must_use]
     pub fn losses_per_year(&self) -> f64 {
         let n = f64::from(self.k) + f64::from(self.m);
         n * choose(n - 1.0, self.m) * self.rate() * self.share_gone().powi(i32::from(self.m))
@@ -78,7 +74,6 @@ impl DurabilityInputs {
     ///
     /// `MTTDL = Σ hᵢ` with `h₀ = 1/a₀` and `hᵢ = 1/aᵢ + (bᵢ/aᵢ)·hᵢ₋₁`, where `hᵢ` is the mean time
     /// to get from `i` to `i + 1` missing fragments.
-    #[must_use]
     pub fn losses_per_year_by_chain(&self) -> f64 {
         let rate = self.rate();
         if rate <= 0.0 {
@@ -105,7 +100,6 @@ impl DurabilityInputs {
     /// `Z·λz·P(more than m − ⌈n/Z⌉ further fragments fail during the rebuild) + Z·(Z−1)·λz²·Tz`.
     /// The second term applies only if two zones together hold more than `m` fragments. If a single
     /// zone does, the result is `Z·λz`.
-    #[must_use]
     pub fn zone_losses_per_year(
         &self,
         zones: u32,
@@ -134,14 +128,12 @@ impl DurabilityInputs {
 
 /// Returns the losses per year of a blob stored in two regions. Each region loses its copy at the
 /// rate `losses_per_year` and refetches it from the other within `refetch_years`.
-#[must_use]
 pub fn losses_of_two_regions(losses_per_year: f64, refetch_years: f64) -> f64 {
     2.0 * losses_per_year.powi(2) * refetch_years
 }
 
 /// Converts a loss rate to nines of annual durability. 11 nines means that one blob in 10^11 is
 /// lost per year.
-#[must_use]
 pub fn nines(losses_per_year: f64) -> f64 {
     -losses_per_year.log10()
 }
@@ -167,7 +159,6 @@ impl RepairInputs {
     /// Returns the repair time: the detection time plus the time at the slowest of three
     /// bottlenecks. For each lost fragment, the helpers read `k` fragments and write one, the
     /// workers receive `k` over the network, and the writers store one.
-    #[must_use]
     pub fn hours(&self, k: u8) -> f64 {
         let (k, rate) = (f64::from(k), self.helper_bytes_per_second);
         let helpers = (k + 1.0) / (self.helpers.max(1.0) * rate);
@@ -180,7 +171,6 @@ impl RepairInputs {
 /// Returns how many of `drives` can receive the fragments of a lost drive, in the worst case.
 /// Without a spare drive, only the replacement can. If all nodes or all zones hold equal shares of
 /// a blob, a fragment must stay in its node or zone.
-#[must_use]
 pub fn repair_writers(drives: &[&Drive], width: u8) -> usize {
     let width = usize::from(width);
     if drives.len() <= width {

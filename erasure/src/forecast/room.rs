@@ -25,7 +25,6 @@ pub struct NodeRoom {
 /// the objects survive the loss of any one domain of the kind `protect`.
 ///
 /// Cost: 64 passes over all drives.
-#[must_use]
 pub fn room<'a>(
     nodes: impl IntoIterator<Item = &'a NodeRoom>,
     layout: Layout,

@@ -46,7 +46,6 @@ pub struct Unit {
 
 impl Unit {
     /// Returns the drives in this unit.
-    #[must_use]
     pub const fn drives(&self) -> &BTreeSet<DriveId> {
         &self.drives
     }
@@ -90,7 +89,6 @@ pub struct Outcome {
 
 impl<'a> WhatIf<'a> {
     /// Creates an analysis for blobs stored with `scheme`.
-    #[must_use]
     pub const fn new(drives: &'a [Drive], scheme: &'a Scheme) -> Self {
         Self {
             drives,
@@ -102,13 +100,11 @@ impl<'a> WhatIf<'a> {
     }
 
     /// Returns how many fragments beyond `k` are durable when a write is acknowledged.
-    #[must_use]
     pub fn spares_at_acknowledgement(&self) -> u8 {
         write_quorum(self.layout, self.quorum) - self.layout.k()
     }
 
     /// Returns the outcome of a write on the drives in their current state.
-    #[must_use]
     pub fn writes(&self) -> Writes {
         match place_by(self.drives, &self.want(), |_| false, &mut |_, among| {
             among[0]
@@ -121,7 +117,6 @@ impl<'a> WhatIf<'a> {
 
     /// Returns how many fragments beyond `k` a write of `blob_len` bytes would get now, or `None`
     /// if it would be refused.
-    #[must_use]
     pub fn spares_of_write(&self, blob_len: u64) -> Option<usize> {
         let want = PlacementRequest {
             blob_len,
@@ -134,7 +129,6 @@ impl<'a> WhatIf<'a> {
 
     /// Returns the outcome without any further failure. A store with too few drives is already
     /// affected.
-    #[must_use]
     pub fn now(&self) -> Outcome {
         self.outcome(Vec::new())
     }
@@ -142,7 +136,6 @@ impl<'a> WhatIf<'a> {
     /// Returns the outcomes for each unit failing alone, and for each pair of units of any kinds. A
     /// pair in which one unit contains the other is skipped. Nodes and zones count as units only if
     /// there are several.
-    #[must_use]
     pub fn failures(&self) -> Vec<Outcome> {
         let units = self.units();
         let mut outcomes: Vec<_> = units
@@ -160,7 +153,6 @@ impl<'a> WhatIf<'a> {
     }
 
     /// Returns the outcome if the given units fail together.
-    #[must_use]
     pub fn outcome(&self, failed: Vec<Unit>) -> Outcome {
         let gone = |id: &DriveId| failed.iter().any(|unit| unit.drives.contains(id));
         let away: BTreeSet<DriveId> = self
@@ -217,7 +209,6 @@ impl<'a> WhatIf<'a> {
     }
 
     /// Returns the zones, the nodes, and up to two of each group of equivalent drives.
-    #[must_use]
     pub fn units(&self) -> Vec<Unit> {
         let here: Vec<&Drive> = self
             .drives
@@ -281,7 +272,6 @@ impl<'a> WhatIf<'a> {
 }
 
 /// Returns a copy of the drive that is online and empty.
-#[must_use]
 pub fn as_if_well(drive: &Drive) -> Drive {
     Drive {
         state: DriveState::Online,

@@ -47,7 +47,6 @@ impl Blobs {
 
     /// Returns this download's current read-ahead in bytes. Gets that begin beyond it need not be
     /// announced yet.
-    #[must_use]
     pub fn read_ahead_bytes(&self) -> u64 {
         let client = self.client.as_ref();
         client.map_or(0, |it| it.read_ahead_bytes.load(Ordering::Relaxed))

@@ -76,7 +76,6 @@ impl Routes {
 impl Blobs {
     /// Returns the rate of this process's far reads from a region in bytes per second, or 0 while
     /// there are none.
-    #[must_use]
     pub fn far_rate(&self, region: &Region) -> u64 {
         let route = self.shared.routes.0.lock().get(region).cloned();
         let route = route.filter(|it| it.requested_bytes() > 0);

@@ -9,13 +9,11 @@ use crate::health::Use;
 
 impl Blobs {
     /// Returns the number of regions that have drives.
-    #[must_use]
     pub fn region_count(&self) -> usize {
         self.shared.store.region_count()
     }
 
     /// Returns the number of currently readable drives in all regions.
-    #[must_use]
     pub fn drives_in_reach(&self) -> usize {
         let drives = self.shared.store.known_drives();
         drives.iter().filter(|it| it.state.readable()).count()
@@ -23,7 +21,6 @@ impl Blobs {
 
     /// Returns the measured round-trip time to a region, or `Duration::MAX` if there is no
     /// measurement.
-    #[must_use]
     pub fn round_trip(&self, region: &Region) -> Duration {
         self.shared
             .store

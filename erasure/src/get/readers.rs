@@ -72,7 +72,6 @@ impl Readers {
 
     /// Returns the running reads. Only reads that have lasted at least `listed_after` are listed by
     /// version, which keeps the list of a busy process short.
-    #[must_use]
     pub fn open(&self, listed_after: Duration) -> OpenReads {
         let mut open = OpenReads::default();
         for read in self.lock().reads.values() {

@@ -35,7 +35,6 @@ struct Call {
 impl Blobs {
     /// Returns whether [`Blobs::get_small`] can read this blob, which requires it to be stored as
     /// copies of a single block.
-    #[must_use]
     pub fn is_small(location: &BlobLocation) -> bool {
         let layout = location.placement.layout;
         matches!(layout, Layout::Copies { .. })

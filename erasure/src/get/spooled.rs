@@ -62,7 +62,6 @@ impl Blobs {
 
     /// Returns `bytes` minus the bytes that this reader got from the spool. Each hit is subtracted
     /// only once across calls.
-    #[must_use]
     pub fn without_spool_hits(&self, bytes: u64) -> u64 {
         let Some(reader) = &self.spool_reader else {
             return bytes;

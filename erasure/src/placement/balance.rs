@@ -33,7 +33,6 @@ pub struct DriveUsage(Pools<PoolUsage>);
 
 impl DriveUsage {
     /// Starts with zero bytes on each of these drives.
-    #[must_use]
     pub fn of(drives: &[Drive]) -> Self {
         Self(Pools::new(drives, PoolUsage::of))
     }
@@ -53,20 +52,17 @@ impl DriveUsage {
     }
 
     /// Creates the plan. A drive within `least_bytes` of its share is not corrected.
-    #[must_use]
     pub fn plan(self, least_bytes: u64) -> BalancePlan {
         BalancePlan(self.0.map(|pool| pool.plan(least_bytes)))
     }
 
     /// Returns the bytes of misplaced fragments, which are left to the `spread` task.
-    #[must_use]
     pub fn waiting_bytes(&self) -> u64 {
         self.0.all().map(PoolUsage::waiting_bytes).sum()
     }
 
     /// Returns whether `spread` has so much to move that the shares mean little until it finishes,
     /// such as after a zone was added.
-    #[must_use]
     pub fn waits_for_spread(&self) -> bool {
         self.0.all().any(PoolUsage::waits_for_spread)
     }
@@ -79,13 +75,11 @@ pub struct BalancePlan(Pools<PoolPlan>);
 
 impl BalancePlan {
     /// Returns the number of bytes that must move, or 0 if no drive is far from its share.
-    #[must_use]
     pub fn wanted_bytes(&self) -> u64 {
         self.0.all().map(PoolPlan::wanted_bytes).sum()
     }
 
     /// Returns the largest deviation of a drive from its share, in thousandths of that share.
-    #[must_use]
     pub fn worst_permille(&self) -> u64 {
         let each = self.0.all().map(PoolPlan::worst_permille);
         each.max().unwrap_or_default()

@@ -67,7 +67,6 @@ struct Site {
 impl Spread {
     /// Creates a planner for the drives in their current state. Returns `None` if all are on one
     /// node and of one class, because no drive is then better than another.
-    #[must_use]
     pub fn over(drives: &[Drive]) -> Option<Self> {
         let pools = Pools::new(drives, Sites::of);
         let has_choice = pools.all().len() > 1 || pools.all().any(|pool| pool.nodes > 1);
@@ -80,7 +79,6 @@ impl Spread {
 
     /// Like `over`, but assumes that every drive that is not draining is healthy and has free
     /// space. This reveals the moves that are waiting for drives to become available.
-    #[must_use]
     pub fn if_all_were_well(drives: &[Drive]) -> Option<Self> {
         let drives: Vec<Drive> = drives
             .iter()
@@ -94,7 +92,6 @@ impl Spread {
 
     /// Returns the moves for a blob, most urgent first. Empty if no writable drive would be an
     /// improvement.
-    #[must_use]
     pub fn moves(&self, location: &BlobLocation) -> Vec<FragmentMove> {
         let pool = self.pools.of(&location.placement);
         pool.map_or_else(Vec::new, |pool| pool.moves(location, &self.readable))

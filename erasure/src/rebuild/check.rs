@@ -84,7 +84,6 @@ impl Blobs {
     /// Returns whether enough of a blob's drives are readable, according to their last known state.
     /// This is only a hint. A caller that needs the blob should read it, which contacts the drives
     /// again.
-    #[must_use]
     pub fn is_in_reach(&self, location: &BlobLocation) -> bool {
         let drives = self.shared.store.known_drives();
         let placed = &location.placement.drives;
@@ -119,7 +118,6 @@ impl Blobs {
     /// the zones and nodes with the fewest other fragments, weighted by free space. In a large
     /// pool, all blobs on the same drives get the same targets. If there are too few drives, the
     /// last indices get no target.
-    #[must_use]
     pub fn choose_targets(
         &self,
         location: &BlobLocation,

@@ -26,7 +26,6 @@ pub struct Addressing {
 impl Addressing {
     /// Creates the settings. With the domain `s3.example.com`, a request to `b.s3.example.com`
     /// addresses bucket `b`.
-    #[must_use]
     pub fn new(domains: impl IntoIterator<Item = String>) -> Self {
         Self {
             domains: domains
@@ -53,7 +52,6 @@ impl Addressing {
     }
 
     /// Returns whether leading slashes are dropped from keys.
-    #[must_use]
     pub const fn drops_leading_slashes(&self) -> bool {
         self.drops_leading_slashes
     }
@@ -65,7 +63,6 @@ impl Addressing {
 
     /// Returns the bucket that the request would address if [`LOCALHOST`] were a configured domain.
     /// Returns `None` for hosts within a configured domain.
-    #[must_use]
     pub fn below_localhost(&self, head: &Parts) -> Option<BucketName> {
         let host = plain(host(head)?);
         if self.covers(&host) {
@@ -85,7 +82,6 @@ impl Addressing {
 
     /// Returns the request's host and, if it is outside all configured domains, the bucket names
     /// that it could begin with.
-    #[must_use]
     pub fn possible_buckets(&self, head: &Parts) -> (String, Vec<BucketName>) {
         let host = plain(host(head).unwrap_or_default());
         if self.covers(&host) || host.parse::<IpAddr>().is_ok() {
@@ -98,14 +94,12 @@ impl Addressing {
     }
 
     /// Returns the bucket that the request's host names, if the request uses virtual-host style.
-    #[must_use]
     pub fn bucket_in_host(&self, head: &Parts) -> Option<String> {
         self.bucket_of(host(head)?)
     }
 
     /// Returns the bucket whose website the request's host names under one of `website_domains`. If
     /// a website domain and an S3 domain are nested, the host belongs to the more specific one.
-    #[must_use]
     pub fn website_in_host(&self, head: &Parts, website_domains: &[String]) -> Option<String> {
         let host = plain(host(head)?);
         let domain = lowest_domain(&host, website_domains)?;
@@ -160,7 +154,6 @@ fn plain(host: &str) -> String {
 }
 
 /// Returns the name or address in a `Host` header, without the port.
-#[must_use]
 pub fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
@@ -211,7 +204,6 @@ impl Target {
     }
 
     /// Returns the bucket, if the target has one.
-    #[must_use]
     pub const fn bucket(&self) -> Option<&BucketName> {
         match self {
             Self::Service => None,
@@ -220,7 +212,6 @@ impl Target {
     }
 
     /// Returns the key, if the target has one.
-    #[must_use]
     pub const fn key(&self) -> Option<&ObjectKey> {
         match self {
             Self::Object(_, key) => Some(key),
@@ -230,7 +221,6 @@ impl Target {
 }
 
 /// Returns the host that a request was sent to.
-#[must_use]
 pub fn host(head: &Parts) -> Option<&str> {
     head.uri
         .host()

@@ -77,13 +77,11 @@ impl Preflight {
     }
 
     /// Returns whether the preflight is for an STS call, which is a POST without a bucket.
-    #[must_use]
     pub fn is_for_sts(&self, target: &Target) -> bool {
         self.method == CorsMethod::Post && *target == Target::Service
     }
 
     /// Returns a response that allows the request from any origin.
-    #[must_use]
     pub fn allow_any_origin(&self, cookies: Cookies) -> Response<ResponseBody> {
         let mut response = self.allow_headers();
         let headers = response.headers_mut();
@@ -140,7 +138,6 @@ fn allow_origin(headers: &mut HeaderMap, origin: &HeaderValue, cookies: Cookies)
 }
 
 /// Returns a request's method and origin, if a page's script may have sent it.
-#[must_use]
 pub fn asked_by(method: &Method, headers: &HeaderMap) -> Option<(CorsMethod, HeaderValue)> {
     let method = CorsMethod::parse(method.as_str())?;
     origin(headers).map(|origin| (method, origin.clone()))

@@ -41,7 +41,6 @@ fn hex_digit(byte: u8) -> Option<u8> {
 /// Encodes a name for a listing with `encoding-type=url`, in a form that all common decoders read
 /// alike. A slash is kept, and a space becomes `%20`. AWS writes `+`, which a path decoder would
 /// not convert.
-#[must_use]
 pub fn encode_name(name: &str) -> String {
     let mut encoded = String::with_capacity(name.len() + 16);
     for byte in name.bytes() {
@@ -59,7 +58,6 @@ pub fn encode_name(name: &str) -> String {
 }
 
 /// Returns whether XML 1.0 can't represent this character, even as a character reference.
-#[must_use]
 pub const fn is_forbidden_in_xml(character: char) -> bool {
     !matches!(character,
         '\t' | '\n' | '\r' | '\u{20}'..='\u{D7FF}' | '\u{E000}'..='\u{FFFD}'
@@ -67,7 +65,6 @@ pub const fn is_forbidden_in_xml(character: char) -> bool {
 }
 
 /// Returns whether XML 1.0 can represent this text.
-#[must_use]
 pub fn fits_xml(text: &str) -> bool {
     // No early exit, so that the loop is vectorised.
     let is_plain = |all: bool, byte: u8| all & (b' '..=b'~').contains(&byte);
@@ -81,7 +78,6 @@ const MAX_TOKEN_LEN: usize = 4096;
 
 /// Returns the continuation token for a position. It is opaque to clients, and its content is not
 /// trusted when it comes back.
-#[must_use]
 pub fn token(position: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(1 + position.len());
     bytes.push(TOKEN_VERSION);

@@ -33,7 +33,6 @@ macro_rules! codes {
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
             /// Returns the code as AWS writes it.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)*
@@ -41,7 +40,6 @@ macro_rules! codes {
             }
 
             /// Returns the HTTP status.
-            #[must_use]
             pub const fn status(self) -> u16 {
                 match self {
                     $(Self::$name => $status,)*
@@ -49,7 +47,6 @@ macro_rules! codes {
             }
 
             /// Returns AWS's default message.
-            #[must_use]
             pub const fn message(self) -> &'static str {
                 match self {
                     $(Self::$name => $message,)*
@@ -186,7 +183,6 @@ struct Detail {
 
 impl S3Error {
     /// Creates an error with AWS's default message for the code.
-    #[must_use]
     pub const fn new(code: ErrorCode) -> Self {
         Self {
             code,
@@ -196,7 +192,6 @@ impl S3Error {
     }
 
     /// Creates an error with a custom message.
-    #[must_use]
     pub fn message(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
             code,
@@ -251,19 +246,16 @@ impl S3Error {
     }
 
     /// Returns the error code.
-    #[must_use]
     pub const fn code(&self) -> ErrorCode {
         self.code
     }
 
     /// Returns the HTTP status.
-    #[must_use]
     pub fn status(&self) -> StatusCode {
         StatusCode::from_u16(self.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
     /// Returns the message.
-    #[must_use]
     pub fn text(&self) -> &str {
         &self.message
     }
@@ -277,7 +269,6 @@ impl S3Error {
     }
 
     /// Returns the text of one extra element.
-    #[must_use]
     pub fn extra(&self, element: &str) -> Option<&str> {
         self.extras()
             .find(|(name, _)| *name == element)
@@ -290,7 +281,6 @@ impl S3Error {
     }
 
     /// Returns the internal cause, for the log.
-    #[must_use]
     pub fn cause(&self) -> Option<&(dyn StdError + Send + Sync)> {
         self.detail
             .as_ref()
@@ -299,7 +289,6 @@ impl S3Error {
 
     /// Returns why the request was refused, if the client may retry it unchanged. A `SlowDown`
     /// without an explicit reason is attributed to the memory budget.
-    #[must_use]
     pub fn abort_reason(&self) -> Option<AbortReason> {
         let named = self.detail.as_ref().and_then(|detail| detail.abort_reason);
         named.or(match self.code {
@@ -310,7 +299,6 @@ impl S3Error {
     }
 
     /// Returns whether the connection must be closed after the response.
-    #[must_use]
     pub fn must_close(&self) -> bool {
         self.detail.as_ref().is_some_and(|detail| detail.must_close)
     }
@@ -319,7 +307,6 @@ impl S3Error {
 /// Constructors for common errors.
 impl S3Error {
     /// `InvalidArgument`, naming the argument and its value.
-    #[must_use]
     pub fn invalid_argument(
         message: impl Into<Cow<'static, str>>,
         name: &str,
@@ -331,13 +318,11 @@ impl S3Error {
     }
 
     /// `InvalidRequest` with a message.
-    #[must_use]
     pub fn invalid_request(message: impl Into<Cow<'static, str>>) -> Self {
         Self::message(ErrorCode::InvalidRequest, message)
     }
 
     /// `NotImplemented` for a header of an unsupported feature.
-    #[must_use]
     pub fn header_not_implemented(header: &str, value: &str) -> Self {
         Self::new(ErrorCode::NotImplemented)
             .with("Header", header)
@@ -345,31 +330,26 @@ impl S3Error {
     }
 
     /// `NotImplemented` for an unsupported operation, sub-resource or feature.
-    #[must_use]
     pub fn not_implemented(what: impl Into<Cow<'static, str>>) -> Self {
         Self::message(ErrorCode::NotImplemented, what)
     }
 
     /// `NoSuchBucket`.
-    #[must_use]
     pub fn no_such_bucket(bucket: &BucketName) -> Self {
         Self::new(ErrorCode::NoSuchBucket).with("BucketName", bucket.addressed())
     }
 
     /// `NoSuchKey`.
-    #[must_use]
     pub fn no_such_key(key: &ObjectKey) -> Self {
         Self::new(ErrorCode::NoSuchKey).with("Key", key.as_str())
     }
 
     /// `NoSuchKey` for a key whose current version is a delete marker.
-    #[must_use]
     pub fn deleted(key: &ObjectKey, marker: &VersionId) -> Self {
         Self::no_such_key(key).with_delete_marker(marker)
     }
 
     /// `MethodNotAllowed` for a requested version that is a delete marker.
-    #[must_use]
     pub fn version_is_delete_marker(marker: &VersionId, last_modified: Timestamp) -> Self {
         Self::new(ErrorCode::MethodNotAllowed)
             .with("Method", "GET")
@@ -380,7 +360,6 @@ impl S3Error {
     }
 
     /// `NoSuchVersion`.
-    #[must_use]
     pub fn no_such_version(key: &ObjectKey, version: &VersionId) -> Self {
         Self::new(ErrorCode::NoSuchVersion)
             .with("Key", key.as_str())
@@ -388,19 +367,16 @@ impl S3Error {
     }
 
     /// `NoSuchUpload`.
-    #[must_use]
     pub fn no_such_upload(upload: &UploadId) -> Self {
         Self::new(ErrorCode::NoSuchUpload).with("UploadId", upload.as_str())
     }
 
     /// `PreconditionFailed`, naming the condition's header.
-    #[must_use]
     pub fn precondition_failed(condition: &str) -> Self {
         Self::new(ErrorCode::PreconditionFailed).with("Condition", condition)
     }
 
     /// `NotModified` (304), with the `ETag` and `Last-Modified` headers that a cache needs.
-    #[must_use]
     pub fn not_modified(etag: &ETag, last_modified: Timestamp) -> Self {
         Self::new(ErrorCode::NotModified)
             .with_text_header(ETAG, &etag.quoted())
@@ -408,7 +384,6 @@ impl S3Error {
     }
 
     /// `InvalidRange`, with the object's length.
-    #[must_use]
     pub fn invalid_range(requested: &str, object_len: u64) -> Self {
         Self::new(ErrorCode::InvalidRange)
             .with("RangeRequested", requested)
@@ -417,7 +392,6 @@ impl S3Error {
     }
 
     /// `MalformedXML` that names the element. `problem` continues a sentence that begins with `path`.
-    #[must_use]
     pub fn malformed_element(path: &str, problem: &str) -> Self {
         let code = ErrorCode::MalformedXML;
         Self::message(code, format!("{}: {path} {problem}.", code.message())).with("Element", path)
@@ -425,7 +399,6 @@ impl S3Error {
 
     /// `SlowDown` with a `Retry-After` header. `reason` is for the log and the metrics, and
     /// `explanation` is for the client.
-    #[must_use]
     pub fn slow_down(reason: AbortReason, explanation: &str, retry_after_seconds: u64) -> Self {
         let message = format!("Please reduce your request rate: {explanation}.");
         let mut error = Self::message(ErrorCode::SlowDown, message);
@@ -434,7 +407,6 @@ impl S3Error {
     }
 
     /// `InternalError`, with its cause for the log.
-    #[must_use]
     pub fn internal(cause: impl StdError + Send + Sync + 'static) -> Self {
         Self::new(ErrorCode::InternalError).because(cause)
     }

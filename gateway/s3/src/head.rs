@@ -68,7 +68,6 @@ impl Headers {
     }
 
     /// [`Self::of_unchecked`] for the fields of a form.
-    #[must_use]
     pub fn unchecked(fields: HeaderMap) -> Self {
         let bits = fields.keys().map(bit_of);
         let names = bits.fold(0, |all, bit| all | bit);
@@ -179,7 +178,6 @@ impl Headers {
     }
 
     /// Returns whether the name of any header begins with `prefix`.
-    #[must_use]
     pub fn has_prefix(&self, prefix: &str) -> bool {
         self.map
             .keys()
@@ -188,7 +186,6 @@ impl Headers {
 
     /// Returns whether the headers contain a customer key (SSE-C), which must not be sent over an
     /// unencrypted connection.
-    #[must_use]
     pub fn carry_customer_key(&self) -> bool {
         let names = [
             header::CUSTOMER_ALGORITHM,
@@ -262,7 +259,6 @@ const DESCRIBING: [&str; 6] = [
 
 /// Returns whether presigners put this standard HTTP header into the query. That applies to
 /// conditions and to headers stored with an object. `name` must be in lower case.
-#[must_use]
 pub fn is_hoisted(name: &str) -> bool {
     const HOISTED: [&str; 13] = [
         "cache-control",

@@ -45,7 +45,6 @@ pub fn refuse_extensions(route: &Route, headers: &HeaderMap) -> Result<(), S3Err
 }
 
 /// Returns the error for the unsupported extension `name`.
-#[must_use]
 pub fn unsupported(name: &str, advice: &str) -> S3Error {
     S3Error::not_implemented(format!(
         "This is Holdfast, which does not support MinIO's {name}. {advice}"

@@ -81,26 +81,22 @@ impl BucketName {
     }
 
     /// Returns the selected past state, or `None` for the current state.
-    #[must_use]
     pub fn point(&self) -> Option<&Point> {
         let (Past::Alias(point) | Past::Header(point)) = self.past.as_deref()?;
         Some(point)
     }
 
     /// Returns the name of the real bucket.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.name
     }
 
     /// Returns the name of the real bucket as bytes.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.name.as_bytes()
     }
 
     /// Returns the name as the request gave it, which may be an alias.
-    #[must_use]
     pub fn addressed(&self) -> Cow<'_, str> {
         match self.past.as_deref() {
             Some(Past::Alias(point)) => point.alias(&self.name).into(),
@@ -152,7 +148,6 @@ impl ObjectKey {
     }
 
     /// Returns the key as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -167,7 +162,6 @@ impl ObjectKey {
     }
 
     /// Returns the key's bytes, by which listings are sorted.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -201,25 +195,21 @@ impl VersionId {
     }
 
     /// Returns the error for an id that the store can't have issued.
-    #[must_use]
     pub fn invalid(text: &str) -> S3Error {
         S3Error::invalid_argument("Invalid version id specified", "versionId", text)
     }
 
     /// Returns the id of the null version.
-    #[must_use]
     pub fn null() -> Self {
         Self(Self::NULL.into())
     }
 
     /// Returns whether this is the id of the null version.
-    #[must_use]
     pub fn is_null(&self) -> bool {
         &*self.0 == Self::NULL
     }
 
     /// Returns the id as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -247,7 +237,6 @@ impl UploadId {
     }
 
     /// Returns the id as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -282,7 +271,6 @@ impl PartNumber {
     pub const MAX: u16 = 10_000;
 
     /// Returns the part number, or `None` if `number` is out of range.
-    #[must_use]
     pub const fn new(number: u32) -> Option<Self> {
         if number >= 1 && number <= Self::MAX as u32 {
             Some(Self(number as u16))
@@ -303,7 +291,6 @@ impl PartNumber {
     }
 
     /// Returns the number.
-    #[must_use]
     pub const fn get(self) -> u16 {
         self.0
     }
@@ -316,7 +303,6 @@ impl fmt::Display for PartNumber {
 }
 
 /// Names the likely mistake in a prefix. Keys may contain any text, so the prefix is neither refused nor changed.
-#[must_use]
 pub fn prefix_warning(prefix: &str) -> Option<String> {
     let mistake = if prefix.contains('*') {
         format!("the * in {prefix:?} is no wildcard, and matches only a * in a key")

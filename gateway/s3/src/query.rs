@@ -24,7 +24,6 @@ impl Query {
     }
 
     /// Returns whether a parameter with this name is present.
-    #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.iter().any(|(known, _)| known == name)
     }
@@ -50,7 +49,6 @@ impl Query {
     }
 
     /// Returns whether the request is signed in its query.
-    #[must_use]
     pub fn is_presigned(&self) -> bool {
         let mut names = self.iter().map(|(name, _)| name);
         names.any(|name| name.eq_ignore_ascii_case("x-amz-signature"))

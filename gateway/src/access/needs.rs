@@ -143,7 +143,6 @@ impl Need {
 }
 
 /// Returns the action that the operation needs when it names no version.
-#[must_use]
 pub const fn action_of(kind: OperationKind) -> &'static str {
     rule(kind).action
 }

@@ -10,7 +10,6 @@ const MAX_STATES: usize = 100;
 
 /// Returns the attributes that can restrict access to `later` and that `earlier` lacks: `tags`,
 /// `encryption` and `ACL`.
-#[must_use]
 pub fn lost_protection(earlier: &Attributes, later: &Attributes) -> Vec<&'static str> {
     let had_grants =
         (earlier.access.as_ref()).is_some_and(|it| it.acl.grants_to_others(it.owner.id));

@@ -82,14 +82,12 @@ impl Drop for LateRefusals {
 
 impl Trail {
     /// Returns the trail of a request's open entry, or the default trail if there is none.
-    #[must_use]
     pub fn of(head: &Parts) -> Self {
         head.extensions.get().cloned().unwrap_or_default()
     }
 
     /// Returns false if an event is built only for a refusal. Expensive details can then be
     /// deferred until the request is refused.
-    #[must_use]
     pub const fn is_recording(&self) -> bool {
         self.is_recording
     }
@@ -307,7 +305,6 @@ impl AuditLog {
 
 impl AuditEntry<'_> {
     /// Returns the request's trail.
-    #[must_use]
     pub const fn trail(&self) -> &Trail {
         &self.trail
     }

@@ -6,7 +6,6 @@ pub use holdfast_model::audit::is_unprintable;
 
 /// Escapes the unprintable characters that JSON allows in strings. Returns `None` for printable
 /// ASCII, which needs no change.
-#[must_use]
 pub fn printable_json(json: &[u8]) -> Option<Vec<u8>> {
     if json.is_ascii() && !json.contains(&0x7f) {
         return None;

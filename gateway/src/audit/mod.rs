@@ -63,7 +63,6 @@ struct Inner {
 
 impl AuditLog {
     /// Creates a log without a target. It still keeps refusals and serves traces.
-    #[must_use]
     pub fn in_memory(process: String, clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Inner {
             process,
@@ -75,7 +74,6 @@ impl AuditLog {
     }
 
     /// Starts to write to `target`, beginning with an event that marks the start.
-    #[must_use]
     pub fn start(
         process: String,
         clock: Arc<dyn Clock>,
@@ -104,7 +102,6 @@ impl AuditLog {
     }
 
     /// Returns why the target currently can't be written, if it can't.
-    #[must_use]
     pub fn failure(&self) -> Option<AuditFailure> {
         let queue = self.0.queue.as_ref()?;
         Some(AuditFailure {

@@ -13,7 +13,6 @@ use crate::audit::Trail;
 
 /// Describes a request's connection. The address and scheme are those that the server determined,
 /// which follows only trusted proxies.
-#[must_use]
 pub fn connection_of(head: &Parts) -> Connection {
     let text =
         |name| Some(String::from_utf8_lossy(head.headers.get(name)?.as_bytes()).into_owned());

@@ -48,7 +48,6 @@ use crate::rate::RateLimits;
 const MAX_BODY_BYTES: usize = 256 * 1024;
 
 /// Whether a request is for IAM or STS.
-#[must_use]
 pub fn is_iam_request(head: &Parts) -> bool {
     Service::of(head).is_some()
 }
@@ -124,7 +123,6 @@ pub struct IamApi {
 impl IamApi {
     /// Creates the API. `limits` are shared with the S3 API, so an access key has one limit for
     /// both.
-    #[must_use]
     pub fn new(iam: Iam, credentials: Arc<dyn CredentialStore>, limits: RateLimits) -> Self {
         Self {
             iam,

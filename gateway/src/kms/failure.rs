@@ -27,7 +27,6 @@ impl RecentFailure {
     }
 
     /// Returns the cause, or `None` if there was no failure or its record has expired.
-    #[must_use]
     pub fn cause(&self) -> Option<String> {
         let causes = self.0.lock();
         let recent = causes

@@ -13,7 +13,6 @@ impl KmsKeyName {
     pub const RULE: &str = "a key's name has 1 to 128 letters, digits, `-`, `_` and `.`, and begins with a letter or digit";
 
     /// Parses a bare key name.
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let is_valid = name.len() <= 128
             && name.starts_with(|it: char| it.is_ascii_alphanumeric())
@@ -25,7 +24,6 @@ impl KmsKeyName {
 
     /// Parses `NAME`, `alias/NAME`, the ARN of a key or alias, or MinIO's `arn:aws:kms:NAME`. The
     /// region and account in an ARN are ignored: only the name selects the key.
-    #[must_use]
     pub fn of_id(key_id: &str) -> Option<Self> {
         if key_id.len() > 256 || !key_id.bytes().all(|it| it.is_ascii_graphic()) {
             return None;
@@ -47,14 +45,12 @@ impl KmsKeyName {
     }
 
     /// Returns the name as a string.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Returns the key's ARN for use in policies. A key belongs to the first account, unless its
     /// name begins with another account's id and `-`.
-    #[must_use]
     pub fn arn(&self, region: &str) -> String {
         let named = self
             .0

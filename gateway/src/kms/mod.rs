@@ -113,7 +113,6 @@ pub struct Kms {
 impl Kms {
     /// Creates the cache and starts its background task, which needs a Tokio runtime. `default_key`
     /// applies to requests and buckets that specify `aws:kms` without a key.
-    #[must_use]
     pub fn new(
         service: Box<dyn KeyService>,
         default_key: Option<String>,

@@ -107,7 +107,6 @@ pub(super) fn stored_tags(tags: &TagSet) -> BTreeMap<String, String> {
 }
 
 /// Returns an object's stored tags.
-#[must_use]
 pub fn tags(stored: &Attributes) -> TagSet {
     TagSet::unchecked(stored.tags.clone())
 }

@@ -50,7 +50,6 @@ pub enum DataFault {
 impl DataProbe {
     /// Creates a probe. `blobs` must not be the gateway's own instance, whose counters and memory
     /// budget are for client requests.
-    #[must_use]
     pub fn new(gateway: &Gateway, blobs: Blobs) -> Self {
         Self {
             metadata: gateway.metadata.clone(),

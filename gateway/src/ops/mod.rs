@@ -129,7 +129,6 @@ pub struct GatewayParts {
 
 impl Gateway {
     /// Creates a gateway.
-    #[must_use]
     pub fn new(parts: GatewayParts) -> Self {
         let state = GatewayState {
             read_counter: get::demand::ReadCounter::new(parts.metadata.clone()),
@@ -174,7 +173,6 @@ impl Gateway {
     }
 
     /// Whether this process runs in MinIO compatibility mode.
-    #[must_use]
     pub fn is_like_minio(&self) -> bool {
         self.compatibility.minio
     }
@@ -196,13 +194,11 @@ impl Gateway {
     }
 
     /// Returns the record of the latest failure to get an SSE-KMS key.
-    #[must_use]
     pub fn kms_failure(&self) -> RecentFailure {
         self.kms_failure.clone()
     }
 
     /// Returns the gateway's counters.
-    #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }

@@ -45,19 +45,16 @@ pub struct Owner {
 
 impl Gateway {
     /// Returns the metadata handle.
-    #[must_use]
     pub const fn metadata(&self) -> &Metadata {
         &self.metadata
     }
 
     /// Returns the region name that clients see.
-    #[must_use]
     pub fn client_region(&self) -> &str {
         self.region.as_str()
     }
 
     /// Returns the blob store.
-    #[must_use]
     pub const fn blobs(&self) -> &holdfast_erasure::Blobs {
         &self.blobs
     }

@@ -53,7 +53,6 @@ pub struct Exceeded {
 impl Exceeded {
     /// Returns the wait rounded up to seconds. It is never 0, which would invite an immediate
     /// retry.
-    #[must_use]
     pub fn retry_after_seconds(&self) -> u64 {
         let begun = u64::from(self.wait.subsec_nanos() > 0);
         (self.wait.as_secs() + begun).max(1)
@@ -79,7 +78,6 @@ pub enum Rate {
 
 impl Rate {
     /// Returns the name used in metrics and messages.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Requests => "requests",
@@ -178,7 +176,6 @@ impl RateLimits {
     }
 
     /// Returns how many requests this limit has rejected since it was set or the process started.
-    #[must_use]
     pub fn refused(&self, of: RateLimited, name: &str) -> u64 {
         let set = self.set.read();
         let limiters = match of {
@@ -213,7 +210,6 @@ impl Set {
 
 impl Meters {
     /// Whether no limit applies.
-    #[must_use]
     pub const fn is_none(&self) -> bool {
         self.account.is_none() && self.key.is_none() && self.bucket.is_none()
     }

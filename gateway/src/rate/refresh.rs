@@ -22,7 +22,6 @@ pub struct RateLimitReloader {
 
 impl RateLimitReloader {
     /// Creates an instance that enforces no limits until [`RateLimitReloader::read`] is called.
-    #[must_use]
     pub fn new(metadata: Metadata) -> Self {
         Self {
             metadata,
@@ -32,7 +31,6 @@ impl RateLimitReloader {
     }
 
     /// Returns the limits against which requests are checked.
-    #[must_use]
     pub const fn limits(&self) -> &RateLimits {
         &self.limits
     }

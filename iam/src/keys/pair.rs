@@ -50,7 +50,6 @@ pub enum KeyRuleBroken {
 impl KeyPair {
     /// Generates a pair. The access key is `HF` and 18 characters, and the secret has 40 characters
     /// (238 bits).
-    #[must_use]
     pub fn generate() -> Self {
         Self {
             access_key: random_id("HF", 18),

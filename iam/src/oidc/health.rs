@@ -70,7 +70,6 @@ impl Failures {
 
 impl Issuers {
     /// Returns the providers that this process can't use, starting with those of the first account.
-    #[must_use]
     pub fn failures(&self) -> Vec<ProviderFailure> {
         let mut all = Vec::from_iter(self.failures.lock().values().map(|it| it.1.clone()));
         all.sort_by_key(|it| !it.account.is_first());

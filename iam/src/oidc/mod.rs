@@ -125,7 +125,6 @@ impl Slot {
 impl Issuers {
     /// Creates the cache. `secrets` is the folder that contains the providers' `token_file` and
     /// `client_secret_file`.
-    #[must_use]
     pub fn new(secrets: Option<PathBuf>, watched: Watched) -> Self {
         Self {
             secrets,

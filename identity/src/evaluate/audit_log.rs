@@ -36,7 +36,6 @@ impl<'a> Evaluation<'a> {
 }
 
 /// Whether the action is an S3 action that does more than read.
-#[must_use]
 pub fn is_change(action: &str) -> bool {
     let starts_with = |read: &str| {
         let start = action.get(..read.len());

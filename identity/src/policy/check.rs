@@ -68,7 +68,6 @@ impl fmt::Display for PolicyWarning {
 
 impl AccessPolicy {
     /// Returns all warnings, the most serious first.
-    #[must_use]
     pub fn warnings(&self, store: &StoreFacts) -> Vec<PolicyWarning> {
         check(self.statements.iter().enumerate(), store)
     }
@@ -129,7 +128,6 @@ impl AccessPolicy {
 
     /// Returns the ARNs of the accounts, users and roles in the policy's principals and conditions,
     /// and of its resources' accounts.
-    #[must_use]
     pub fn named_principals(&self) -> BTreeSet<String> {
         self.statements
             .iter()
@@ -153,7 +151,6 @@ impl AccessPolicy {
     }
 
     /// Whether checking this policy needs [`StoreFacts::providers`].
-    #[must_use]
     pub fn may_name_provider(&self) -> bool {
         let mut principals = self.statements.iter().flat_map(|it| &it.principals);
         self.condition_keys().any(may_be_claim)

@@ -10,14 +10,12 @@ const MAX_PRIVATE_ADDRESSES: u64 = 1 << 28;
 
 impl AccessPolicy {
     /// Whether an Allow can apply to an anonymous request, even if only from some networks.
-    #[must_use]
     pub fn may_allow_anonymous(&self) -> bool {
         self.statements.iter().any(Statement::may_allow_anonymous)
     }
 
     /// Whether, under some conditions, a Deny can apply to an anonymous request for `action` on a
     /// resource whose ARN begins with `prefix`.
-    #[must_use]
     pub fn may_deny_anonymous(&self, action: &str, prefix: &str) -> bool {
         let wanted = Pattern::glob(&format!("{prefix}*"));
         self.with_effect(Effect::Deny).any(|(_, deny)| {

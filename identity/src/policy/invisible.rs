@@ -9,7 +9,6 @@ use std::fmt::Write as _;
 use super::json::Json;
 
 /// Returns the JSON document with its invisible characters escaped.
-#[must_use]
 pub fn escape_invisible(document: &str) -> String {
     replace(document, "\\")
 }

@@ -71,7 +71,6 @@ impl PartialEq for Pattern {
 impl Eq for Pattern {}
 
 /// Whether an entry of a statement's `Action`, such as `s3:Get*`, matches an action.
-#[must_use]
 pub fn action_matches(pattern: &str, action: &str) -> bool {
     Pattern::action(pattern).matches_action(action)
 }

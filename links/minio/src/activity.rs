@@ -23,7 +23,6 @@ pub struct Activity {
 
 impl Activity {
     /// Reads the activity of these folders. Also works on folders that MinIO has never used.
-    #[must_use]
     pub fn of(folders: &[PathBuf]) -> Self {
         let (mut newest, mut sum) = (None, 0_u64);
         for folder in folders {
@@ -47,13 +46,11 @@ impl Activity {
     }
 
     /// Whether MinIO has run since it left `stamp`. False for folders that it has never used.
-    #[must_use]
     pub fn is_after(&self, stamp: &str) -> bool {
         self.newest.is_some() && self.stamp != stamp
     }
 
     /// Whether MinIO may still be running. A date that is far in the future was set by another clock.
-    #[must_use]
     pub fn is_recent(&self) -> bool {
         self.newest
             .is_some_and(|at| at.elapsed().unwrap_or_else(|early| early.duration()) < QUIET_FOR)
@@ -62,7 +59,6 @@ impl Activity {
 
 impl Volume {
     /// Reads the volume's current [`Activity`].
-    #[must_use]
     pub fn activity(&self) -> Activity {
         Activity::of(&self.folders)
     }

@@ -68,7 +68,6 @@ impl Bucket {
     }
 
     /// Its hard quota, if it has one.
-    #[must_use]
     pub fn quota_bytes(&self) -> Option<u64> {
         let quota: serde_json::Value = serde_json::from_str(self.documents.get("quota")?).ok()?;
         let sizes = ["size", "quota"].map(|it| quota[it].as_u64());

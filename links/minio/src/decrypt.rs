@@ -139,19 +139,16 @@ impl StaticKey {
     }
 
     /// The key's name.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// The text that [`Self::parse`] reads.
-    #[must_use]
     pub fn secret_text(&self) -> String {
         format!("{}:{}", self.name, STANDARD.encode(self.secret.0))
     }
 
     /// A key for another purpose, in Base64. It reveals nothing about this one.
-    #[must_use]
     pub fn derived(&self, purpose: &str) -> String {
         STANDARD.encode(self.secret.derive(&[purpose.as_bytes()]).0)
     }

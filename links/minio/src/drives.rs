@@ -151,7 +151,6 @@ impl Volume {
     }
 
     /// The number of drives of each erasure set, with the missing ones, in the order of the folders.
-    #[must_use]
     pub fn set_widths(&self) -> Vec<usize> {
         let position = |set: &&Set| {
             let first = set.drives.first();

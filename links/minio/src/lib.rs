@@ -75,7 +75,6 @@ pub struct Volume {
 
 impl Volume {
     /// Whether MinIO has run on this folder.
-    #[must_use]
     pub fn is_in(folder: &Path) -> bool {
         folder.join(SYSTEM_FOLDER).exists()
     }
@@ -111,19 +110,16 @@ impl Volume {
     }
 
     /// Whether the volume comes from [`Self::open_retired`].
-    #[must_use]
     pub fn is_retired(&self) -> bool {
         self.system != SYSTEM_FOLDER
     }
 
     /// The id of MinIO's deployment.
-    #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
     /// The folders that it was opened with.
-    #[must_use]
     pub fn folders(&self) -> &[PathBuf] {
         &self.folders
     }

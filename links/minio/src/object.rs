@@ -192,7 +192,6 @@ impl Object {
     }
 
     /// Its tags, encoded like a query.
-    #[must_use]
     pub fn tags(&self) -> &[u8] {
         self.stored
             .record
@@ -202,13 +201,11 @@ impl Object {
     }
 
     /// Whether MinIO stored it encrypted.
-    #[must_use]
     pub fn is_encrypted(&self) -> bool {
         decrypt::is_encrypted(&self.stored.record)
     }
 
     /// The header and the digest of the checksum that its client sent, if that covers all its bytes.
-    #[must_use]
     pub fn checksum(&self) -> Option<(&'static str, Vec<u8>)> {
         let stored = self.stored.record.system.get("crc")?;
         let plain = match self.is_encrypted() {

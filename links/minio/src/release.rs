@@ -188,7 +188,6 @@ impl Volume {
     }
 
     /// The drives that were absent when the other `folders` were retired, and so still have MinIO's own folder.
-    #[must_use]
     pub fn unretired(folders: &[PathBuf]) -> Vec<&PathBuf> {
         let id_in = |folder: &Path| {
             let json: serde_json::Value =

@@ -40,7 +40,6 @@ pub(super) enum Disposal {
 }
 
 /// The bucket for the objects that the source of an import may have lost rather than deleted.
-#[must_use]
 pub fn set_aside_bucket(name: &str, id: BucketId) -> String {
     const SUFFIX: &str = "-deleted-at-source";
     const MAX_NAME_LEN: usize = 63;

@@ -52,7 +52,6 @@ fn obstacle(name: &str, error: &TransferError) -> String {
 }
 
 /// The first setting that kept an import from starting because Holdfast can't accept it.
-#[must_use]
 pub fn refused_setting(error: &TransferError) -> Option<&'static str> {
     let text = error.to_string();
     let mut names = SETTINGS.into_iter().map(|it| it.name);

@@ -29,7 +29,6 @@ pub(crate) const DAMAGED: &str = "XHoldfastDamaged";
 const ACTIVITY_KEPT_FOR: Duration = Duration::from_millis(500);
 
 /// Whether the address of a link names the folders of a stopped MinIO.
-#[must_use]
 pub fn is_volume(address: &str) -> bool {
     address.starts_with('/')
 }

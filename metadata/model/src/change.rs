@@ -59,7 +59,6 @@ pub enum ChangeKind {
 
 impl ChangeKind {
     /// Returns the value that is stored in the database.
-    #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -70,7 +69,6 @@ impl ChangeKind {
     }
 
     /// Parses the stored value.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let all = [Self::Put, Self::Marker, Self::Delete, Self::Update];
         all.into_iter().find(|kind| kind.text() == text)
@@ -127,7 +125,6 @@ impl ChangeEvent {
     ];
 
     /// Returns the event's effect on the version.
-    #[must_use]
     pub const fn kind(self) -> ChangeKind {
         match self {
             Self::Put | Self::Post | Self::Copy | Self::Complete => ChangeKind::Put,
@@ -142,7 +139,6 @@ impl ChangeEvent {
     }
 
     /// Returns the value that is stored in the database.
-    #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -162,7 +158,6 @@ impl ChangeEvent {
     }
 
     /// Parses the stored value.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::STORED.into_iter().find(|event| event.text() == text)
     }

@@ -14,13 +14,11 @@ pub struct VersionId(pub String);
 
 impl VersionId {
     /// Returns the id of null versions.
-    #[must_use]
     pub fn null() -> Self {
         Self("null".to_owned())
     }
 
     /// Whether this is the null version's id.
-    #[must_use]
     pub fn is_null(&self) -> bool {
         self.0 == "null"
     }

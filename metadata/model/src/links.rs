@@ -30,7 +30,6 @@ pub enum ImportPhase {
 
 impl ImportPhase {
     /// Whether the worker has something to do.
-    #[must_use]
     pub const fn is_running(self) -> bool {
         !matches!(
             self,
@@ -39,7 +38,6 @@ impl ImportPhase {
     }
 
     /// Whether requests no longer consult the source.
-    #[must_use]
     pub const fn is_detached(self) -> bool {
         matches!(self, Self::Locking | Self::Finished | Self::Stopping)
     }

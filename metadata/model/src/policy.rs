@@ -228,7 +228,6 @@ impl Policy {
     pub const MAX_SMALL_BYTES: u64 = 4 << 20;
 
     /// Creates a policy with one layout and no rules or regions.
-    #[must_use]
     pub const fn new(name: String, rule: SizeRule, protect: FailureDomain) -> Self {
         Self {
             name,
@@ -324,14 +323,12 @@ impl Policy {
     }
 
     /// Whether the same rules apply to both keys.
-    #[must_use]
     pub fn treats_alike(&self, key: &[u8], other: &[u8]) -> bool {
         let mut prefixes = self.rules.iter().map(|rule| rule.prefix.as_bytes());
         prefixes.all(|prefix| key.starts_with(prefix) == other.starts_with(prefix))
     }
 
     /// Whether the policy copies objects to this region.
-    #[must_use]
     pub fn names(&self, region: &Region) -> bool {
         self.regions.iter().any(|named| named.region == *region)
     }
@@ -344,13 +341,11 @@ impl Policy {
     }
 
     /// Returns the rule for copies on demand in a region.
-    #[must_use]
     pub fn demand_in(&self, region: &Region) -> Option<&DemandRule> {
         self.on_demand.iter().find(|rule| rule.region == *region)
     }
 
     /// Whether the policy specifies a drive class anywhere.
-    #[must_use]
     pub fn names_a_class(&self) -> bool {
         !self.class.is_default()
             || self.rules.iter().any(|rule| rule.class.is_some())
@@ -359,7 +354,6 @@ impl Policy {
 
     /// Returns how a blob of `len` bytes is stored in a region. All rules are assumed to match the
     /// key, so call [`Policy::for_key`] first.
-    #[must_use]
     pub fn scheme_in(&self, region: &Region, len: u64) -> Scheme {
         let fits = |rule: &&PolicyRule| {
             len >= rule.at_least_bytes && rule.below_bytes.is_none_or(|below| len < below)
@@ -369,7 +363,6 @@ impl Policy {
 
     /// Returns the distinct schemes that blobs may have in a region. The first is that of large
     /// blobs that match no rule.
-    #[must_use]
     pub fn schemes_in(&self, region: &Region) -> Vec<Scheme> {
         let mut all = Vec::new();
         for rule in std::iter::once(None).chain(self.rules.iter().map(Some)) {
@@ -384,7 +377,6 @@ impl Policy {
 
     /// Returns the schemes for the large and the small blobs of a rule, or of no rule. The two may
     /// be equal.
-    #[must_use]
     pub fn schemes_by(&self, rule: Option<&PolicyRule>, region: &Region) -> [Scheme; 2] {
         let shortest = rule.map_or(0, |rule| rule.at_least_bytes).max(1);
         [u64::MAX, shortest].map(|len| self.scheme_by(rule, region, len))

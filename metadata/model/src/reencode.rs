@@ -19,7 +19,6 @@ pub enum JobState {
 
 impl JobState {
     /// Returns the name used in the database, in tables and in JSON.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -30,7 +29,6 @@ impl JobState {
     }
 
     /// Whether the job is unfinished.
-    #[must_use]
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Running | Self::Paused)
     }

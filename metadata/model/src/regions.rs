@@ -80,7 +80,6 @@ pub enum PinState {
 
 impl PinState {
     /// Returns the name used in responses.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Listing => "listing",

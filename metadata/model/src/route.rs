@@ -55,7 +55,6 @@ pub struct LinkRule {
 impl LinkRule {
     /// Whether `tags` has one of the filter's tags in another letter case with another value. A
     /// Deny sees both.
-    #[must_use]
     pub fn is_contradicted_by(&self, tags: &BTreeMap<String, String>) -> bool {
         let folded = |name: &str| {
             name.chars()
@@ -69,7 +68,6 @@ impl LinkRule {
     }
 
     /// Whether its filter matches an object.
-    #[must_use]
     pub fn selects(&self, key: &[u8], tags: &BTreeMap<String, String>) -> bool {
         key.starts_with(self.prefix.as_bytes())
             && self
@@ -111,20 +109,17 @@ pub struct RoutePlan {
 
 impl RoutePlan {
     /// Whether the route keeps the current objects of an import's source up to date.
-    #[must_use]
     pub const fn is_mirror(&self) -> bool {
         self.rules.is_empty()
     }
 
     /// Whether all its rules are disabled.
-    #[must_use]
     pub fn is_disabled(&self) -> bool {
         !self.is_mirror() && self.enabled_rules().next().is_none()
     }
 
     /// Whether the enabled rules equal the first ones of `stored`, ignoring their times. Storing a
     /// plan can append rules.
-    #[must_use]
     pub fn repeats(&self, stored: &Self) -> bool {
         let undated = |rule: &LinkRule| LinkRule {
             from_ms: rule.from_ms.and(Some(0)),
@@ -139,7 +134,6 @@ impl RoutePlan {
     }
 
     /// Returns the date of the oldest versions that any rule sends, or `None` if a rule sends all.
-    #[must_use]
     pub fn earliest_ms(&self) -> Option<u64> {
         self.rules.iter().map(|it| it.from_ms).min().flatten()
     }
@@ -162,7 +156,6 @@ impl RoutePlan {
     }
 
     /// Whether the prefix of an enabled rule matches the key.
-    #[must_use]
     pub fn covers(&self, key: &[u8]) -> bool {
         self.is_mirror()
             || self

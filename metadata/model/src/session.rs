@@ -20,7 +20,6 @@ pub struct LogPosition {
 
 impl LogPosition {
     /// Whether a server at this position has every acknowledged commit up to `other`.
-    #[must_use]
     pub fn includes(self, other: Self) -> bool {
         self.system == other.system && (self.timeline, self.lsn) >= (other.timeline, other.lsn)
     }
@@ -41,7 +40,6 @@ pub struct SessionToken {
 
 impl SessionToken {
     /// Whether the session may have seen commits on a standby that the leader does not show yet.
-    #[must_use]
     pub const fn may_be_ahead(&self) -> bool {
         self.xid_horizon != 0
     }
@@ -63,7 +61,6 @@ impl SessionToken {
 
     /// Whether the session may have seen this running transaction on a standby. `xid` has 32 bits
     /// and wraps around.
-    #[must_use]
     pub const fn may_have_seen(self, xid: u32) -> bool {
         self.xid_horizon == u64::MAX
             || (self.xid_horizon as u32).wrapping_sub(xid).cast_signed() > 0

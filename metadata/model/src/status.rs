@@ -30,7 +30,6 @@ pub struct DriveDependents {
 
 impl DriveDependents {
     /// Returns the number of blobs that can't be read without the drive.
-    #[must_use]
     pub fn lost(&self) -> u64 {
         let lost = self.blobs_by_spares.range(..0);
         lost.map(|(_, blobs)| blobs).sum()

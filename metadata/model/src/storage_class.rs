@@ -18,25 +18,21 @@ pub const AWS_CLASSES: [&str; 7] = [
 
 /// Returns the name of the policy for a storage class. `VIDEO`, `video` and `Video` give `video`,
 /// and `COLD_ARCHIVE` gives `cold-archive`.
-#[must_use]
 pub fn policy_name(class: &str) -> String {
     class.to_ascii_lowercase().replace('_', "-")
 }
 
 /// Whether it is one of [`AWS_CLASSES`], in any spelling.
-#[must_use]
 pub fn is_aws_class(class: &str) -> bool {
     aws_rank(class).is_some()
 }
 
 /// Whether both are spellings of one class.
-#[must_use]
 pub fn is_same(class: Option<&str>, other: Option<&str>) -> bool {
     class.map(policy_name) == other.map(policy_name)
 }
 
 /// Whether `class` is strictly hotter than `other`.
-#[must_use]
 pub fn is_hotter(class: Option<&str>, other: Option<&str>) -> bool {
     match (class, other) {
         (_, None) => false,

@@ -18,38 +18,32 @@ pub struct Timestamp(u64);
 
 impl Timestamp {
     /// Creates a timestamp from milliseconds since 1970.
-    #[must_use]
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms)
     }
 
     /// Returns the milliseconds since 1970.
-    #[must_use]
     pub const fn as_ms(self) -> u64 {
         self.0
     }
 
     /// Returns the whole seconds since 1970.
-    #[must_use]
     pub const fn as_seconds(self) -> u64 {
         self.0 / 1000
     }
 
     /// Formats the time for XML in whole seconds: `2009-10-12T17:50:30.000Z`.
-    #[must_use]
     pub fn iso8601(self) -> String {
         Self(self.0 / 1000 * 1000).iso8601_exact()
     }
 
     /// Like `iso8601`, but keeps the milliseconds. Used for times that a client has set.
-    #[must_use]
     pub fn iso8601_exact(self) -> String {
         self.iso8601_bytes().into_iter().map(char::from).collect()
     }
 
     /// Like [`Self::iso8601_exact`], but without allocating, because a listing formats a thousand
     /// timestamps.
-    #[must_use]
     pub fn iso8601_bytes(self) -> [u8; 24] {
         let at = UtcDateTime::from_unix_timestamp(self.seconds()).unwrap_or(UtcDateTime::MAX);
         let (year, month, day) = at.to_calendar_date();
@@ -71,7 +65,6 @@ impl Timestamp {
     }
 
     /// Formats the time for headers: `Mon, 12 Oct 2009 17:50:30 GMT`.
-    #[must_use]
     pub fn http_date(self) -> String {
         DateTime::from_secs(self.seconds())
             .fmt(Format::HttpDate)
@@ -81,7 +74,6 @@ impl Timestamp {
     /// Parses a header date in any of the three forms of RFC 9110 (5.6.7). The day may have one
     /// digit, as AWS's SDK for Java writes it. Returns `None` for an invalid date or one before
     /// 1970.
-    #[must_use]
     pub fn from_http_date(text: &str) -> Option<Self> {
         let text = text.trim();
         let padded = match text.split_once(", ") {
@@ -96,7 +88,6 @@ impl Timestamp {
     }
 
     /// Parses a date from a query or XML. Returns `None` for an invalid date or one before 1970.
-    #[must_use]
     pub fn from_iso8601(text: &str) -> Option<Self> {
         let date = DateTime::from_str(text.trim(), Format::DateTimeWithOffset).ok()?;
         u64::try_from(date.to_millis().ok()?).ok().map(Self)

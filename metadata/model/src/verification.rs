@@ -21,7 +21,6 @@ pub enum Depth {
 
 impl Depth {
     /// Returns the name used in output and in the API.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Quick => "quick",
@@ -78,7 +77,6 @@ impl Invariant {
     ];
 
     /// Returns a short description.
-    #[must_use]
     pub const fn words(self) -> &'static str {
         match self {
             Self::I1 => "enough intact fragments",
@@ -163,13 +161,11 @@ pub const KEPT: u64 = 200;
 
 impl Findings {
     /// Returns the total number of findings.
-    #[must_use]
     pub fn total(&self) -> u64 {
         self.count.values().sum()
     }
 
     /// Whether there are no findings.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count.is_empty()
     }
@@ -297,13 +293,11 @@ impl Report {
     }
 
     /// Whether no invariant is violated. Reduced redundancy does not count as a violation.
-    #[must_use]
     pub fn is_clean(&self) -> bool {
         self.broken.is_empty()
     }
 
     /// Whether no invariant is violated and no data has reduced redundancy.
-    #[must_use]
     pub fn is_whole(&self) -> bool {
         self.is_clean() && self.degraded.is_empty()
     }
@@ -326,7 +320,6 @@ pub enum Phase {
 
 impl Phase {
     /// Returns a short description for progress output.
-    #[must_use]
     pub const fn words(self) -> &'static str {
         match self {
             Self::Waiting => "begins",

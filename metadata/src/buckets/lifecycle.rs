@@ -133,7 +133,6 @@ impl LifecycleDay {
     pub const REAL: Self = Self { ms: 24 * 3_600_000 };
 
     /// Returns a day of `seconds`, but at least 1 second, for tests and for trying out rules.
-    #[must_use]
     pub const fn of_seconds(seconds: u64) -> Self {
         let ms = seconds.saturating_mul(1000);
         Self {
@@ -142,13 +141,11 @@ impl LifecycleDay {
     }
 
     /// Returns the length in milliseconds.
-    #[must_use]
     pub const fn as_ms(self) -> u64 {
         self.ms
     }
 
     /// The midnight after `days` have passed since `since_ms`.
-    #[must_use]
     pub const fn midnight_after(self, since_ms: u64, days: u32) -> u64 {
         // This `as` only widens. `From` is not available in a const fn.
         let midnights = (since_ms / self.ms).saturating_add(days as u64 + 1);
@@ -285,7 +282,6 @@ impl LifecycleFilter {
 
 impl LifecycleRules {
     /// Returns a version's due time: the earliest time at which a rule may act on it.
-    #[must_use]
     pub fn look_at_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
         let expirations = self.0.iter().filter_map(|rule| rule.due_ms(subject, day));
         let transitions = self.transitions(subject, day);
@@ -296,7 +292,6 @@ impl LifecycleRules {
 
     /// Decides whether a version expires now, or else when its next expiration or transition is
     /// due. `newer` is the number of newer noncurrent versions of its key.
-    #[must_use]
     pub fn decide(
         &self,
         subject: &Subject<'_>,
@@ -329,7 +324,6 @@ impl LifecycleRules {
     /// The transitions that are due apply in the order of their dates, and none leads to a hotter
     /// class. The result is therefore the same whether the worker saw each of them on time or all
     /// at once.
-    #[must_use]
     pub fn next_class<'r>(
         &'r self,
         subject: &Subject<'_>,
@@ -363,7 +357,6 @@ impl LifecycleRules {
     }
 
     /// Returns when an object expires if it stays current, and by which rule.
-    #[must_use]
     pub fn expiry_of(
         &self,
         subject: &Subject<'_>,
@@ -374,7 +367,6 @@ impl LifecycleRules {
     }
 
     /// Returns when an upload is aborted if it stays open, and by which rule.
-    #[must_use]
     pub fn abort_of(
         &self,
         key: &[u8],
@@ -392,7 +384,6 @@ impl LifecycleRules {
 
     /// Returns the distinct numbers of newer noncurrent versions that the rules for this key
     /// require.
-    #[must_use]
     pub fn kept_newer(&self, key: &[u8]) -> BTreeSet<u32> {
         self.0
             .iter()
@@ -406,25 +397,21 @@ impl LifecycleRules {
     }
 
     /// Returns whether any rule applies to versions, and not only to uploads.
-    #[must_use]
     pub fn look_at_versions(&self) -> bool {
         self.0.iter().any(LifecycleRule::looks_at_versions)
     }
 
     /// Whether any rule has a transition.
-    #[must_use]
     pub fn have_transitions(&self) -> bool {
         self.0.iter().any(|rule| !rule.transitions.is_empty())
     }
 
     /// Whether any rule aborts uploads.
-    #[must_use]
     pub fn abort_uploads(&self) -> bool {
         self.0.iter().any(|rule| rule.abort_upload_days.is_some())
     }
 
     /// Returns the common prefix of all keys to whose versions a rule may apply.
-    #[must_use]
     pub fn common_prefix(&self) -> &str {
         let about = self.0.iter().filter(|rule| rule.looks_at_versions());
         let mut prefixes = about.map(|rule| rule.filter.prefix.as_str());
@@ -440,7 +427,6 @@ impl LifecycleRules {
     }
 
     /// Returns whether any rule filters on tags.
-    #[must_use]
     pub fn look_at_tags(&self) -> bool {
         self.0.iter().any(|rule| !rule.filter.tags.is_empty())
     }

@@ -42,31 +42,26 @@ const ROUTES: u64 = 64;
 impl BucketMode {
     /// Whether the bucket inherits objects from another. An existing bucket can never become a
     /// fork.
-    #[must_use]
     pub const fn is_fork(self) -> bool {
         matches!(self.base, BaseMode::Fork)
     }
 
     /// Whether the bucket is a fork that is being deleted, and so accepts no new objects.
-    #[must_use]
     pub const fn is_deleting(self) -> bool {
         matches!(self.base, BaseMode::DeletingFork)
     }
 
     /// Whether objects that have not been copied yet are read from the source of an import.
-    #[must_use]
     pub const fn is_importing(self) -> bool {
         matches!(self.base, BaseMode::Import)
     }
 
     /// Whether writes record an undo log.
-    #[must_use]
     pub const fn has_history(self) -> bool {
         !matches!(self.history, HistoryMode::Off)
     }
 
     /// Whether the history has reached its size limit.
-    #[must_use]
     pub const fn is_history_full(self) -> bool {
         matches!(self.history, HistoryMode::Full)
     }

@@ -27,7 +27,6 @@ pub enum DriveDuty {
 
 impl DriveDuty {
     /// Returns the name that is shown to users and programs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::InUse => "in-use",
@@ -64,7 +63,6 @@ pub struct Running {
 
 impl Running {
     /// Returns whether all transactions that were running at `earlier` have ended.
-    #[must_use]
     pub const fn are_later_than(self, earlier: Self) -> bool {
         self.oldest >= earlier.next
     }

@@ -98,7 +98,6 @@ struct Held {
 
 impl Fence {
     /// Creates a fence for a lease that is not held. It rejects every command.
-    #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self(Arc::new(State {
             name: name.into(),
@@ -126,14 +125,12 @@ impl Fence {
     }
 
     /// Returns the lease's name.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
     /// Creates a fence for a lease that was acquired as `generation`. `good_until` is its earliest
     /// possible expiry, measured from before the request was sent.
-    #[must_use]
     pub fn held(name: impl Into<String>, generation: u64, good_until: Instant) -> Self {
         let fence = Self::new(name);
         *fence.lock() = Some(Held {
@@ -157,7 +154,6 @@ impl Fence {
     }
 
     /// Returns the generation under which commands are sent, or `None` if the lease is not held.
-    #[must_use]
     pub fn generation(&self) -> Option<u64> {
         self.lock().map(|held| held.generation)
     }
@@ -166,7 +162,6 @@ impl Fence {
     /// query. An action that cannot be fenced, such as a message to another system, may begin only
     /// while this is true. A process that was frozen learns here immediately that its lease may
     /// have expired.
-    #[must_use]
     pub fn is_good(&self) -> bool {
         self.lock()
             .is_some_and(|held| Instant::now() < held.good_until)

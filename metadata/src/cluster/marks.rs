@@ -75,7 +75,6 @@ pub struct MarkRequest {
 
 impl MarkRecords {
     /// The record of a drive.
-    #[must_use]
     pub fn of(&self, drive: DriveId) -> MarkRecord {
         self.drives.get(&drive).copied().unwrap_or_default()
     }
@@ -89,13 +88,11 @@ impl MarkRecords {
 
 impl MarkRequest {
     /// Returns whether the drive's counter is lower than the one that it acknowledged.
-    #[must_use]
     pub fn is_behind(&self) -> bool {
         self.counter < self.record.acknowledged && !mutant::active(Mutant::IgnoreDriveRollback)
     }
 
     /// The counter that the request issues.
-    #[must_use]
     pub fn next_counter(&self) -> u64 {
         self.counter.max(self.record.issued).saturating_add(1)
     }

@@ -56,7 +56,6 @@ pub struct Vitals {
 impl Vitals {
     /// Whether commits may rely on `standby`. False for an asynchronous standby while commits wait
     /// for other standbys.
-    #[must_use]
     pub fn may_confirm_commits(&self, standby: &str) -> bool {
         let (_, names) = standby_rule::parse(&self.standby_names);
         let is_match = |it: &String| it == "*" || it.eq_ignore_ascii_case(standby);

@@ -29,7 +29,6 @@ const SCHEMES: [&str; 2] = ["postgres://", "postgresql://"];
 
 impl PostgresUrl {
     /// Returns the full URL, including the password.
-    #[must_use]
     pub fn secret(&self) -> &str {
         &self.0
     }

@@ -21,7 +21,6 @@ tokio::task_local! {
 }
 
 /// False only if the command with this result was rolled back.
-#[must_use]
 pub const fn may_have_committed<T>(result: &Result<T>) -> bool {
     matches!(result, Ok(_) | Err(MetadataError::OutcomeUnknown(_)))
 }

@@ -74,14 +74,12 @@ pub struct DatabaseProbe {
 
 impl DatabaseProbe {
     /// The leader, if it has reported its vitals.
-    #[must_use]
     pub fn vitals(&self) -> Option<(&ServerProbe, &Vitals)> {
         let mut servers = self.servers.iter();
         servers.find_map(|it| Some((it, it.vitals.as_ref()?)))
     }
 
     /// The server that may commit alone since a takeover, according to the leader.
-    #[must_use]
     pub fn single_site(&self) -> Option<&ServerProbe> {
         let servers = self.servers.iter();
         let mut leaders = servers.filter(|it| matches!(it.state, ServerState::Leader { .. }));
@@ -150,7 +148,6 @@ impl ConnectFailure {
     }
 
     /// Returns a clause for messages. It names no host or role, so clients may see it.
-    #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Password => "PostgreSQL refuses Holdfast's password",

@@ -48,7 +48,6 @@ pub struct SoleServer {
 impl SoleServer {
     /// Returns a token that is cancelled when an incompatible process has taken the database. That
     /// can happen only while this process cannot reach the database. This process must then stop.
-    #[must_use]
     pub const fn lost(&self) -> &CancellationToken {
         &self.lost
     }

@@ -57,7 +57,6 @@ impl Metadata {
     ///
     /// If the context is outdated, every query and command of the handle and its clones fails with `StaleContext`:
     /// run the request again over `self`. Call [`Metadata::confirm_context`] before you respond.
-    #[must_use]
     pub fn with_cached_contexts(&self, usage: CacheUse) -> Option<Self> {
         self.caches_contexts().then(|| {
             let assumption = Assumption::new(Arc::clone(&self.inner.contexts), usage);
@@ -69,7 +68,6 @@ impl Metadata {
     }
 
     /// Returns the validity of the contexts that this handle has returned.
-    #[must_use]
     pub fn context_status(&self) -> ContextStatus {
         let assumption = self.assumption.as_deref();
         assumption.map_or(ContextStatus::Current, Assumption::status)

@@ -38,13 +38,11 @@ impl Metadata {
     }
 
     /// False while clients' queries wait too long for PostgreSQL. A new request should then be refused before it does any work.
-    #[must_use]
     pub fn admits_read(&self) -> bool {
         self.admits(Need::Reads)
     }
 
     /// Like `admits_read`, for a request that also sends commands.
-    #[must_use]
     pub fn admits_write(&self) -> bool {
         self.admits(Need::Writes) && self.admits(Need::Reads)
     }
@@ -52,7 +50,6 @@ impl Metadata {
     /// Returns true if the leader is in another region, a PUT would now get its own transaction,
     /// and no write condition has failed recently. Checking a condition before the write then costs
     /// a round trip, and is unlikely to save other writes any delay.
-    #[must_use]
     pub fn is_far_and_writes_alone(&self) -> bool {
         let engine = self.inner.engine.with_servers();
         engine.is_some_and(PostgresEngine::is_far_and_writes_alone)

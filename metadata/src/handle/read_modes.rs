@@ -53,7 +53,6 @@ impl Metadata {
 
     /// Returns a bucket's default mode from memory, so that strong reads need no extra query. The
     /// result is only a hint, and is always strong if the region has no server.
-    #[must_use]
     pub fn cached_read_mode(&self, bucket: &str) -> ReadMode {
         self.local_reads()
             .map_or(ReadMode::Strong, |local| local.default_mode(bucket))
@@ -80,13 +79,11 @@ impl Metadata {
     }
 
     /// Whether the region's own server could answer reads without the leader.
-    #[must_use]
     pub fn serves_local_reads(&self) -> bool {
         self.local_reads().and_then(LocalReads::replica).is_some()
     }
 
     /// A recent position of the leader, for [`Self::open_without_leader`] after a restart. Save it every ten seconds.
-    #[must_use]
     pub fn position_to_save(&self) -> Option<LogPosition> {
         self.local_reads()?.position_to_save()
     }

@@ -91,7 +91,6 @@ impl Caller {
     /// Returns the secret that requests with this session token are signed with. Returns `None` if
     /// the token does not match the key: a session needs its own token, and a permanent key must
     /// have none.
-    #[must_use]
     pub fn signing_secret(&self, token: Option<&str>) -> Option<String> {
         match (&self.secret, token) {
             (CallerSecret::Permanent(secret), None) => Some(secret.clone()),
@@ -141,7 +140,6 @@ pub struct BucketContext {
 
 impl BucketContext {
     /// Whether the object with this key may be a metadata backup, which holds the secrets of all access keys.
-    #[must_use]
     pub fn is_backup(&self, key: &[u8]) -> bool {
         self.holds_backups
             && (key.starts_with(TIMED_NAME.as_bytes()) || self.backup_keys.contains(key))

@@ -26,7 +26,6 @@ pub struct AccountRecord {
 
 impl AccountRecord {
     /// The account as policies and ACLs see it.
-    #[must_use]
     pub fn account(&self) -> Account {
         Account {
             id: self.id,
@@ -55,7 +54,6 @@ pub struct IamUser {
 
 impl IamUser {
     /// The user as policies see it.
-    #[must_use]
     pub fn user(&self) -> User {
         User {
             kind: UserKind::Iam,
@@ -120,7 +118,6 @@ pub enum InstanceProfile {
 
 impl IamRole {
     /// One of its sessions as policies see it.
-    #[must_use]
     pub fn user(&self, session_name: &str) -> User {
         User {
             kind: UserKind::Role {
@@ -155,7 +152,6 @@ pub struct OidcProvider {
 
 impl OidcProvider {
     /// A person who signed in through it, as policies see them.
-    #[must_use]
     pub fn user(&self, subject: &str, name: &str) -> User {
         User {
             kind: UserKind::Federated {

@@ -48,7 +48,6 @@ pub struct AuthoredKey<'a> {
 
 impl AuthoredKey<'_> {
     /// The reason to hold the key back, if the author is denied the action from every address and at every time.
-    #[must_use]
     pub fn denial(
         &self,
         action: &str,
@@ -78,7 +77,6 @@ impl AuthoredKey<'_> {
     }
 
     /// [`Self::denial`] for listing the key. `bucket` is `None` if the bucket `name` has been deleted.
-    #[must_use]
     pub fn listing_denial(&self, name: &str, bucket: Option<&BucketContext>) -> Option<String> {
         self.denial(LIST_BUCKET, &arn::bucket(name), bucket)
     }

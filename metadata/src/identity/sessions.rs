@@ -136,7 +136,6 @@ pub enum SessionSource {
 
 impl SessionSource {
     /// Converts this to the form that an identity uses.
-    #[must_use]
     pub fn origin(&self) -> SessionOrigin {
         match self.clone() {
             Self::Key(key) => SessionOrigin::Key(key),

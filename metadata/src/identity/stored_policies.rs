@@ -38,7 +38,6 @@ pub struct StoredPolicy {
 
 impl PolicyPlace {
     /// The kind of its documents.
-    #[must_use]
     pub const fn kind(self) -> PolicyKind {
         match self {
             Self::Bucket => PolicyKind::Bucket,

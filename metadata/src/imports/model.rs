@@ -102,7 +102,6 @@ impl SourceFacts {
     /// Returns whether an object with SSE-KMS may get SSE-S3 in the other store. MinIO requires no
     /// permission on the KMS key, so its users must keep access to their objects. For other sources
     /// the operator chooses.
-    #[must_use]
     pub fn may_drop_kms(&self) -> bool {
         self.hides_keys
             || self.volume.is_some()
@@ -150,7 +149,6 @@ pub struct ReleaseSpace {
 impl SourceFacts {
     /// Converts a local time to the latest source date that is not after it. A write within the
     /// same whole second counts as later, so an ambiguous case causes a conflict and no loss.
-    #[must_use]
     pub const fn source_time_ms(&self, own_ms: u64) -> u64 {
         let ms = own_ms.saturating_add_signed(self.clock_ahead_ms);
         match self.has_whole_seconds {
@@ -160,7 +158,6 @@ impl SourceFacts {
     }
 
     /// The date of the newest object of the source that a write or delete here at `own_ms` supersedes.
-    #[must_use]
     pub fn superseded_until_ms(&self, own_ms: u64) -> u64 {
         let before = self.source_time_ms(own_ms).saturating_sub(1);
         before.min(self.switched_ms.unwrap_or(u64::MAX))
@@ -172,7 +169,6 @@ impl SourceFacts {
     }
 
     /// Returns whether clients may have relied on a local copy without a check against the source.
-    #[must_use]
     pub const fn has_ever_switched(&self) -> bool {
         self.is_switched || self.switched_ms.is_some()
     }
@@ -180,7 +176,6 @@ impl SourceFacts {
 
 impl Import {
     /// The bucket's name at the source.
-    #[must_use]
     pub fn source_bucket(&self) -> &str {
         self.job.source.bucket.as_deref().unwrap_or(&self.name)
     }
@@ -289,7 +284,6 @@ impl KeyState {
     pub const ALL_VERSIONS: &str = "";
 
     /// Returns whether the source no longer affects this key.
-    #[must_use]
     pub fn is_detached(&self) -> bool {
         self.overrides.contains_key(Self::ALL_VERSIONS)
     }
@@ -302,7 +296,6 @@ impl KeyState {
     }
 
     /// Whether the source's version of this id was deleted or changed here.
-    #[must_use]
     pub fn is_overridden(&self, version_id: &str) -> bool {
         self.is_detached() || self.overrides.contains_key(version_id)
     }

@@ -91,7 +91,6 @@ pub struct VersionState {
 
 impl VersionState {
     /// Returns whether a client has changed this specific version.
-    #[must_use]
     pub const fn is_changed(&self) -> bool {
         self.is_overridden && !self.is_only_detached
     }

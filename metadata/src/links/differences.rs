@@ -27,7 +27,6 @@ pub struct Pair {
 
 impl Pair {
     /// A bucket and the source of its import.
-    #[must_use]
     pub const fn import(bucket: BucketId) -> Self {
         Self {
             bucket,

@@ -18,7 +18,6 @@ use crate::regions::copying;
 /// Links.
 impl Metadata {
     /// Decrypts a link's secret. Returns `None` if this process lacks the master key.
-    #[must_use]
     pub fn link_secret(&self, link: &Link) -> Option<String> {
         registry::open_secret(&self.inner.secrets, link)
     }

@@ -61,7 +61,6 @@ pub struct LinkSettings {
 
 impl LinkSettings {
     /// The secret key and the session token in the link's secret.
-    #[must_use]
     pub fn split_secret<'s>(&self, secret: &'s str) -> (&'s str, Option<&'s str>) {
         match secret.rsplit_once('\n').filter(|_| self.is_temporary) {
             Some((key, token)) => (key, Some(token)),
@@ -80,7 +79,6 @@ impl Version {
 
     /// Returns the rule by which a version is sent. A replica is not forwarded, so routes can
     /// safely form a cycle.
-    #[must_use]
     pub fn link_rule<'p>(&self, plan: &'p RoutePlan) -> Option<&'p LinkRule> {
         if self.replica_origin().is_some() || self.is_expiry() {
             return None;
@@ -127,7 +125,6 @@ pub struct Route {
 
 impl Route {
     /// Returns the route's bucket and destination, as the record of differences identifies them.
-    #[must_use]
     pub const fn pair(&self) -> Pair {
         Pair {
             bucket: self.bucket,
@@ -170,7 +167,6 @@ pub struct QueuedKey {
 
 impl QueuedKey {
     /// Creates an entry for a key that is not queued, and whose receipts are only read.
-    #[must_use]
     pub const fn unqueued(route: Uuid, key: Vec<u8>) -> Self {
         Self {
             route,
@@ -184,7 +180,6 @@ impl QueuedKey {
     }
 
     /// Returns whether the key was queued from the change log.
-    #[must_use]
     pub const fn is_changed(&self) -> bool {
         self.changed_ms.is_some()
     }
@@ -240,7 +235,6 @@ impl Receipt {
     pub const READ: Uuid = Uuid::from_u128(u128::MAX - 3);
 
     /// The receipt for a version that must not be sent.
-    #[must_use]
     pub fn skipped() -> Self {
         Self {
             is_skipped: true,
@@ -258,13 +252,11 @@ impl Receipt {
     }
 
     /// Whether any other tags or lock at the destination may be newer than those here.
-    #[must_use]
     pub const fn is_unknown(&self) -> bool {
         self.is_uncertain && self.attempted.is_none()
     }
 
     /// The lock that the destination should have.
-    #[must_use]
     pub fn lock_there(&self) -> LockState {
         LockState {
             retention: self.kept_retention.or(self.lock.retention),
@@ -273,7 +265,6 @@ impl Receipt {
     }
 
     /// Whether the version's tags and lock are as they were sent.
-    #[must_use]
     pub fn is_up_to_date(&self, version: &Version) -> bool {
         !self.is_uncertain
             && self.tags == version.attributes.tags

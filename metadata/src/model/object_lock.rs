@@ -59,7 +59,6 @@ pub struct LockState {
 
 impl LockState {
     /// Returns whether neither a retention nor a legal hold is set.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.retention.is_none() && self.legal_hold.is_none()
     }
@@ -91,7 +90,6 @@ pub struct RemovedLock {
 
 impl RemovedLock {
     /// Returns the record of a lock, or `None` if the version never had one.
-    #[must_use]
     pub fn of(lock: &VersionLock, bypass: Bypass) -> Option<Self> {
         let lock = match lock {
             VersionLock::Known(lock) if lock.is_empty() => return None,
@@ -105,7 +103,6 @@ impl RemovedLock {
     /// Returns the reason why the version must not have been removed at `at_ms`, if there is one.
     /// This is the audit's independent check, and shares no code with the check that allowed the
     /// removal.
-    #[must_use]
     pub fn forbids(&self, at_ms: u64) -> Option<&'static str> {
         let Some(lock) = &self.lock else {
             return Some("a lock that could not be read");
@@ -136,7 +133,6 @@ pub enum Bypass {
 
 impl VersionLock {
     /// Returns whether the version is protected from removal at `now_ms`.
-    #[must_use]
     pub fn is_locked(&self, now_ms: u64, bypass: Bypass) -> bool {
         match self {
             Self::Unreadable => true,
@@ -150,7 +146,6 @@ impl VersionLock {
     }
 
     /// Returns whether `new` may replace the version's retention. `None` removes the retention.
-    #[must_use]
     pub fn may_retain(&self, new: Option<&Retention>, now_ms: u64, bypass: Bypass) -> bool {
         let old = match self {
             Self::Unreadable => return false,
@@ -167,7 +162,6 @@ impl VersionLock {
 
 impl Retention {
     /// Returns whether the retention is still in force.
-    #[must_use]
     pub const fn holds(&self, now_ms: u64) -> bool {
         now_ms < self.until_ms
     }
@@ -202,7 +196,6 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl DefaultRetention {
     /// Returns the retention of a version that is created at `now_ms`.
-    #[must_use]
     pub fn from(&self, now_ms: u64) -> Retention {
         let days = match self.period {
             RetentionPeriod::Days(days) => u64::from(days),

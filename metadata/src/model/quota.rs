@@ -14,14 +14,12 @@ pub struct Quota {
 
 impl Quota {
     /// Whether there is no limit.
-    #[must_use]
     pub const fn is_none(&self) -> bool {
         self.bytes.is_none() && self.objects.is_none()
     }
 
     /// Returns the limit that `more` would exceed. `of` is `bucket` or `account`. A write that adds
     /// nothing never exceeds a limit.
-    #[must_use]
     pub fn exceeded_by(&self, of: &'static str, used: Usage, more: Usage) -> Option<OverQuota> {
         let over = |what, used: u64, more: u64, limit: Option<u64>| {
             let limit = limit.filter(|limit| more > 0 && used.saturating_add(more) > *limit)?;

@@ -13,7 +13,6 @@ pub enum RateLimited {
 
 impl RateLimited {
     /// Returns the text that its column stores.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Account => "account",
@@ -23,7 +22,6 @@ impl RateLimited {
     }
 
     /// Parses the text in its column.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Account, Self::Bucket, Self::Key]
             .into_iter()
@@ -42,7 +40,6 @@ pub struct RateLimit {
 
 impl RateLimit {
     /// Whether there is no limit.
-    #[must_use]
     pub const fn is_none(&self) -> bool {
         self.requests_per_second.is_none() && self.bytes_per_second.is_none()
     }

@@ -84,7 +84,6 @@ pub enum VersionLocation {
 // A copy has the attributes of its source, so the provenance counts only together with the kind of uid.
 impl Version {
     /// An empty current version at the source of an import.
-    #[must_use]
     pub fn at_source(bucket: BucketId, key: &str, version_id: VersionId) -> Self {
         Self {
             uid: Uuid::nil(),
@@ -105,13 +104,11 @@ impl Version {
     }
 
     /// Whether it was found at the source of an import.
-    #[must_use]
     pub const fn is_at_source(&self) -> bool {
         matches!(self.location, VersionLocation::AtSource { .. })
     }
 
     /// Whether an import created it.
-    #[must_use]
     pub fn is_imported(&self) -> bool {
         is_inherited(&self.uid) && self.attributes.provenance == Some(Provenance::Import)
     }
@@ -122,7 +119,6 @@ impl Version {
     }
 
     /// Where it was written, if it arrived over a link.
-    #[must_use]
     pub fn replica_origin(&self) -> Option<&str> {
         match &self.attributes.provenance {
             Some(Provenance::Replica(origin))

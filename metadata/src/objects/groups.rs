@@ -89,7 +89,6 @@ pub struct CommitGroup {
 
 impl GroupWrite {
     /// Whether it deletes its key.
-    #[must_use]
     pub fn is_delete(&self) -> bool {
         self.event == ChangeEvent::Delete
     }

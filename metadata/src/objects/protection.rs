@@ -29,7 +29,6 @@ const SCAN: &str = "protection-scan";
 
 /// Whether a placement survives every failure that a write with `scheme` would survive. Missing
 /// fragments are left to repair.
-#[must_use]
 pub fn protects(placement: &Placement, scheme: &Scheme, drives: &[Drive]) -> bool {
     let parity = placement.layout.m();
     if parity < scheme.layout.m() {

@@ -44,7 +44,6 @@ struct Times {
 
 impl RequestTimer {
     /// Creates a timer whose wait begins at `arrived`.
-    #[must_use]
     pub fn new(arrived: Instant) -> Self {
         Self(Arc::new(Times {
             arrived,

@@ -134,7 +134,6 @@ pub struct BlobOwner {
 
 impl BlobOwner {
     /// Describes an object in `bucket` as an owner.
-    #[must_use]
     pub fn new(bucket: &Bucket, key: &[u8], attributes: &Attributes) -> Self {
         Self {
             key: key.to_vec(),
@@ -163,7 +162,6 @@ impl BlobOwners {
 
     /// Whether no owner has a hotter class than `class`, so that `class` may decide the layout.
     /// Unknown owners count as `STANDARD`.
-    #[must_use]
     pub fn is_hottest(&self, class: Option<&str>) -> bool {
         let known = self.known.iter().map(|it| it.storage_class.as_deref());
         !known
@@ -288,7 +286,6 @@ impl JobProgress {
     }
 
     /// Returns the total of `planned`.
-    #[must_use]
     pub fn planned_in_all(&self) -> Amount {
         let mut all = Amount::default();
         for amount in self.planned.values() {
@@ -299,21 +296,18 @@ impl JobProgress {
     }
 
     /// Returns the planned bytes that are not processed yet.
-    #[must_use]
     pub fn remaining_bytes(&self) -> u64 {
         let planned = self.planned_in_all().bytes;
         planned.saturating_sub(self.settled.bytes)
     }
 
     /// Returns the average rate, including pauses. 0 until something has been moved.
-    #[must_use]
     pub fn bytes_per_second(&self) -> u64 {
         let bytes = u128::from(self.settled.bytes) * 1000;
         u64::try_from(bytes / u128::from(self.worked_ms.max(1))).unwrap_or(u64::MAX)
     }
 
     /// Estimates the remaining seconds from the average rate. `None` while there is no rate yet.
-    #[must_use]
     pub fn eta_seconds(&self) -> Option<u64> {
         match (self.stage, self.remaining_bytes(), self.bytes_per_second()) {
             (Stage::Counting, ..) | (_, 1.., 0) => None,

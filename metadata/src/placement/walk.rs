@@ -19,7 +19,6 @@ pub struct PlacementWalk {
 
 impl PlacementWalk {
     /// Creates a walk that visits each blob once, with its current placement.
-    #[must_use]
     pub const fn of_newest() -> Self {
         Self {
             after: None,
@@ -28,7 +27,6 @@ impl PlacementWalk {
     }
 
     /// Creates a walk that starts at the blob `first`, inclusive.
-    #[must_use]
     pub fn of_newest_from(first: BlobId) -> Self {
         let before = u128::from_be_bytes(*first.as_bytes()).saturating_sub(1);
         Self {
@@ -44,13 +42,11 @@ impl PlacementWalk {
     }
 
     /// Whether the walk has advanced to or beyond this blob.
-    #[must_use]
     pub fn is_past(&self, blob: BlobId) -> bool {
         self.after.is_some_and(|after| after >= blob)
     }
 
     /// Returns the number of unreadable placements in the pages passed so far.
-    #[must_use]
     pub const fn unreadable(&self) -> u64 {
         self.unreadable
     }
@@ -69,14 +65,12 @@ pub struct PlacementPage {
 
 impl PlacementPage {
     /// Returns the last blob that the page covers.
-    #[must_use]
     pub const fn end(&self) -> BlobId {
         self.end
     }
 
     /// Whether a blob's placement in this page is unreadable, so that no conclusion may be drawn
     /// about its fragments.
-    #[must_use]
     pub fn hides(&self, blob: BlobId) -> bool {
         self.unreadable.contains(&blob)
     }

@@ -59,7 +59,6 @@ pub struct DrillSpace {
 
 impl DrillSpace {
     /// Checks the free space of `folder`, and chooses memory if it is nearly full or not writable. Blocks.
-    #[must_use]
     pub fn in_folder(folder: &Path) -> Self {
         let space = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)
             .and_then(|()| rustix::fs::statvfs(folder));
@@ -266,7 +265,6 @@ impl Drill {
     }
 
     /// Describes the drill's progress for an operator.
-    #[must_use]
     pub fn doing(&self) -> String {
         let done = self.done;
         match self.phase {

@@ -91,7 +91,6 @@ impl JournalConfig {
 
 /// Returns the number of drives that must record the journal's end, so that it cannot be restored
 /// from the others. Blocks on the disks.
-#[must_use]
 pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn FileStore>]) -> usize {
     let (survey, drives) = (survey::Survey::take(shelves), shelves.iter());
     let notice = survey.newest_notice().filter(|it| !it.is_end());
@@ -100,7 +99,6 @@ pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn FileStore>]) -> usi
 }
 
 /// Returns the newest epoch recorded on any drive, or 0 if there is none. Blocks on the disks.
-#[must_use]
 pub fn newest_epoch(shelves: &[Arc<dyn FileStore>]) -> u64 {
     survey::Survey::take(shelves).newest().0
 }

@@ -103,7 +103,6 @@ pub enum Hold {
 
 impl Hold {
     /// Returns an explanation for clients and operators.
-    #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
             Self::NoDrives | Self::Empty => {
@@ -121,7 +120,6 @@ impl Hold {
 
 impl Cause {
     /// Returns a clause that describes the cause in messages.
-    #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
             Self::Rollback => "the database was rolled back",
@@ -138,7 +136,6 @@ impl Cause {
     }
 
     /// Whether a confirmation must name the point, because the loss may be large and was probably not intended.
-    #[must_use]
     pub const fn needs_naming(self) -> bool {
         matches!(self, Self::OldDatabase | Self::Truncated | Self::Drill)
     }
@@ -146,7 +143,6 @@ impl Cause {
 
 impl RestorePoint {
     /// Returns a name such as `before-20270102-083501`, with the time of the break in UTC.
-    #[must_use]
     pub fn name(&self) -> String {
         let time = rfc3339(self.break_seconds.saturating_mul(1000));
         format!(
@@ -158,7 +154,6 @@ impl RestorePoint {
     /// Returns the last segment that a recovery may use. It can be after `last`, because an old
     /// database does not know the drives that were added later, and the journal may have moved to
     /// them.
-    #[must_use]
     pub const fn end(&self) -> SegmentId {
         match self.cause.ends_epoch() {
             true => SegmentId {
@@ -171,13 +166,11 @@ impl RestorePoint {
     }
 
     /// Whether the point has neither expired nor been released.
-    #[must_use]
     pub const fn is_kept(&self, now_ms: u64) -> bool {
         self.is_open || self.expires_ms > now_ms
     }
 
     /// Returns the name of the empty file that records the point in the journal's folder.
-    #[must_use]
     pub fn file_name(&self) -> String {
         let fields = [
             self.break_seconds,

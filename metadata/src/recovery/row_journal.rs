@@ -95,7 +95,6 @@ impl From<crate::recovery::image::Malformed> for JournalError {
 }
 
 /// Formats a time with milliseconds, so that `--until` finds the same segment again.
-#[must_use]
 pub fn rfc3339(ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok();
     time.and_then(|it| it.format(&Rfc3339).ok())

@@ -50,7 +50,6 @@ pub struct Rows(Arc<[AtomicU64; 2]>);
 
 impl Rows {
     /// Returns the number of copied rows and the total. Both are 0 until the rows are counted.
-    #[must_use]
     pub fn read(&self) -> (u64, u64) {
         let [copied, all] = &*self.0;
         (copied.load(Ordering::Relaxed), all.load(Ordering::Relaxed))

@@ -18,13 +18,11 @@ use crate::regions::Turn;
 
 /// Returns the id under which the parts of a bucket's open uploads are queued. No bucket has this
 /// id.
-#[must_use]
 pub const fn early_queue(bucket: BucketId) -> BucketId {
     BucketId(-bucket.0)
 }
 
 /// Whether `queue` is an id from [`early_queue`].
-#[must_use]
 pub const fn is_early_queue(queue: BucketId) -> bool {
     queue.0 < 0
 }
@@ -76,7 +74,6 @@ pub struct OwedCopy {
 
 impl OwedCopy {
     /// Returns the copy's position in its queue.
-    #[must_use]
     pub const fn cursor(&self) -> OwedCursor {
         (self.since_ms, self.blob)
     }

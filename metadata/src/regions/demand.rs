@@ -31,14 +31,12 @@ const _: () = assert!(DemandRule::MAX_READS < u32::MAX / ONE_READ);
 
 impl ReadCount {
     /// Creates a count of `reads` complete reads.
-    #[must_use]
     pub const fn whole(reads: u32) -> Self {
         Self(reads.saturating_mul(ONE_READ))
     }
 
     /// Counts a read of `bytes` out of `len`. Rounds up, so that the ranges of a download add up to
     /// at least one read.
-    #[must_use]
     pub fn of_range(bytes: u64, len: u64) -> Self {
         let share = (u128::from(bytes) * u128::from(ONE_READ)).div_ceil(len.max(1).into());
         Self(share.min(ONE_READ.into()) as u32)
@@ -88,7 +86,6 @@ pub struct DemandUsage {
 
 impl DemandUsage {
     /// Returns the budget, or 0 if there is no rule.
-    #[must_use]
     pub fn budget_bytes(&self) -> u64 {
         self.rule.as_ref().map_or(0, |rule| rule.budget_bytes)
     }

@@ -71,7 +71,6 @@ pub struct Destination {
 
 /// Returns the regions that get an object, ordered by name. Among a bucket's rules for one region,
 /// the first match applies. If policies also set an objective, the shortest applies.
-#[must_use]
 pub fn destinations<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
     bucket: &Bucket,
@@ -109,7 +108,6 @@ pub fn destinations<'p>(
 
 /// Whether [`destinations`] can return `region` for some object of a bucket. `policies` are those
 /// of the bucket and of the relevant storage classes.
-#[must_use]
 pub fn may_copy_to<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
     bucket: &Bucket,
@@ -121,7 +119,6 @@ pub fn may_copy_to<'p>(
 
 impl<'o> Candidate<'o> {
     /// Describes a write in progress whose size is known.
-    #[must_use]
     pub const fn new(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
         Self {
             key,
@@ -133,7 +130,6 @@ impl<'o> Candidate<'o> {
 
     /// Describes an unfinished object of at least `size` bytes. A filter matches only if all
     /// possible sizes pass.
-    #[must_use]
     pub const fn at_every_size_from(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
         // Filters compare their lower bound with the range's end, and their upper bound with its start.
         let sizes = RangeInclusive::new(u64::MAX, size);
@@ -155,7 +151,6 @@ impl<'o> Candidate<'o> {
 
 impl BucketReplication {
     /// Whether a rule sends anything to this region.
-    #[must_use]
     pub fn names(&self, region: &Region) -> bool {
         self.rules.iter().any(|rule| rule.region == *region)
     }

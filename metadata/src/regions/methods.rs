@@ -24,14 +24,12 @@ use crate::regions::{
 /// queried.
 impl Metadata {
     /// Returns this handle's region.
-    #[must_use]
     pub fn region(&self) -> &Region {
         &self.inner.region
     }
 
     /// Returns the region of the database's current leader, if the servers are configured to be in
     /// several regions.
-    #[must_use]
     pub fn leader_region(&self) -> Option<Region> {
         self.inner.engine.with_servers()?.leader_region()
     }

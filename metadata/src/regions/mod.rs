@@ -131,7 +131,6 @@ pub struct CommitRequirement {
 
 impl CommitRequirement {
     /// Whether the requirement is met if `holders` have all the bytes.
-    #[must_use]
     pub fn is_kept_by(&self, holders: &[Region]) -> bool {
         self.regions
             .iter()

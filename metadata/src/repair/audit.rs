@@ -39,7 +39,6 @@ pub struct Span {
 
 impl Span {
     /// Whether the ranges cover exactly `bytes` bytes without a gap.
-    #[must_use]
     pub const fn fills(&self, bytes: u64) -> bool {
         self.bytes == bytes && self.gaps == 0
     }
@@ -105,7 +104,6 @@ pub enum NamedDrive {
 
 impl NamedDrive {
     /// Returns the drive, if the row refers to a known one.
-    #[must_use]
     pub const fn drive(self) -> Option<DriveId> {
         match self {
             Self::Drive(drive) => Some(drive),

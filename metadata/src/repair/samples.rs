@@ -33,7 +33,6 @@ impl Share {
     pub const ALL: Self = Self(1_000_000);
 
     /// Whether a blob is selected. A larger share selects every blob that a smaller share does.
-    #[must_use]
     pub fn has(self, blob: &BlobId) -> bool {
         let bytes = blob.as_bytes();
         let chance = u32::from_be_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
@@ -89,7 +88,6 @@ impl Default for SampleRule {
 impl SampleRule {
     /// Returns the delay from the write to read-back number `stage` (from 0), or `None` after the
     /// last.
-    #[must_use]
     pub fn after(&self, stage: u32) -> Option<Duration> {
         let seconds = self.after_seconds.get(usize::try_from(stage).ok()?)?;
         Some(Duration::from_secs(*seconds))

@@ -441,7 +441,6 @@ impl Restrictions {
 /// Whether `later` is encrypted, and `earlier` is unencrypted or readable without the key of
 /// `later`. An `earlier` object with SSE-C always counts as protected, because two customer keys
 /// can't be compared.
-#[must_use]
 pub fn loses_encryption(earlier: &Attributes, later: &Attributes) -> bool {
     match (&earlier.encryption, &later.encryption) {
         (_, None)

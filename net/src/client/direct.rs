@@ -37,7 +37,6 @@ pub struct DirectBody {
 
 impl DirectPool {
     /// An empty pool.
-    #[must_use]
     pub fn new(connector: QueuedConnector) -> Self {
         Self {
             connections: Connections::new(connector),
@@ -72,7 +71,6 @@ impl DirectPool {
     }
 
     /// Returns the total number of body bytes received.
-    #[must_use]
     pub fn received_bytes(&self) -> u64 {
         self.received_bytes.load(Ordering::Relaxed)
     }
@@ -104,7 +102,6 @@ impl DirectPool {
 
 impl DirectBody {
     /// The bytes that have not been read.
-    #[must_use]
     pub const fn remaining_bytes(&self) -> usize {
         self.remaining_bytes
     }

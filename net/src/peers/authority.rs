@@ -117,25 +117,21 @@ impl Authority {
     }
 
     /// Returns the authority's certificate as PEM, for others to trust.
-    #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
     /// Returns the authority's parsed certificate.
-    #[must_use]
     pub const fn certificate(&self) -> &PeerCertificate {
         &self.certificate
     }
 
     /// Whether the authority signed its own certificate.
-    #[must_use]
     pub fn is_root(&self) -> bool {
         self.has_signed(&self.certificate)
     }
 
     /// Whether `certificate` names this root as its issuer.
-    #[must_use]
     pub fn has_signed(&self, certificate: &PeerCertificate) -> bool {
         matches!(&certificate.signer, Signer::Authority(serial) if *serial == self.certificate.serial)
     }

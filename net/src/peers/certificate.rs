@@ -106,19 +106,16 @@ impl PeerCertificate {
     }
 
     /// Returns the length of the validity period.
-    #[must_use]
     pub fn life(&self) -> Duration {
         Duration::from_secs(u64::try_from(self.ends - self.begins).unwrap_or(0))
     }
 
     /// Returns the time until expiry, or zero if the certificate has expired.
-    #[must_use]
     pub fn left(&self, now: i64) -> Duration {
         Duration::from_secs(u64::try_from(self.ends - now).unwrap_or(0))
     }
 
     /// Returns whether two thirds of the validity period have passed, so that a renewal is due.
-    #[must_use]
     pub fn is_due(&self, now: i64) -> bool {
         self.left(now) <= self.life() / 3
     }

@@ -375,7 +375,6 @@ impl Revoked {
 
 /// Normalises an entry of the revocation list to `ROLE/NAME`, or to a serial number in the form of
 /// [`PeerCertificate::serial`]. Returns `None` for anything else.
-#[must_use]
 pub fn revocable(entry: &str) -> Option<String> {
     if let Ok(peer) = entry.parse::<Peer>() {
         return Some(peer.to_string());

@@ -92,7 +92,6 @@ impl PeerIdentity {
 
     /// Returns an identity without credentials, which admits any client on this machine. For tests
     /// and trials.
-    #[must_use]
     pub fn loopback_only() -> Self {
         Self::of(Proof::Loopback)
     }
@@ -116,7 +115,6 @@ impl PeerIdentity {
     }
 
     /// Returns the TLS configuration of the peer listener, or `None` for plain HTTP.
-    #[must_use]
     pub fn server_tls(&self) -> Option<Tls> {
         match &self.0.proof {
             Proof::Tls(proof) => Some(proof.server_tls()),
@@ -158,7 +156,6 @@ impl PeerIdentity {
     }
 
     /// Mutual TLS to the admin listener of a gateway or worker. `None` without a peer certificate.
-    #[must_use]
     pub fn admin_wire(&self) -> Option<Wire> {
         match &self.0.proof {
             Proof::Tls(proof) => proof
@@ -171,7 +168,6 @@ impl PeerIdentity {
     /// Returns a counter that rises when certificates, authorities or revocations change.
     /// Connections from an older generation finish their request and are not reused: their node may
     /// have been revoked, or their client certificate may be about to expire.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         match &self.0.proof {
             Proof::Tls(proof) => proof.generation(),
@@ -181,7 +177,6 @@ impl PeerIdentity {
 
     /// Returns the seconds until this process's certificate expires, for the metrics. Returns 0 if
     /// it has expired, and `None` if the process uses no certificate.
-    #[must_use]
     pub fn certificate_seconds_left(&self) -> Option<u64> {
         match &self.0.proof {
             Proof::Tls(proof) => Some(proof.own().left(now_ms() as i64 / 1000).as_secs()),

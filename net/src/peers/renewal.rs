@@ -67,7 +67,6 @@ pub enum RenewalError {
 
 impl PeerIdentity {
     /// Returns the state of this process's certificate, or `None` if it has none.
-    #[must_use]
     pub fn certificate_status(&self) -> Option<CertificateStatus> {
         let credentials = self.tls_proof()?.credentials();
         let (own, original) = (&credentials.own, &credentials.original);
@@ -87,7 +86,6 @@ impl PeerIdentity {
     }
 
     /// Returns the certificate chain that this process presents, as PEM.
-    #[must_use]
     pub fn certificate_chain(&self) -> Option<String> {
         Some(pem(&self.tls_proof()?.credentials().pair.cert))
     }

@@ -48,13 +48,11 @@ pub enum SecretError {
 
 impl ClusterSecret {
     /// Generates a random secret.
-    #[must_use]
     pub fn generate() -> Self {
         Self(Zeroizing::new(rand::random()))
     }
 
     /// Derives the key of the node with this name.
-    #[must_use]
     pub fn node_key(&self, node: &str) -> NodeKey {
         let mut mac = new_mac(&self.0);
         mac.update(NODE_KEY_LABEL);
@@ -63,7 +61,6 @@ impl ClusterSecret {
     }
 
     /// Formats the secret as a line of a secret file.
-    #[must_use]
     pub fn line(&self) -> Zeroizing<String> {
         Zeroizing::new(format!("{CLUSTER_SECRET} {}\n", encoded(&self.0).as_str()))
     }
@@ -83,7 +80,6 @@ impl ClusterSecret {
 
 impl NodeKey {
     /// Formats the key as a line of the secret file of `node`.
-    #[must_use]
     pub fn line(&self, node: &str) -> Zeroizing<String> {
         Zeroizing::new(format!("{NODE_KEY} {node} {}\n", encoded(&self.0).as_str()))
     }

@@ -37,7 +37,6 @@ pub enum AbortReason {
 
 impl AbortReason {
     /// Its name in logs and metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::TooManyConnections => "too_many_connections",

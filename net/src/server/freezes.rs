@@ -63,7 +63,6 @@ pub(super) fn watch(listener: &TcpListener) -> io::Result<()> {
 }
 
 /// The time since the start of a freeze that ended within `recent`.
-#[must_use]
 pub fn freeze_within(recent: Duration) -> Option<Duration> {
     let (now, last) = (now_ms(), LAST_TICK.load(Ordering::SeqCst));
     // After a freeze, a request may run before the ticking thread does.

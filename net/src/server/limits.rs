@@ -60,7 +60,6 @@ impl Limits {
     /// Returns the limits for a process with this open-file limit and this much memory (0 if
     /// unknown). Connections get a third of the files. Writes, which keep all fragments of an
     /// object open, get half. A download has no file open between two blocks.
-    #[must_use]
     pub fn for_process(files: u64, memory_bytes: u64) -> Self {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
         let memory_mib = match memory_bytes {

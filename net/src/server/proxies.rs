@@ -123,7 +123,6 @@ pub struct UnknownClient {
 
 impl UnknownClient {
     /// A client of this proxy.
-    #[must_use]
     pub const fn behind(proxy: IpAddr) -> Self {
         Self {
             proxy: proxy.to_canonical(),
@@ -143,7 +142,6 @@ impl fmt::Display for UnknownClient {
 }
 
 /// The address of a request's client, if it is known.
-#[must_use]
 pub fn client_address(head: &Parts) -> Option<IpAddr> {
     let is_known = head.extensions.get::<UnknownClient>().is_none();
     let address = head.extensions.get::<SocketAddr>().filter(|_| is_known);

@@ -21,7 +21,6 @@ pub struct RequestId(u64);
 
 impl RequestId {
     /// Generates a random id.
-    #[must_use]
     pub fn generate() -> Self {
         Self(rand::random())
     }
@@ -58,7 +57,6 @@ pub enum Refusal {
 
 impl Refusal {
     /// Returns the status code of the response.
-    #[must_use]
     pub const fn status(self) -> StatusCode {
         match self {
             Self::HeadTooLarge | Self::Malformed(_) => StatusCode::BAD_REQUEST,

@@ -167,7 +167,6 @@ impl Tls {
 
     /// For a plain admin listener, which then also accepts the connections of [`PeerIdentity::admin_wire`].
     /// `None` if `peers` has no certificate.
-    #[must_use]
     pub fn beside_plain(peers: &PeerIdentity) -> Option<Self> {
         Some(Self {
             is_optional: true,
@@ -228,7 +227,6 @@ impl Tls {
     }
 
     /// The pair that new connections get.
-    #[must_use]
     pub fn served(&self) -> Option<Arc<TlsPair>> {
         Some(self.kept.as_ref()?.served())
     }
@@ -239,7 +237,6 @@ impl Tls {
     }
 
     /// Returns the replacement that was most recently passed to [`Self::replace`].
-    #[must_use]
     pub fn replacement(&self) -> Option<Replacement> {
         self.kept.as_ref()?.replacement()
     }

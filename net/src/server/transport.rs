@@ -39,7 +39,6 @@ pub enum Scheme {
 
 impl Scheme {
     /// Returns the scheme as it appears in a URL.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Http => "http",

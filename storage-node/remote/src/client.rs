@@ -127,13 +127,11 @@ struct Place {
 
 impl RemoteStore {
     /// Creates a store without nodes, for a process that authenticates to them with `peers`.
-    #[must_use]
     pub fn new(peers: PeerIdentity) -> Self {
         Self::in_zone(peers, None)
     }
 
     /// Like `new`, for a process in `zone`, whose drives count as near.
-    #[must_use]
     pub fn in_zone(peers: PeerIdentity, zone: Option<String>) -> Self {
         let shared = Shared {
             peers,
@@ -174,7 +172,6 @@ impl RemoteStore {
     }
 
     /// Returns the drives of the regions that this view does not show.
-    #[must_use]
     pub fn drives_elsewhere(&self) -> Vec<Drive> {
         let drives = Arc::clone(&self.shared.seen.read().drives);
         let hidden = drives.iter().filter(|drive| !self.shows(&drive.region));
@@ -254,13 +251,11 @@ impl RemoteStore {
     }
 
     /// Returns the nodes of all regions, whether or not they respond.
-    #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.shared.members.read().nodes.clone()
     }
 
     /// Returns the drives that are reported by a node other than their recorded one.
-    #[must_use]
     pub fn conflicts(&self) -> Vec<DriveConflict> {
         let mut conflicts = self.shared.seen.read().conflicts.clone();
         conflicts.retain(|it| self.shows(&it.recorded.region) || self.shows(&it.shown.region));
@@ -268,7 +263,6 @@ impl RemoteStore {
     }
 
     /// Whether a node of any region ran an older release when it last responded.
-    #[must_use]
     pub fn has_older_node(&self) -> bool {
         let links = self.shared.links.read();
         let mut views = links.values().filter_map(|link| link.last_view());
@@ -276,7 +270,6 @@ impl RemoteStore {
     }
 
     /// Returns each node with its latest status, or with an error message if it does not respond.
-    #[must_use]
     pub fn nodes(&self) -> Vec<(Member, Result<NodeView, String>)> {
         let links = self.shared.links.read();
         let members = Arc::clone(&self.shared.members.read());
@@ -293,7 +286,6 @@ impl RemoteStore {
 
     /// Returns the seconds until each peer certificate expires: this process's own (with the name
     /// `None`), and that of each responding node.
-    #[must_use]
     pub fn certificates(&self) -> Vec<(Option<String>, u64)> {
         let own = self.shared.peers.certificate_seconds_left();
         let own = own.map(|seconds| (None, seconds));

@@ -47,7 +47,6 @@ pub struct NodeApi {
 impl NodeApi {
     /// Creates the service of `node` for its cluster's gateways and workers. Other clients can only
     /// check its health.
-    #[must_use]
     pub fn new(node: Arc<Node>, peers: PeerIdentity) -> Self {
         Self {
             node,

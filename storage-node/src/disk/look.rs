@@ -17,7 +17,6 @@ pub struct ReadOnlyDisk<D>(D);
 
 impl<D: Disk> ReadOnlyDisk<D> {
     /// Wraps `disk` so that it cannot be modified.
-    #[must_use]
     pub const fn new(disk: D) -> Self {
         Self(disk)
     }

@@ -41,7 +41,6 @@ pub struct RealDisk {
 
 impl RealDisk {
     /// Refers to the directory at `path`, which need not exist.
-    #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
     }

@@ -81,7 +81,6 @@ impl Fault {
     pub const PANIC: i32 = 0;
 
     /// The next `op` fails with EIO, once.
-    #[must_use]
     pub const fn once(op: SimOp) -> Self {
         Self {
             op,
@@ -92,7 +91,6 @@ impl Fault {
     }
 
     /// Each `op` from now on fails with EIO.
-    #[must_use]
     pub const fn always(op: SimOp) -> Self {
         Self {
             times: u64::MAX,
@@ -164,7 +162,6 @@ impl std::fmt::Debug for SimDisk {
 
 impl SimDisk {
     /// Creates a bay with an empty disk of `capacity_bytes`.
-    #[must_use]
     pub fn new(capacity_bytes: u64) -> Self {
         let medium = SimMedium::of(Medium::new(capacity_bytes));
         Self {
@@ -173,7 +170,6 @@ impl SimDisk {
     }
 
     /// Removes the disk from its bay. Open handles remain usable.
-    #[must_use]
     pub fn remove(&self) -> Option<SimMedium> {
         hold(&self.slot).take()
     }
@@ -204,7 +200,6 @@ impl SimDisk {
     }
 
     /// Returns the number of modifying operations so far.
-    #[must_use]
     pub fn operations(&self) -> u64 {
         self.with(|medium| medium.operations)
     }
@@ -225,7 +220,6 @@ impl SimDisk {
     }
 
     /// Whether the power was cut.
-    #[must_use]
     pub fn is_cut(&self) -> bool {
         self.with(|medium| !medium.is_powered())
     }
@@ -258,7 +252,6 @@ impl SimDisk {
     }
 
     /// Returns the number of calls that are blocked by a hang.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.medium().gate.waiting()
     }
@@ -270,7 +263,6 @@ impl SimDisk {
     }
 
     /// Returns the transfers since [`SimDisk::start_cold_hard_disk`].
-    #[must_use]
     pub fn transfers(&self) -> Transfers {
         let transfers = self.with(|medium| medium.arm.as_ref().map(|arm| arm.transfers));
         transfers.unwrap_or_default()
@@ -282,7 +274,6 @@ impl SimDisk {
     }
 
     /// Returns the number of reads that bypassed the page cache.
-    #[must_use]
     pub fn direct_reads(&self) -> u64 {
         self.with(|medium| medium.direct_reads)
     }
@@ -298,19 +289,16 @@ impl SimDisk {
     }
 
     /// Returns the number of open volumes, files and locks, plus a constant.
-    #[must_use]
     pub fn handles(&self) -> usize {
         Arc::strong_count(&self.medium().medium)
     }
 
     /// Returns the entry names of a directory, or an empty list if it does not exist.
-    #[must_use]
     pub fn names(&self, folder: &str) -> Vec<String> {
         self.with(|medium| medium.list(folder).unwrap_or_default())
     }
 
     /// Returns a file's contents directly, bypassing the `Volume` interface.
-    #[must_use]
     pub fn peek(&self, path: &str) -> Option<Vec<u8>> {
         self.with(|medium| medium.peek(path))
     }

@@ -34,7 +34,6 @@ enum Kind {
 
 impl DiskId {
     /// Returns whether one disk failure can affect both folders.
-    #[must_use]
     pub fn shares_disk_with(&self, other: &Self) -> bool {
         self.file_system == other.file_system || !self.devices.is_disjoint(&other.devices)
     }

@@ -81,7 +81,6 @@ impl FileSystems {
     }
 
     /// The disk of a drive, unless its folder could not be reached.
-    #[must_use]
     pub fn disk(&self, drive: DriveId) -> Option<DiskId> {
         self.known().get(&drive).cloned()
     }
@@ -91,14 +90,12 @@ impl FileSystems {
     }
 
     /// Whether two drives are on one disk.
-    #[must_use]
     pub fn are_shared(&self) -> bool {
         let known = self.known();
         count_disks(known.values().collect()) < known.len()
     }
 
     /// Returns the number of `drives` minus the number of independent disks that they are on.
-    #[must_use]
     pub fn surplus_drives(&self, drives: &[Drive]) -> usize {
         let known = self.known();
         let disks = Vec::from_iter(drives.iter().filter_map(|it| known.get(&it.id)));
@@ -106,7 +103,6 @@ impl FileSystems {
     }
 
     /// Returns the total and free space of the readable drives, counting each file system once.
-    #[must_use]
     pub fn space(&self, drives: &[Drive]) -> Space {
         let mut space = Space::default();
         let known = self.known();

@@ -22,14 +22,12 @@ pub struct DriveLocator {
 
 impl DriveLocator {
     /// Searches for drives of `cluster` below `folder` and at their last paths.
-    #[must_use]
     pub const fn new(cluster: ClusterId, folder: PathBuf) -> Self {
         Self { cluster, folder }
     }
 
     /// Returns the unreadable drives that were found in another folder, with that folder. A drive
     /// found in two folders is omitted. Blocks on the disks.
-    #[must_use]
     pub fn moved(&self, drives: &[Drive]) -> Vec<(DriveId, PathBuf)> {
         let away: HashMap<DriveId, &Path> = drives
             .iter()

@@ -30,7 +30,6 @@ pub struct LogTrimmer {
 
 impl LogTrimmer {
     /// Creates the worker with the limits in [`CHANGE_LOG_BOUNDS`].
-    #[must_use]
     pub const fn new(metadata: Metadata) -> Self {
         Self::within(metadata, CHANGE_LOG_BOUNDS)
     }

@@ -38,7 +38,6 @@ pub struct LifecycleReport {
 
 impl LifecycleReport {
     /// Returns the number of checks with this result.
-    #[must_use]
     pub fn count(&self, turn: LifecycleOutcome) -> u64 {
         self.turns.get(&turn).copied().unwrap_or_default()
     }
@@ -57,7 +56,6 @@ pub struct Lifecycle {
 
 impl Lifecycle {
     /// Creates the worker, and a receiver for its report.
-    #[must_use]
     pub fn new(metadata: Metadata) -> (Self, watch::Receiver<LifecycleReport>) {
         let (report, receiver) = watch::channel(LifecycleReport::default());
         let worker = Self {

@@ -39,32 +39,27 @@ impl MetadataMaintenance {
     /// Aborts uploads that were neither completed nor aborted in time, and expires old outcomes of
     /// completed ones. Also removes, in steps, the remaining rows of large uploads and large
     /// deleted objects.
-    #[must_use]
     pub fn expire_uploads(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ExpireUploads)
     }
 
     /// Deletes the outcomes of operations whose COMMIT can no longer be in flight, and the rows of
     /// deleted keys.
-    #[must_use]
     pub fn expire_outcomes(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ExpireOutcomes)
     }
 
     /// Adds up the changes of object counts and bytes, so that reading a total stays cheap.
-    #[must_use]
     pub fn fold_usage(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::FoldUsage)
     }
 
     /// Keeps the placement index up to date, and builds it after an upgrade or a restore.
-    #[must_use]
     pub fn index_placements(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::IndexPlacements)
     }
 
     /// Releases replaced versions that were kept while a region lacked the new ones.
-    #[must_use]
     pub fn review_fallbacks(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ReviewFallbacks)
     }

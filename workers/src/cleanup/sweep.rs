@@ -61,7 +61,6 @@ pub struct Sweeper {
 
 impl Sweeper {
     /// Creates a worker that deletes the garbage of `region` from the drives behind `blobs`.
-    #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, region: Region) -> Self {
         Self {
             batch: largest_batch(&metadata),

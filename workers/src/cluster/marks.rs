@@ -41,7 +41,6 @@ pub(crate) struct MarkStatus {
 
 impl Marks {
     /// Creates a handle to the marks that `store` keeps for the drives of `fragments`.
-    #[must_use]
     pub fn new(
         metadata: Metadata,
         fragments: Arc<dyn FragmentStore>,

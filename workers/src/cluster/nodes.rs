@@ -91,7 +91,6 @@ pub struct NodeWatch {
 impl NodeWatch {
     /// Creates a worker that watches the drives of `store`. Another task polls their nodes. The
     /// repair among `workers` is woken when a scrub finds damage.
-    #[must_use]
     pub fn new(metadata: Metadata, store: RemoteStore, workers: &Workers) -> Self {
         Self {
             metadata,

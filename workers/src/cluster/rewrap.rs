@@ -28,7 +28,6 @@ pub struct Rewrapper {
 
 impl Rewrapper {
     /// Creates a worker that rewraps from the other keys of `keyring` to its current wrapping key.
-    #[must_use]
     pub fn new(metadata: Metadata, keyring: Keyring) -> Self {
         Self {
             metadata,

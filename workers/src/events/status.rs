@@ -142,7 +142,6 @@ impl WebhookBoard {
     }
 
     /// Returns the status of each webhook, ordered by name.
-    #[must_use]
     pub fn list(&self) -> Vec<WebhookStatus> {
         self.board.list()
     }

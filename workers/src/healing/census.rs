@@ -58,7 +58,6 @@ pub struct Misplaced {
 impl Risk {
     /// Returns whether a drive that the count relied on has since gone offline, been rolled back,
     /// or had its node restarted, which may hide a rollback. More blobs may be at risk then.
-    #[must_use]
     pub fn is_outdated(&self, drives: &[Drive], marks: Option<&Marks>) -> bool {
         let behind = marks.map(|it| it.status().behind).unwrap_or_default();
         drives.iter().any(|drive| {
@@ -71,13 +70,11 @@ impl Risk {
     }
 
     /// Returns the number of blobs with fewer available fragments than their layout has.
-    #[must_use]
     pub fn at_risk(&self) -> u64 {
         self.at_risk_by_spares.values().sum()
     }
 
     /// Returns the number of blobs that can't be read now.
-    #[must_use]
     pub fn unreadable(&self) -> u64 {
         self.at_risk_by_spares
             .range(..0)
@@ -86,7 +83,6 @@ impl Risk {
     }
 
     /// The fewest spares that any blob at risk has.
-    #[must_use]
     pub fn fewest_spares(&self) -> Option<i16> {
         self.at_risk_by_spares.keys().next().copied()
     }
@@ -142,7 +138,6 @@ pub struct Census {
 
 impl Census {
     /// Creates the worker, and a receiver for the result of the last complete pass.
-    #[must_use]
     pub fn new(
         metadata: Metadata,
         store: Arc<dyn FragmentStore>,

@@ -124,7 +124,6 @@ pub struct Inventory {
 
 impl Inventory {
     /// Creates the inventory of `region`, and a receiver for the report of the last complete cycle.
-    #[must_use]
     pub fn new(
         metadata: Metadata,
         store: Arc<dyn FragmentStore>,

@@ -71,7 +71,6 @@ struct Walk {
 
 impl LostDrives {
     /// Creates a worker that treats drives as lost once they have been unreadable for `gone_after`.
-    #[must_use]
     pub fn new(metadata: Metadata, store: Arc<dyn FragmentStore>, gone_after: Duration) -> Self {
         Self {
             metadata,

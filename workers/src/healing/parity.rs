@@ -49,7 +49,6 @@ pub struct ParitySampler {
 impl ParitySampler {
     /// Creates a worker that checks `share` of all blobs in each `period`, and a receiver for its
     /// report.
-    #[must_use]
     pub fn new(
         metadata: Metadata,
         blobs: Blobs,

@@ -59,7 +59,6 @@ enum Found {
 impl Sampler {
     /// Creates a worker that checks the samples of `region`. The receiver provides the results so
     /// far.
-    #[must_use]
     pub fn new(
         metadata: Metadata,
         blobs: Blobs,

@@ -51,7 +51,6 @@ pub struct Draining {
 
 impl Draining {
     /// Returns whether it is certain that no placement names the drive.
-    #[must_use]
     pub const fn is_drained(&self) -> bool {
         self.counted_ms > 0 && self.left.fragments == 0 && self.unreadable == 0
     }

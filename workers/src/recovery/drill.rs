@@ -39,7 +39,6 @@ pub struct DrillWorker {
 
 impl DrillWorker {
     /// `journal` returns the current drives. `folder` is for a temporary file.
-    #[must_use]
     pub fn new(
         metadata: Metadata,
         journal: Box<dyn Fn() -> DrillJournal + Send + Sync>,

@@ -48,7 +48,6 @@ pub struct CopyHelper {
 impl CopyHelper {
     /// Creates a helper that claims tasks of `metadata`'s region, unless one of `workers` holds the
     /// lease that offers them.
-    #[must_use]
     pub fn new(metadata: Metadata, blobs: &Blobs, workers: &Workers) -> Self {
         Self {
             metadata,

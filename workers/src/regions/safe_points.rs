@@ -63,7 +63,6 @@ pub struct SafePoints {
 
 impl SafePoints {
     /// Creates the worker. `blobs` must know the drives of all regions.
-    #[must_use]
     pub const fn new(metadata: Metadata, blobs: Blobs) -> Self {
         Self {
             metadata,

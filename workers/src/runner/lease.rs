@@ -112,7 +112,6 @@ pub(crate) enum Standing {
 
 impl Leases {
     /// Creates an empty set of leases. `holder_name` identifies this process to an operator.
-    #[must_use]
     pub fn new(metadata: Metadata, holder_name: impl Into<String>) -> Self {
         let terms = if metadata.is_embedded() {
             Terms::EMBEDDED
@@ -123,14 +122,12 @@ impl Leases {
     }
 
     /// Like `new`, for a process that maintains the drives of a region other than the first.
-    #[must_use]
     pub fn in_region(metadata: Metadata, holder_name: impl Into<String>, region: Region) -> Self {
         let is_ended = OnceCell::new_with(Some(()));
         Self::begin(metadata, holder_name, Terms::SHARED, is_ended, Some(region))
     }
 
     /// Like `new`, with custom terms, for a shared database.
-    #[must_use]
     pub fn with_terms(metadata: Metadata, holder_name: impl Into<String>, terms: Terms) -> Self {
         let is_ended = OnceCell::new_with(Some(()));
         Self::begin(metadata, holder_name, terms, is_ended, None)
@@ -173,7 +170,6 @@ impl Leases {
     }
 
     /// Returns the name of a lease in a region. `None` means the first region.
-    #[must_use]
     pub fn regional_name(lease: &str, region: Option<&Region>) -> String {
         match region {
             Some(region) => format!("{lease}@{region}"),

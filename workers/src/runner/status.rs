@@ -10,7 +10,6 @@ pub struct StatusHandle<T>(Arc<Mutex<T>>);
 
 impl<T: Clone> StatusHandle<T> {
     /// The current status.
-    #[must_use]
     pub fn status(&self) -> T {
         T::clone(&self.0.lock())
     }

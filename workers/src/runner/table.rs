@@ -33,7 +33,6 @@ pub enum WorkerState {
 
 impl WorkerState {
     /// Returns the state's name as shown to users and programs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Busy => "busy",
@@ -93,7 +92,6 @@ pub struct Orders {
 
 impl Orders {
     /// Returns the effective pace in percent for a worker whose default is `usual`.
-    #[must_use]
     pub fn pace_percent(self, usual: u8) -> u8 {
         self.pace.unwrap_or(usual).clamp(1, 100)
     }
@@ -130,7 +128,6 @@ struct Row {
 
 impl WorkerTable {
     /// Returns the current status of each worker, in the order they were started.
-    #[must_use]
     pub fn list(&self) -> Vec<WorkerStatus> {
         let table = self.0.lock();
         let statuses = table.rows.values().map(|row| {
@@ -163,7 +160,6 @@ impl WorkerTable {
 
     /// Sets the pace of all workers with this name (1 to 100 percent), effective from their next
     /// step. Returns whether there is such a worker.
-    #[must_use]
     pub fn set_pace(&self, name: &str, percent: u8) -> bool {
         let pace = Some(percent.clamp(1, 100));
         self.order(name, |orders| orders.pace = pace).is_some()
@@ -176,7 +172,6 @@ impl WorkerTable {
     }
 
     /// Returns a guard to hold from before [`WorkerTable::order`] until that order is saved in the metadata.
-    #[must_use]
     pub fn begin_save(&self) -> impl Send + '_ {
         self.0.lock().saves_begun += 1;
         Save(self)
@@ -208,13 +203,11 @@ impl WorkerTable {
     }
 
     /// Makes all workers with this name check for work now. Returns whether there is such a worker.
-    #[must_use]
     pub fn wake(&self, name: &str) -> bool {
         self.0.lock().nudge(name)
     }
 
     /// Returns the orders for workers with this name.
-    #[must_use]
     pub fn orders(&self, name: &str) -> Orders {
         self.0.lock().orders.get(name).copied().unwrap_or_default()
     }

@@ -63,7 +63,6 @@ impl ObjectLockView {
     pub const RULE: &'static str = "a default retention needs `mode`, and either `days` or `years`";
 
     /// Returns whether the view is empty, or has a mode and exactly one of `days` and `years`.
-    #[must_use]
     pub fn is_valid(&self) -> bool {
         *self == Self::default() || (self.mode.is_some() && self.days.xor(self.years).is_some())
     }
@@ -112,7 +111,6 @@ pub struct LifecycleRuleView {
 impl LifecycleRuleView {
     /// Returns the reason if the rule's fields contradict each other. [`to_s3`] applies S3's own
     /// checks.
-    #[must_use]
     pub const fn contradiction(&self) -> Option<&'static str> {
         if self.keep_noncurrent.is_some() && self.noncurrent_days.is_none() {
             Some("`keep_noncurrent` needs `noncurrent_days`")

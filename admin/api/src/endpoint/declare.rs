@@ -34,7 +34,6 @@ macro_rules! endpoints {
 
         impl $name {
             /// Creates the endpoint from the segments of its path, with an empty query.
-            #[must_use]
             pub fn new($($segment: impl std::fmt::Display),*) -> Self {
                 Self { $($segment: $segment.to_string(),)* $($query: None,)* }
             }

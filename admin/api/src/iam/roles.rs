@@ -20,7 +20,6 @@ pub struct RoleSettings {
 /// Builds a trust policy for the tokens of `issuer` that have one of `subjects` or one of `groups`.
 /// In a subject, `*` and `?` are wildcards. The groups may be in the claim `groups` or in the
 /// provider's `groups_claim`.
-#[must_use]
 pub fn web_identity_trust(
     issuer: &str,
     subjects: &[String],

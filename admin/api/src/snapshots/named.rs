@@ -63,7 +63,6 @@ pub enum LockRequest {
 
 impl LockRequest {
     /// Returns the time at which the lock ends if it starts at `now_ms`.
-    #[must_use]
     pub const fn end_ms(self, now_ms: u64) -> u64 {
         match self {
             Self::ForSeconds(seconds) => now_ms.saturating_add(seconds.saturating_mul(1000)),

@@ -24,7 +24,6 @@ pub struct ProtectionView {
 
 impl ProtectionView {
     /// Returns one line per sentence. The first line starts with the layout.
-    #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.sentences.clone();
         if let Some(first) = lines.first_mut() {

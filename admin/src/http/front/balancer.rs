@@ -82,7 +82,6 @@ impl Stage {
 
 impl BalancerCheck {
     /// Creates a check that reports its state through `health`.
-    #[must_use]
     pub fn new(health: &RequestHealth) -> Self {
         Self {
             state: Mutex::default(),

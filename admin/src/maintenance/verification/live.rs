@@ -30,7 +30,6 @@ struct Attempt {
 
 impl LiveVerification {
     /// Creates the state with no verification running.
-    #[must_use]
     pub fn new(verifier: Verifier) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             verifier: Some(verifier),

@@ -24,7 +24,6 @@ use crate::http::peer::{Unanswered, ask_over};
 
 impl Https {
     /// Lets other processes fetch the replacement from the listener of `service`.
-    #[must_use]
     pub fn shared_by(&self, service: Arc<dyn AdminService>) -> Arc<dyn AdminService> {
         // Without a peer certificate, `admit` would accept every local client.
         let peers = self.peers.clone().filter(|_| self.peer_wire().is_some());

@@ -103,7 +103,6 @@ impl MasterKeys {
 
     /// Returns a message for the operator for each master key in use that this process lacks. The
     /// process is not ready while there is any.
-    #[must_use]
     pub fn missing(&self) -> Vec<String> {
         if !self.is_in_cluster() && self.keys().is_empty() {
             return vec![alone::awaiting_drives(&self.file)];
@@ -117,7 +116,6 @@ impl MasterKeys {
     }
 
     /// Returns the ids of all keys, newest first.
-    #[must_use]
     pub fn names(&self) -> Vec<String> {
         let keys = self.keyring.keys();
         keys.iter().map(|key| key.id().to_string()).collect()
@@ -128,7 +126,6 @@ impl MasterKeys {
     }
 
     /// Returns the keyring that the whole process shares.
-    #[must_use]
     pub fn keyring(&self) -> Keyring {
         self.keyring.clone()
     }

@@ -49,13 +49,11 @@ impl StoredKeys {
     }
 
     /// Returns the ids of the keys, newest first.
-    #[must_use]
     pub fn ids(&self) -> Vec<String> {
         ids(&self.keys)
     }
 
     /// Returns the text of a key file with these keys.
-    #[must_use]
     pub fn file_text(&self) -> Zeroizing<String> {
         file::text(&self.keys)
     }

@@ -30,7 +30,6 @@ pub struct RetireDrives {
 
 impl RetireDrives {
     /// Creates the worker. A drive counts as lost once it has been unreadable for `gone_after`.
-    #[must_use]
     pub fn new(drives: Arc<DriveSet>, drain: DrainHandle, gone_after: Duration) -> Self {
         Self {
             drives,

@@ -38,7 +38,6 @@ pub struct NodeReadiness {
 
 impl NodeReadiness {
     /// Creates the worker for the nodes of this process's region.
-    #[must_use]
     pub fn new(nodes: Arc<NodeSet>, marks: Option<Marks>) -> Self {
         Self {
             metadata: nodes.metadata.clone(),

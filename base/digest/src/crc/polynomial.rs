@@ -28,7 +28,6 @@ impl Polynomial {
     ///
     /// `crc_fast::checksum_combine` squares matrices for this, which takes about 0.3 ms for each
     /// part.
-    #[must_use]
     pub const fn combine(self, first: u64, second: u64, second_len_bytes: u64) -> u64 {
         self.multiply(first, self.power_of_x(8 * second_len_bytes)) ^ second
     }

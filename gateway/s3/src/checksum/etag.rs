@@ -4,7 +4,6 @@ use md5::{Digest, Md5};
 
 /// Returns the MD5 of the parts' concatenated MD5s and the number of parts as `HEX-N`, without
 /// quotes.
-#[must_use]
 pub fn multipart_etag<'a>(part_md5s: impl IntoIterator<Item = &'a [u8; 16]>) -> String {
     let mut digest = Md5::new();
     let mut parts = 0_usize;

@@ -16,7 +16,6 @@ pub struct ChecksumHasher {
 
 impl ChecksumHasher {
     /// Creates a hasher for `algorithm`.
-    #[must_use]
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
         let state =
             Hasher::by_name(algorithm.as_str()).expect("every algorithm of S3 has a hasher");
@@ -35,7 +34,6 @@ impl ChecksumHasher {
     }
 
     /// Returns the checksum of all bytes added.
-    #[must_use]
     pub fn finish(self) -> Checksum {
         Checksum {
             algorithm: self.algorithm,
@@ -44,7 +42,6 @@ impl ChecksumHasher {
     }
 
     /// Returns the checksum of `bytes`.
-    #[must_use]
     pub fn checksum(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
         let mut hasher = Self::new(algorithm);
         hasher.update(bytes);

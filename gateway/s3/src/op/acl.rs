@@ -23,7 +23,6 @@ pub enum AclRequest {
 impl AclRequest {
     /// Returns whether the ACL may grant access to anyone other than the writer and the bucket's
     /// owner.
-    #[must_use]
     pub const fn grants_to_others(&self) -> bool {
         !matches!(
             self,

@@ -82,7 +82,6 @@ impl UserMetadata {
     }
 
     /// Returns whether there is no metadata.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -127,7 +126,6 @@ impl StorageClass {
     }
 
     /// Returns the error for a name that is neither a known class nor a storage policy.
-    #[must_use]
     pub fn invalid(text: &str) -> S3Error {
         let message = format!(
             "The storage class you specified is not valid: use STANDARD, {} or the name of a policy.",
@@ -138,20 +136,17 @@ impl StorageClass {
     }
 
     /// Returns the class `STANDARD`.
-    #[must_use]
     pub const fn standard() -> Self {
         Self(Cow::Borrowed(Self::STANDARD))
     }
 
     /// Returns whether this is `STANDARD`.
-    #[must_use]
     pub fn is_standard(&self) -> bool {
         self.0 == Self::STANDARD
     }
 
     /// Returns whether clients expect objects of this class to need a restore before a read. In
     /// Holdfast they never do, so they are reported as restored until [`Self::RESTORED_UNTIL`].
-    #[must_use]
     pub fn is_archive(&self) -> bool {
         // Avoid allocating, because a listing calls this for each entry.
         let names = ["GLACIER", "DEEP_ARCHIVE", "DEEP-ARCHIVE"];
@@ -159,7 +154,6 @@ impl StorageClass {
     }
 
     /// Returns the name of the class.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -72,7 +72,6 @@ pub struct DigestSlot(Arc<Mutex<Option<BoxFuture<'static, BodyDigests>>>>);
 
 impl DigestSlot {
     /// Creates an empty slot.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -116,7 +115,6 @@ pub enum ChecksumClaim {
 
 impl ChecksumClaim {
     /// Returns the algorithm that the client named.
-    #[must_use]
     pub const fn algorithm(&self) -> Option<ChecksumAlgorithm> {
         match self {
             Self::None => None,

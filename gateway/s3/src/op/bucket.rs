@@ -130,7 +130,6 @@ pub enum VersioningStatus {
 
 impl VersioningStatus {
     /// Returns the status as written in XML.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Enabled => "Enabled",

@@ -52,7 +52,6 @@ impl ChecksumAlgorithm {
     ];
 
     /// Returns the name used in `x-amz-checksum-algorithm`, such as `CRC32`.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Crc32 => "CRC32",
@@ -69,7 +68,6 @@ impl ChecksumAlgorithm {
     }
 
     /// Returns the XML element for the value, such as `ChecksumCRC32`.
-    #[must_use]
     pub const fn element(self) -> &'static str {
         match self {
             Self::Crc32 => "ChecksumCRC32",
@@ -86,7 +84,6 @@ impl ChecksumAlgorithm {
     }
 
     /// Returns the header for the value, such as `x-amz-checksum-crc32`.
-    #[must_use]
     pub const fn header(self) -> HeaderName {
         match self {
             Self::Crc32 => const { HeaderName::from_static("x-amz-checksum-crc32") },
@@ -103,7 +100,6 @@ impl ChecksumAlgorithm {
     }
 
     /// Returns the length of the value in bytes.
-    #[must_use]
     pub const fn digest_len(self) -> usize {
         match self {
             Self::Crc32 | Self::Crc32c => 4,
@@ -117,13 +113,11 @@ impl ChecksumAlgorithm {
 
     /// Returns whether this is a CRC. CRCs are cheap to compute, and can be combined from the CRCs
     /// of parts.
-    #[must_use]
     pub const fn is_crc(self) -> bool {
         matches!(self, Self::Crc32 | Self::Crc32c | Self::Crc64Nvme)
     }
 
     /// Looks up an algorithm by name, ignoring case.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -131,7 +125,6 @@ impl ChecksumAlgorithm {
     }
 
     /// Looks up an algorithm by the name of its value header, ignoring case.
-    #[must_use]
     pub fn from_header(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -139,7 +132,6 @@ impl ChecksumAlgorithm {
     }
 
     /// Returns AWS's default checksum type for a multipart upload that names only the algorithm.
-    #[must_use]
     pub const fn default_type(self) -> ChecksumType {
         match self {
             Self::Crc64Nvme => ChecksumType::FullObject,
@@ -148,7 +140,6 @@ impl ChecksumAlgorithm {
     }
 
     /// Returns whether a multipart object can have a checksum of this type with this algorithm.
-    #[must_use]
     pub const fn allows(self, kind: ChecksumType) -> bool {
         match self {
             Self::Crc32 | Self::Crc32c => true,
@@ -169,7 +160,6 @@ pub enum ChecksumType {
 
 impl ChecksumType {
     /// Returns the name used in `x-amz-checksum-type`.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::FullObject => "FULL_OBJECT",
@@ -178,7 +168,6 @@ impl ChecksumType {
     }
 
     /// Looks up a type by name.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::FullObject, Self::Composite]
             .into_iter()
@@ -214,7 +203,6 @@ impl Checksum {
     }
 
     /// Returns the value in Base64.
-    #[must_use]
     pub fn text(&self) -> String {
         STANDARD.encode(&self.digest)
     }
@@ -233,7 +221,6 @@ pub struct ObjectChecksum {
 
 impl ObjectChecksum {
     /// Creates a checksum over all bytes.
-    #[must_use]
     pub const fn full_object(checksum: Checksum) -> Self {
         Self {
             checksum,
@@ -243,7 +230,6 @@ impl ObjectChecksum {
     }
 
     /// Creates a checksum over the checksums of `parts` parts.
-    #[must_use]
     pub const fn composite(checksum: Checksum, parts: u32) -> Self {
         Self {
             checksum,
@@ -253,7 +239,6 @@ impl ObjectChecksum {
     }
 
     /// Formats the checksum as AWS does: Base64, followed by `-<parts>` if it is composite.
-    #[must_use]
     pub fn text(&self) -> String {
         match self.parts {
             Some(parts) if self.kind == ChecksumType::Composite => {

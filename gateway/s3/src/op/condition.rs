@@ -14,19 +14,16 @@ pub struct ETag(String);
 
 impl ETag {
     /// Creates the ETag of a single-part object or a part from its MD5.
-    #[must_use]
     pub fn from_md5(md5: &[u8; 16]) -> Self {
         Self(hex::encode(md5))
     }
 
     /// Creates an ETag from its stored form, which has no quotes.
-    #[must_use]
     pub const fn from_stored(text: String) -> Self {
         Self(text)
     }
 
     /// Creates an ETag from text with or without quotes.
-    #[must_use]
     pub fn from_text(text: &str) -> Self {
         let text = text.trim();
         let inner = text
@@ -36,13 +33,11 @@ impl ETag {
     }
 
     /// Returns the ETag without quotes.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Returns the ETag in quotes, as it is sent.
-    #[must_use]
     pub fn quoted(&self) -> String {
         format!("\"{}\"", self.0)
     }
@@ -59,7 +54,6 @@ pub enum ETagCondition {
 
 impl ETagCondition {
     /// Returns whether the condition matches an object with this ETag.
-    #[must_use]
     pub fn names(&self, etag: &ETag) -> bool {
         match self {
             Self::Any => true,
@@ -111,7 +105,6 @@ pub enum Verdict {
 
 impl ReadConditions {
     /// Returns whether a Range header applies to this object, according to RFC 9110 (13.1.5).
-    #[must_use]
     pub fn allows_range(&self, etag: &ETag, last_modified: Timestamp) -> bool {
         match &self.if_range {
             None => true,
@@ -132,7 +125,6 @@ impl ReadConditions {
 
     /// Evaluates the conditions in the order of RFC 9110. If-Unmodified-Since is ignored if there
     /// is an If-Match, and If-Modified-Since is ignored if there is an If-None-Match.
-    #[must_use]
     pub fn check(&self, etag: &ETag, last_modified: Timestamp) -> Verdict {
         let modified = last_modified.as_seconds();
         match (&self.if_match, self.if_unmodified_since) {
@@ -214,7 +206,6 @@ pub enum WriteCondition {
 
 impl WriteCondition {
     /// Returns whether the condition fails for a key without an object.
-    #[must_use]
     pub const fn needs_object(&self) -> bool {
         match self {
             Self::Always | Self::IfAbsent => false,

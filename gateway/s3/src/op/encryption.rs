@@ -35,7 +35,6 @@ pub struct KmsRequest {
 
 impl WriteEncryption {
     /// Returns the customer's key, if there is one.
-    #[must_use]
     pub const fn customer_key(&self) -> Option<&CustomerKey> {
         match self {
             Self::CustomerKey(key) => Some(key),
@@ -65,7 +64,6 @@ pub enum AppliedEncryption {
 
 impl AppliedEncryption {
     /// Describes encryption with this customer key.
-    #[must_use]
     pub fn by_customer(key: &CustomerKey) -> Self {
         Self::CustomerKey {
             key_md5: STANDARD.encode(Md5::digest(key.bytes())),
@@ -106,7 +104,6 @@ pub enum BlockedEncryption {
 
 impl BucketEncryption {
     /// Returns whether writes with a customer's key are refused.
-    #[must_use]
     pub fn blocks_customer_keys(&self) -> bool {
         self.blocked == Some(BlockedEncryption::CustomerKeys)
     }

@@ -31,7 +31,6 @@ macro_rules! declare {
             pub const ALL: &'static [Self] = &[$(Self::$name,)* $(Self::$other,)*];
 
             /// Returns AWS's name of the operation, as used in logs and metrics.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)*
@@ -40,7 +39,6 @@ macro_rules! declare {
             }
 
             /// Looks up an implemented operation by name.
-            #[must_use]
             pub const fn named(name: &str) -> Option<Self> {
                 let mut at = 0;
                 while at < Self::ALL.len() {
@@ -62,7 +60,6 @@ macro_rules! declare {
 
         impl Operation {
             /// Returns the kind of the operation.
-            #[must_use]
             pub const fn kind(&self) -> OperationKind {
                 match self {
                     $(Self::$name(_) => OperationKind::$name,)*

@@ -179,7 +179,6 @@ pub enum ReplicationStatus {
 
 impl ReplicationStatus {
     /// Returns the status as written in the header.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "PENDING",
@@ -212,7 +211,6 @@ pub struct GetObjectOutput {
 
 impl GetObjectOutput {
     /// Returns the length of the body in bytes.
-    #[must_use]
     pub fn body_len(&self) -> u64 {
         let range = self.range.as_ref();
         range.map_or(self.head.object_len, |range| range.end - range.start)
@@ -348,7 +346,6 @@ pub struct CopyObjectInput {
 
 impl CopyObjectInput {
     /// Returns whether the request copies an object onto itself without any change.
-    #[must_use]
     pub fn changes_nothing(&self) -> bool {
         self.source.bucket == self.bucket
             && self.source.key == self.key

@@ -25,7 +25,6 @@ pub enum ObjectAttribute {
 
 impl ObjectAttribute {
     /// Parses a name from `x-amz-object-attributes`.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "ETag" => Some(Self::ETag),
@@ -59,7 +58,6 @@ pub struct GetObjectAttributesInput {
 
 impl GetObjectAttributesInput {
     /// Returns whether the attribute was requested.
-    #[must_use]
     pub fn wants(&self, attribute: ObjectAttribute) -> bool {
         self.wanted.contains(&attribute)
     }

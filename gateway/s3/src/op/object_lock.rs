@@ -16,7 +16,6 @@ pub enum RetentionMode {
 
 impl RetentionMode {
     /// Returns AWS's name for the mode.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Governance => "GOVERNANCE",
@@ -25,7 +24,6 @@ impl RetentionMode {
     }
 
     /// Looks up a mode by AWS's name.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Governance, Self::Compliance]
             .into_iter()
@@ -53,7 +51,6 @@ pub enum LegalHold {
 
 impl LegalHold {
     /// Returns AWS's name for the status.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::On => "ON",
@@ -62,7 +59,6 @@ impl LegalHold {
     }
 
     /// Looks up a status by AWS's name.
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::On, Self::Off]
             .into_iter()
@@ -81,7 +77,6 @@ pub struct ObjectLock {
 
 impl ObjectLock {
     /// Returns whether neither a retention nor a legal hold is set.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.retention.is_none() && self.legal_hold.is_none()
     }

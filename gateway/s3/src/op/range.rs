@@ -32,7 +32,6 @@ pub enum ByteRange {
 
 impl ByteRange {
     /// Parses the header's value. Returns `None` if the header must be ignored.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (unit, spec) = text.trim().split_once('=')?;
         if !unit.trim().eq_ignore_ascii_case("bytes") {
@@ -69,7 +68,6 @@ impl ByteRange {
     }
 
     /// Formats the range as a header value.
-    #[must_use]
     pub fn text(self) -> String {
         match self {
             Self::FromTo { first, last } => format!("bytes={first}-{last}"),

@@ -72,13 +72,11 @@ impl TagSet {
     }
 
     /// Returns the number of tags.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Returns whether there are no tags.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

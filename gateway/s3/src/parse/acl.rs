@@ -164,7 +164,6 @@ fn grants(headers: &Headers) -> Result<Vec<RequestedGrant>, S3Error> {
 
 /// Parses the value of a grant header, such as `id="1f2e", uri=http://...`. Returns `None` if it is
 /// malformed.
-#[must_use]
 pub fn grantees(text: &str) -> Option<Vec<RequestedGrantee>> {
     let items = text.split(',').filter(|item| !item.trim().is_empty());
     items.map(grantee).collect()

@@ -99,7 +99,6 @@ macro_rules! parse {
         )* }
     ) => {
         /// Returns how an operation uses the request body.
-        #[must_use]
         pub const fn body_use(kind: OperationKind) -> BodyUse {
             match kind {
                 $(OperationKind::$name => <op::$input as FromRequest>::BODY,)*

@@ -9,7 +9,6 @@ use crate::sigv4::encode_query_component;
 use crate::xml::post_response;
 
 /// Builds the response of PostObject. `location` is the URL of the new object.
-#[must_use]
 pub fn post_object(
     input: &PostObjectInput,
     output: &PutObjectOutput,

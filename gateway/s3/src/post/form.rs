@@ -91,7 +91,6 @@ impl Form {
     }
 
     /// Returns the policy and the fields of its signature.
-    #[must_use]
     pub fn claim(&self) -> PolicyClaim<'_> {
         PolicyClaim {
             policy: self.get("policy"),
@@ -157,7 +156,6 @@ impl Form {
     }
 
     /// Returns the value of a field. `name` must be in lower case.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.fields
             .iter()

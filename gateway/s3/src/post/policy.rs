@@ -21,7 +21,6 @@ pub struct SizeRange {
 
 impl SizeRange {
     /// Returns the error for a file that is too long.
-    #[must_use]
     pub fn too_large(self) -> S3Error {
         S3Error::new(ErrorCode::EntityTooLarge)
             .with("MaxSizeAllowed", self.max.to_string())
@@ -29,7 +28,6 @@ impl SizeRange {
     }
 
     /// Returns the error for a file of `len` bytes that is too short.
-    #[must_use]
     pub fn too_small(self, len: u64) -> S3Error {
         S3Error::new(ErrorCode::EntityTooSmall)
             .with("ProposedSize", len.to_string())
@@ -176,7 +174,6 @@ impl Policy {
     }
 
     /// Returns the allowed length of the file.
-    #[must_use]
     pub const fn size(&self) -> Option<SizeRange> {
         self.size
     }

@@ -84,7 +84,6 @@ impl FormReader {
     }
 
     /// Returns the error for a POST to a bucket whose body is not a form.
-    #[must_use]
     pub fn no_form() -> S3Error {
         S3Error::new(ErrorCode::PreconditionFailed)
             .with(
@@ -95,7 +94,6 @@ impl FormReader {
     }
 
     /// Returns whether a request's Content-Type declares a form.
-    #[must_use]
     pub fn is_form(head: &Parts) -> bool {
         parameters(head).is_some()
     }
@@ -138,7 +136,6 @@ impl FormReader {
     }
 
     /// Returns the maximum length of the file: the remaining bytes minus the closing delimiter.
-    #[must_use]
     pub fn file_len_at_most(&self) -> Option<u64> {
         let left = self.buffer.len() as u64 + self.to_come;
         left.checked_sub(self.delimiter.len() as u64 + 2)

@@ -24,7 +24,6 @@ static ZEROS: [u8; 2 * BLOCK_LEN] = [0; 2 * BLOCK_LEN];
 const NAME_LEN: usize = 100;
 
 /// The response of GetObjects.
-#[must_use]
 pub fn get_objects(output: GetObjectsOutput) -> Response<ResponseBody> {
     let members = output.map_ok(members).try_flatten();
     let body = members.chain(once(Bytes::from_static(&ZEROS)));

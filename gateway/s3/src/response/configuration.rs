@@ -28,7 +28,6 @@ pub fn add_warning_headers(headers: &mut HeaderMap, warnings: &[String]) {
 }
 
 /// The response of PutBucketPolicy.
-#[must_use]
 pub fn put_bucket_policy(warnings: &PolicyWarnings) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::NO_CONTENT);
     add_warning_headers(response.headers_mut(), &warnings.0);
@@ -36,7 +35,6 @@ pub fn put_bucket_policy(warnings: &PolicyWarnings) -> Response<ResponseBody> {
 }
 
 /// The response of PutBucketNotificationConfiguration.
-#[must_use]
 pub fn ok_with_warnings(warnings: &PolicyWarnings) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     add_warning_headers(response.headers_mut(), &warnings.0);
@@ -44,7 +42,6 @@ pub fn ok_with_warnings(warnings: &PolicyWarnings) -> Response<ResponseBody> {
 }
 
 /// The response of GetBucketPolicy.
-#[must_use]
 pub fn bucket_policy(policy: BucketPolicyText) -> Response<ResponseBody> {
     let mut response = document(policy.0);
     response.headers_mut().put(CONTENT_TYPE, "application/json");
@@ -52,7 +49,6 @@ pub fn bucket_policy(policy: BucketPolicyText) -> Response<ResponseBody> {
 }
 
 /// The response of GetBucketAcl and GetObjectAcl.
-#[must_use]
 pub fn access_control_policy(acl: &AccessControlPolicy) -> Response<ResponseBody> {
     let mut response = document(access_control_policy_document(acl));
     response.headers_mut().put_version(acl.version_id.as_ref());
@@ -60,7 +56,6 @@ pub fn access_control_policy(acl: &AccessControlPolicy) -> Response<ResponseBody
 }
 
 /// The response of PutObjectAcl.
-#[must_use]
 pub fn put_object_acl(output: &PutObjectAclOutput) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     let version = output.version_id.as_ref();

@@ -37,13 +37,11 @@ pub use object_lock::{get_object_legal_hold, get_object_retention};
 pub type ResponseBody = UnsyncBoxBody<Bytes, S3Error>;
 
 /// Returns an empty body.
-#[must_use]
 pub fn empty() -> ResponseBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Returns a body with these bytes.
-#[must_use]
 pub fn full(bytes: impl Into<Bytes>) -> ResponseBody {
     Full::new(bytes.into())
         .map_err(|never| match never {})
@@ -51,7 +49,6 @@ pub fn full(bytes: impl Into<Bytes>) -> ResponseBody {
 }
 
 /// Returns a response without a body.
-#[must_use]
 pub fn bare(status: StatusCode) -> Response<ResponseBody> {
     let mut response = Response::new(empty());
     *response.status_mut() = status;
@@ -59,7 +56,6 @@ pub fn bare(status: StatusCode) -> Response<ResponseBody> {
 }
 
 /// Returns a 200 response with an XML document.
-#[must_use]
 pub fn document(text: String) -> Response<ResponseBody> {
     let mut response = Response::new(full(text));
     response
@@ -69,7 +65,6 @@ pub fn document(text: String) -> Response<ResponseBody> {
 }
 
 /// The response of CreateBucket.
-#[must_use]
 pub fn create_bucket(output: &CreateBucketOutput) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     response
@@ -79,7 +74,6 @@ pub fn create_bucket(output: &CreateBucketOutput) -> Response<ResponseBody> {
 }
 
 /// The response of HeadBucket.
-#[must_use]
 pub fn head_bucket(output: &HeadBucketOutput) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     response
@@ -90,7 +84,6 @@ pub fn head_bucket(output: &HeadBucketOutput) -> Response<ResponseBody> {
 }
 
 /// The response of PutObject.
-#[must_use]
 pub fn put_object(output: &PutObjectOutput) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     let headers = response.headers_mut();
@@ -103,7 +96,6 @@ pub fn put_object(output: &PutObjectOutput) -> Response<ResponseBody> {
 }
 
 /// The response of DeleteObject.
-#[must_use]
 pub fn delete_object(output: &DeleteObjectOutput) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
@@ -115,13 +107,11 @@ pub fn delete_object(output: &DeleteObjectOutput) -> Response<ResponseBody> {
 }
 
 /// The response of DeleteObjects.
-#[must_use]
 pub fn delete_objects(output: &DeleteObjectsOutput, quiet: bool) -> Response<ResponseBody> {
     document(xml::delete_objects(output, quiet))
 }
 
 /// The response of CopyObject.
-#[must_use]
 pub fn copy_object(output: &CopyObjectOutput) -> Response<ResponseBody> {
     let mut response = document(xml::copy_object(output));
     let headers = response.headers_mut();
@@ -135,7 +125,6 @@ pub fn copy_object(output: &CopyObjectOutput) -> Response<ResponseBody> {
 }
 
 /// The response of CreateMultipartUpload.
-#[must_use]
 pub fn create_multipart_upload(output: &CreateMultipartUploadOutput) -> Response<ResponseBody> {
     let mut response = document(xml::create_multipart_upload(output));
     if let Some((algorithm, kind)) = output.checksum {
@@ -153,7 +142,6 @@ pub fn create_multipart_upload(output: &CreateMultipartUploadOutput) -> Response
 }
 
 /// The response of ListParts.
-#[must_use]
 pub fn list_parts(input: &ListPartsInput, output: &ListPartsOutput) -> Response<ResponseBody> {
     let mut response = document(xml::list_parts(input, output));
     response.headers_mut().put_abort(output.abort.as_ref());
@@ -161,7 +149,6 @@ pub fn list_parts(input: &ListPartsInput, output: &ListPartsOutput) -> Response<
 }
 
 /// The response of UploadPart.
-#[must_use]
 pub fn upload_part(output: &UploadPartOutput) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     let headers = response.headers_mut();
@@ -174,7 +161,6 @@ pub fn upload_part(output: &UploadPartOutput) -> Response<ResponseBody> {
 }
 
 /// The response of CompleteMultipartUpload.
-#[must_use]
 pub fn complete_multipart_upload(
     output: &CompleteMultipartUploadOutput,
     location: &str,
@@ -188,7 +174,6 @@ pub fn complete_multipart_upload(
 }
 
 /// The response of UploadPartCopy.
-#[must_use]
 pub fn upload_part_copy(output: &UploadPartCopyOutput) -> Response<ResponseBody> {
     let mut response = document(xml::upload_part_copy(output));
     if let Some(version) = &output.source_version_id {
@@ -203,7 +188,6 @@ pub fn upload_part_copy(output: &UploadPartCopyOutput) -> Response<ResponseBody>
 }
 
 /// The response of GetObjectAttributes.
-#[must_use]
 pub fn get_object_attributes(
     input: &GetObjectAttributesInput,
     output: &GetObjectAttributesOutput,
@@ -216,19 +200,16 @@ pub fn get_object_attributes(
 }
 
 /// The response of PutObjectTagging.
-#[must_use]
 pub fn put_object_tagging(output: &ObjectTaggingOutput) -> Response<ResponseBody> {
     of_version(bare(StatusCode::OK), output)
 }
 
 /// The response of GetObjectTagging.
-#[must_use]
 pub fn get_object_tagging(output: &ObjectTaggingOutput) -> Response<ResponseBody> {
     of_version(document(xml::tags::tagging_document(&output.tags)), output)
 }
 
 /// The response of DeleteObjectTagging.
-#[must_use]
 pub fn delete_object_tagging(output: &ObjectTaggingOutput) -> Response<ResponseBody> {
     of_version(bare(StatusCode::NO_CONTENT), output)
 }
@@ -244,7 +225,6 @@ fn of_version(
 }
 
 /// The response of PutBucketLifecycleConfiguration.
-#[must_use]
 pub fn put_lifecycle(minimum: TransitionMinimum) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     let header = header::TRANSITION_DEFAULT_MINIMUM_OBJECT_SIZE;
@@ -253,7 +233,6 @@ pub fn put_lifecycle(minimum: TransitionMinimum) -> Response<ResponseBody> {
 }
 
 /// The response of GetBucketLifecycleConfiguration.
-#[must_use]
 pub fn get_lifecycle(configuration: &LifecycleConfiguration) -> Response<ResponseBody> {
     let mut response = document(xml::lifecycle::lifecycle_document(configuration));
     let header = header::TRANSITION_DEFAULT_MINIMUM_OBJECT_SIZE;
@@ -263,7 +242,6 @@ pub fn get_lifecycle(configuration: &LifecycleConfiguration) -> Response<Respons
 }
 
 /// Builds an error response. The response to a HEAD and a 304 response never have a body.
-#[must_use]
 pub fn error(
     error: &S3Error,
     is_head: bool,

@@ -21,7 +21,6 @@ use crate::op::{
 };
 
 /// The response of GetObject.
-#[must_use]
 pub fn get_object(input: &GetObjectInput, output: GetObjectOutput) -> Response<ResponseBody> {
     let mut response = head(input, &output.head, output.range.as_ref());
     *response.body_mut() = StreamBody::new(output.body.map_ok(Frame::data)).boxed_unsync();
@@ -29,7 +28,6 @@ pub fn get_object(input: &GetObjectInput, output: GetObjectOutput) -> Response<R
 }
 
 /// The response of HeadObject, which is that of GetObject without the body.
-#[must_use]
 pub fn head_object(input: &GetObjectInput, output: &HeadObjectOutput) -> Response<ResponseBody> {
     head(input, &output.head, output.range.as_ref())
 }

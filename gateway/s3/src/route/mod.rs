@@ -76,7 +76,6 @@ impl Route {
 /// Returns whether the operation creates, deletes or lists a bucket by its method alone. If the
 /// bucket were in the host name, the same request would address an object. ListObjectsV2 is
 /// excluded, because its query identifies it.
-#[must_use]
 pub const fn is_bare_bucket(kind: OperationKind) -> bool {
     matches!(
         kind,

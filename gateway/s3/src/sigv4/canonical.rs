@@ -33,7 +33,6 @@ pub(super) enum Tabs {
 
 /// Returns a path in its canonical encoding. `raw` is the path as received, still encoded and not
 /// normalised.
-#[must_use]
 pub fn encode_path(raw: &str) -> String {
     let decoded: Cow<'_, [u8]> = percent_decode_str(raw).into();
     let mut encoded = String::with_capacity(raw.len());
@@ -42,7 +41,6 @@ pub fn encode_path(raw: &str) -> String {
 }
 
 /// Returns the canonical encoding of a decoded query name or value.
-#[must_use]
 pub fn encode_query_component(decoded: &[u8]) -> String {
     percent_encode(decoded, QUERY).to_string()
 }
@@ -50,7 +48,6 @@ pub fn encode_query_component(decoded: &[u8]) -> String {
 /// Decodes the names and values of a query, in request order. A `+` is a space, as it is for every
 /// signer that parses its query as a form, including the official one. A literal plus is `%2B`. A
 /// name without `=` has an empty value.
-#[must_use]
 pub fn decode_query(raw: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
     let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).collect();
     raw.split('&')

@@ -15,7 +15,6 @@ pub struct ChunkSigner {
 
 impl ChunkSigner {
     /// Starts the chain at the request's own signature.
-    #[must_use]
     pub fn new(context: SigningContext) -> Self {
         let previous = context.seed_signature.clone();
         Self { context, previous }

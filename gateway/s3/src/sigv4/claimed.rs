@@ -10,14 +10,12 @@ use crate::sigv2;
 
 /// Returns whether the request carries any part of a signature. A request without one is anonymous.
 /// A request with a malformed signature is refused, and is never treated as anonymous.
-#[must_use]
 pub fn is_signed(head: &Parts) -> bool {
     head.headers.contains_key(AUTHORIZATION)
         || query::claims(&decode_query(head.uri.query().unwrap_or_default()))
 }
 
 /// Returns the access key that the request names, in either signature version.
-#[must_use]
 pub fn claimed_access_key(head: &Parts) -> Option<String> {
     if let Some(access_key) = header::access_key(&head.headers) {
         return Some(access_key.to_owned());
@@ -29,7 +27,6 @@ pub fn claimed_access_key(head: &Parts) -> Option<String> {
 }
 
 /// Returns the service in the request's credential scope, such as `s3` or `iam`.
-#[must_use]
 pub fn claimed_service(head: &Parts) -> Option<String> {
     claim(head).map(|claim| claim.scope.service)
 }

@@ -12,7 +12,6 @@ pub struct SecretKey(String);
 
 impl SecretKey {
     /// Wraps a plaintext secret.
-    #[must_use]
     pub fn new(secret: impl Into<String>) -> Self {
         Self(secret.into())
     }

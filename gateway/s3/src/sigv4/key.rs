@@ -15,7 +15,6 @@ pub struct SigningKey([u8; 32]);
 
 impl SigningKey {
     /// Derives the key by an HMAC chain over day, region, service and terminator.
-    #[must_use]
     pub fn derive(secret: &SecretKey, scope: &CredentialScope) -> Self {
         let first = hmac_sha256(["AWS4", secret.expose()].concat().as_bytes(), &scope.day);
         let region = hmac_sha256(&first, &scope.region);
@@ -24,13 +23,11 @@ impl SigningKey {
     }
 
     /// Returns the signature of `string_to_sign` as 64 lower-case hexadecimal digits.
-    #[must_use]
     pub fn sign(&self, string_to_sign: &str) -> String {
         hex::encode(hmac_sha256(&self.0, string_to_sign))
     }
 
     /// Returns whether `signature` is valid for `string_to_sign`. Compares in constant time.
-    #[must_use]
     pub fn verify(&self, string_to_sign: &str, signature: &str) -> bool {
         let own = hex_digits(hmac_sha256(&self.0, string_to_sign));
         own[..].ct_eq(signature.as_bytes()).into()

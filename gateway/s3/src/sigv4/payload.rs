@@ -98,7 +98,6 @@ impl PayloadMode {
     }
 
     /// Returns whether the body is framed as `aws-chunked`.
-    #[must_use]
     pub const fn is_chunked(self) -> bool {
         matches!(
             self,
@@ -107,7 +106,6 @@ impl PayloadMode {
     }
 
     /// Returns whether a trailer follows the last chunk.
-    #[must_use]
     pub const fn has_trailer(self) -> bool {
         matches!(
             self,

@@ -97,7 +97,6 @@ impl Verifier {
 impl PolicyClaim<'_> {
     /// Returns whether the form has a policy or any signature field. If not, its sender is
     /// anonymous.
-    #[must_use]
     pub fn is_signed(&self) -> bool {
         *self != Self::default()
     }
@@ -107,7 +106,6 @@ impl PolicyClaim<'_> {
     }
 
     /// Returns the access key that the form names, before anything is verified.
-    #[must_use]
     pub fn access_key(&self) -> Option<String> {
         if self.is_version_2() {
             return self.access_key_v2.map(str::to_owned);

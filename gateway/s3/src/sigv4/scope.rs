@@ -18,7 +18,6 @@ pub struct AmzDate(OffsetDateTime);
 
 impl AmzDate {
     /// Parses `20130524T000000Z`.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         // The format alone would accept a signed year with more digits.
         if text.len() != 16 {
@@ -30,7 +29,6 @@ impl AmzDate {
     }
 
     /// Parses a `Date` header: `Fri, 24 May 2013 00:00:00 GMT`.
-    #[must_use]
     pub fn parse_http_date(text: &str) -> Option<Self> {
         PrimitiveDateTime::parse(text, RFC_7231)
             .ok()
@@ -44,13 +42,11 @@ impl AmzDate {
     }
 
     /// Returns the seconds since 1970, or 0 for an earlier time.
-    #[must_use]
     pub fn unix_secs(self) -> u64 {
         u64::try_from(self.0.unix_timestamp()).unwrap_or(0)
     }
 
     /// Returns the day in the format of a scope: `20130524`.
-    #[must_use]
     pub fn day(self) -> String {
         let (year, month, day) = self.0.to_calendar_date();
         format!("{year:04}{:02}{day:02}", u8::from(month))

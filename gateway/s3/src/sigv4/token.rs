@@ -13,7 +13,6 @@ const CLOCK_MARGIN_MS: u64 = 2000;
 
 /// Returns the session token in a request's headers or query. Several different tokens are treated
 /// as one invalid token.
-#[must_use]
 pub fn claimed_token(head: &Parts) -> Option<String> {
     let parameters = decode_query(head.uri.query().unwrap_or_default());
     let in_query = (parameters.iter())

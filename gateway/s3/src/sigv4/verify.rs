@@ -75,7 +75,6 @@ pub struct Verifier {
 impl Verifier {
     /// Creates a verifier. `service` is `s3` on the S3 listener. The admin listener has its own
     /// service name, so that a request signed for one listener is invalid on the other.
-    #[must_use]
     pub fn new(
         service: impl Into<String>,
         region: impl Into<String>,
@@ -258,7 +257,6 @@ impl Verifier {
     }
 
     /// Returns the region that this verifier serves.
-    #[must_use]
     pub const fn region(&self) -> &Arc<str> {
         &self.region
     }

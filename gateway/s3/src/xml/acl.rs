@@ -88,7 +88,6 @@ fn name(parent: &mut Element, child: &str) -> Result<Option<String>, S3Error> {
 }
 
 /// The response of GetBucketAcl and GetObjectAcl.
-#[must_use]
 pub fn access_control_policy_document(acl: &AccessControlPolicy) -> String {
     XmlWriter::document("AccessControlPolicy", |xml| {
         owner_element(xml, "Owner", &acl.owner);

@@ -35,7 +35,6 @@ pub fn ownership_controls(body: &[u8]) -> Result<ObjectOwnership, S3Error> {
 }
 
 /// The response of GetBucketOwnershipControls.
-#[must_use]
 pub fn ownership_controls_document(ownership: ObjectOwnership) -> String {
     XmlWriter::document("OwnershipControls", |xml| {
         xml.element("Rule", |xml| {
@@ -80,7 +79,6 @@ pub fn public_access_block(body: &[u8]) -> Result<PublicAccessBlock, S3Error> {
 }
 
 /// The response of GetPublicAccessBlock.
-#[must_use]
 pub fn public_access_block_document(block: PublicAccessBlock) -> String {
     XmlWriter::document("PublicAccessBlockConfiguration", |xml| {
         xml.boolean("BlockPublicAcls", block.block_public_acls);
@@ -91,7 +89,6 @@ pub fn public_access_block_document(block: PublicAccessBlock) -> String {
 }
 
 /// The response of GetBucketPolicyStatus.
-#[must_use]
 pub fn policy_status_document(status: BucketPolicyStatus) -> String {
     XmlWriter::document("PolicyStatus", |xml| {
         xml.boolean("IsPublic", status.is_public);
@@ -99,7 +96,6 @@ pub fn policy_status_document(status: BucketPolicyStatus) -> String {
 }
 
 /// The response of GetBucketRequestPayment.
-#[must_use]
 pub fn request_payment() -> String {
     XmlWriter::document("RequestPaymentConfiguration", |xml| {
         xml.leaf("Payer", "BucketOwner");
@@ -107,7 +103,6 @@ pub fn request_payment() -> String {
 }
 
 /// Returns an empty configuration document.
-#[must_use]
 pub fn empty(root: &str) -> String {
     XmlWriter::document(root, |_| {})
 }

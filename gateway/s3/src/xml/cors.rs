@@ -69,7 +69,6 @@ fn seconds(text: &str) -> Option<u32> {
 }
 
 /// The response of GetBucketCors.
-#[must_use]
 pub fn cors_document(configuration: &CorsConfiguration) -> String {
     XmlWriter::document("CORSConfiguration", |xml| {
         for rule in configuration.rules() {

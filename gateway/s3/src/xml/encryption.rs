@@ -82,7 +82,6 @@ fn blocked_types(mut element: Element) -> Result<BlockedEncryption, S3Error> {
 }
 
 /// The response of GetBucketEncryption.
-#[must_use]
 pub fn encryption_document(encryption: &BucketEncryption) -> String {
     XmlWriter::document("ServerSideEncryptionConfiguration", |xml| {
         xml.element("Rule", |xml| {

@@ -6,7 +6,6 @@ use crate::error::S3Error;
 
 /// Writes an error document: Code, Message, the error's extra elements, Resource (the request's
 /// path, still encoded), RequestId and HostId.
-#[must_use]
 pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -> String {
     let mut xml = XmlWriter::new();
     let fields = |xml: &mut XmlWriter| {

@@ -5,7 +5,6 @@ use crate::name::VersionId;
 use crate::op::GroupOutput;
 
 /// The response of CreateGroup, GetGroup and CommitGroup.
-#[must_use]
 pub fn group_document(group: &GroupOutput) -> String {
     XmlWriter::document("Group", |xml| {
         xml.leaf("GroupId", &group.id.0.simple().to_string());

@@ -290,7 +290,6 @@ fn integer(element: &mut Element, name: &str) -> Result<Option<i64>, S3Error> {
 }
 
 /// The response of GetBucketLifecycleConfiguration.
-#[must_use]
 pub fn lifecycle_document(configuration: &LifecycleConfiguration) -> String {
     XmlWriter::document("LifecycleConfiguration", |xml| {
         for rule in configuration.rules() {

@@ -112,7 +112,6 @@ fn all_names<'n>(
 }
 
 /// The response of ListObjects.
-#[must_use]
 pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> String {
     let filter = &input.filter;
     let names = Names::for_page(
@@ -147,7 +146,6 @@ pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> Str
 }
 
 /// The response of ListObjectsV2.
-#[must_use]
 pub fn list_objects_v2(input: &ListObjectsV2Input, output: &ListObjectsV2Output) -> String {
     let filter = &input.filter;
     let names = Names::for_page(
@@ -184,7 +182,6 @@ pub fn list_objects_v2(input: &ListObjectsV2Input, output: &ListObjectsV2Output)
 }
 
 /// The response of ListObjectVersions.
-#[must_use]
 pub fn list_object_versions(
     input: &ListObjectVersionsInput,
     output: &ListObjectVersionsOutput,
@@ -260,7 +257,6 @@ fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, bucket_owner
 }
 
 /// The response of ListMultipartUploads.
-#[must_use]
 pub fn list_multipart_uploads(
     input: &ListMultipartUploadsInput,
     output: &ListMultipartUploadsOutput,

@@ -125,7 +125,6 @@ fn filter(mut element: Element) -> Result<Filter, S3Error> {
 }
 
 /// The response of GetBucketNotificationConfiguration.
-#[must_use]
 pub fn notification_document(configuration: &NotificationConfiguration) -> String {
     XmlWriter::document("NotificationConfiguration", |xml| {
         for rule in configuration.rules() {

@@ -6,7 +6,6 @@ use crate::op::{
 };
 
 /// Writes only the requested attributes. As at AWS, the ETag has no quotes here.
-#[must_use]
 pub fn get_object_attributes(
     input: &GetObjectAttributesInput,
     output: &GetObjectAttributesOutput,

@@ -61,7 +61,6 @@ fn period(element: &'static str, number: i64, most: u32) -> Result<u32, S3Error>
 }
 
 /// The response of GetObjectLockConfiguration.
-#[must_use]
 pub fn object_lock_document(configuration: &ObjectLockConfiguration) -> String {
     XmlWriter::document("ObjectLockConfiguration", |xml| {
         xml.leaf("ObjectLockEnabled", "Enabled");
@@ -99,7 +98,6 @@ pub fn retention(body: &[u8]) -> Result<Option<Retention>, S3Error> {
 }
 
 /// The response of GetObjectRetention.
-#[must_use]
 pub fn retention_document(retention: &Retention) -> String {
     XmlWriter::document("Retention", |xml| {
         xml.leaf("Mode", retention.mode.as_str());
@@ -119,7 +117,6 @@ pub fn legal_hold(body: &[u8]) -> Result<LegalHold, S3Error> {
 }
 
 /// The response of GetObjectLegalHold.
-#[must_use]
 pub fn legal_hold_document(hold: LegalHold) -> String {
     XmlWriter::document("LegalHold", |xml| xml.leaf("Status", hold.as_str()))
 }

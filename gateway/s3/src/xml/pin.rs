@@ -6,13 +6,11 @@ use super::writer::XmlWriter;
 use crate::op::{PinInput, PinStatus, Pins};
 
 /// The response to CreatePin.
-#[must_use]
 pub fn create_pin(status: &PinStatus) -> String {
     XmlWriter::document("Pin", |xml| pin(xml, status))
 }
 
 /// The response to ListPins.
-#[must_use]
 pub fn list_pins(input: &PinInput, found: &Pins) -> String {
     XmlWriter::document("ListPinsResult", |xml| {
         xml.leaf("Bucket", input.bucket.as_str());

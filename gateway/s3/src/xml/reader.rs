@@ -166,13 +166,11 @@ impl Element {
     }
 
     /// `MalformedXML` about this element. `problem` continues a sentence that begins with its path.
-    #[must_use]
     pub fn invalid(&self, problem: &str) -> S3Error {
         S3Error::malformed_element(&self.path, problem)
     }
 
     /// `MalformedXML` for the text of a child.
-    #[must_use]
     pub fn invalid_value(&self, name: &str, text: &str, expected: &str) -> S3Error {
         let problem = format!("is \"{}\"; expected {expected}", shortened(text));
         self.invalid_child(name, &problem)
@@ -180,7 +178,6 @@ impl Element {
 
     /// `MalformedXML` for a child that is required. A misspelled name is the usual cause, so the message
     /// lists the children that are left.
-    #[must_use]
     pub fn missing(&self, name: &str) -> S3Error {
         let others: Vec<&str> = self.children.iter().map(|it| it.name.as_str()).collect();
         let problem = match others.as_slice() {

@@ -11,7 +11,6 @@ use crate::op::{
 };
 
 /// The response of ListBuckets.
-#[must_use]
 pub fn list_buckets(input: &ListBucketsInput, output: &ListBucketsOutput) -> String {
     let shows_region =
         input.max_buckets.is_some() || input.prefix.is_some() || input.region.is_some();
@@ -38,7 +37,6 @@ pub fn list_buckets(input: &ListBucketsInput, output: &ListBucketsOutput) -> Str
 }
 
 /// The response of GetBucketLocation. `us-east-1` is written as an empty value.
-#[must_use]
 pub fn get_bucket_location(output: &GetBucketLocationOutput) -> String {
     // The root element contains text and no child elements.
     let region = if output.region == "us-east-1" {
@@ -52,7 +50,6 @@ pub fn get_bucket_location(output: &GetBucketLocationOutput) -> String {
 }
 
 /// The response of GetBucketVersioning.
-#[must_use]
 pub fn get_bucket_versioning(output: &GetBucketVersioningOutput) -> String {
     XmlWriter::document("VersioningConfiguration", |xml| {
         xml.leaf_if("Status", output.status.map(|status| status.as_str()));
@@ -62,7 +59,6 @@ pub fn get_bucket_versioning(output: &GetBucketVersioningOutput) -> String {
 }
 
 /// The response of CopyObject.
-#[must_use]
 pub fn copy_object(output: &CopyObjectOutput) -> String {
     XmlWriter::document("CopyObjectResult", |xml| {
         xml.leaf("LastModified", &output.last_modified.iso8601());
@@ -72,7 +68,6 @@ pub fn copy_object(output: &CopyObjectOutput) -> String {
 }
 
 /// The response of UploadPartCopy.
-#[must_use]
 pub fn upload_part_copy(output: &UploadPartCopyOutput) -> String {
     XmlWriter::document("CopyPartResult", |xml| {
         xml.leaf("LastModified", &output.last_modified.iso8601());
@@ -82,7 +77,6 @@ pub fn upload_part_copy(output: &UploadPartCopyOutput) -> String {
 }
 
 /// The response document of PostObject. Unlike the other documents here, it has no namespace.
-#[must_use]
 pub fn post_response(location: &str, bucket: &str, key: &str, etag: &str) -> String {
     let mut xml = XmlWriter::new();
     xml.element("PostResponse", |xml| {
@@ -95,7 +89,6 @@ pub fn post_response(location: &str, bucket: &str, key: &str, etag: &str) -> Str
 }
 
 /// The response of DeleteObjects.
-#[must_use]
 pub fn delete_objects(output: &DeleteObjectsOutput, quiet: bool) -> String {
     XmlWriter::document("DeleteResult", |xml| {
         for result in &output.results {
@@ -128,7 +121,6 @@ fn delete_result(xml: &mut XmlWriter, result: &DeleteResult) {
 }
 
 /// The response of CreateMultipartUpload.
-#[must_use]
 pub fn create_multipart_upload(output: &CreateMultipartUploadOutput) -> String {
     XmlWriter::document("InitiateMultipartUploadResult", |xml| {
         xml.leaf("Bucket", output.bucket.as_str());
@@ -138,7 +130,6 @@ pub fn create_multipart_upload(output: &CreateMultipartUploadOutput) -> String {
 }
 
 /// The response of ListParts.
-#[must_use]
 pub fn list_parts(input: &ListPartsInput, output: &ListPartsOutput) -> String {
     XmlWriter::document("ListPartsResult", |xml| {
         xml.leaf("Bucket", input.bucket.as_str());
@@ -175,7 +166,6 @@ pub fn list_parts(input: &ListPartsInput, output: &ListPartsOutput) -> String {
 }
 
 /// The response of CompleteMultipartUpload. `location` is the URL of the new object.
-#[must_use]
 pub fn complete_multipart_upload(output: &CompleteMultipartUploadOutput, location: &str) -> String {
     XmlWriter::document("CompleteMultipartUploadResult", |xml| {
         xml.leaf("Location", location);

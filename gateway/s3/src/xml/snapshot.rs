@@ -15,7 +15,6 @@ use crate::op::{
 };
 
 /// The response to CreateSnapshot.
-#[must_use]
 pub fn create_snapshot(output: &CreateSnapshotOutput) -> String {
     XmlWriter::document("Snapshot", |xml| {
         snapshot(xml, &output.bucket, &output.snapshot)
@@ -23,7 +22,6 @@ pub fn create_snapshot(output: &CreateSnapshotOutput) -> String {
 }
 
 /// The response to ListSnapshots.
-#[must_use]
 pub fn list_snapshots(input: &ListSnapshotsInput, page: &ListSnapshotsOutput) -> String {
     XmlWriter::document("ListSnapshotsResult", |xml| {
         xml.leaf("Bucket", input.bucket.as_str());
@@ -39,7 +37,6 @@ pub fn list_snapshots(input: &ListSnapshotsInput, page: &ListSnapshotsOutput) ->
 
 /// The response to ListChanges. As in a listing, all keys are URL-encoded if XML can't represent
 /// one of them.
-#[must_use]
 pub fn list_changes(input: &ListChangesInput, page: &ListChangesOutput) -> String {
     let fits = |it: &Change| fits_xml(&String::from_utf8_lossy(&it.key));
     let all_fit = page.changes.iter().all(fits);

@@ -35,7 +35,6 @@ pub fn tag_set(mut set: Element, of: Tagged) -> Result<TagSet, S3Error> {
 }
 
 /// The response of GetObjectTagging and GetBucketTagging.
-#[must_use]
 pub fn tagging_document(tags: &TagSet) -> String {
     XmlWriter::document("Tagging", |xml| {
         xml.element("TagSet", |xml| {

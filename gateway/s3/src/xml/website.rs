@@ -206,7 +206,6 @@ fn host(text: String) -> Result<String, S3Error> {
 }
 
 /// The response of GetBucketWebsite.
-#[must_use]
 pub fn website_document(configuration: &WebsiteConfiguration) -> String {
     XmlWriter::document("WebsiteConfiguration", |xml| match configuration {
         WebsiteConfiguration::RedirectAll { host, protocol } => {

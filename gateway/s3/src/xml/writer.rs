@@ -17,7 +17,6 @@ pub struct XmlWriter {
 
 impl XmlWriter {
     /// Starts a document with the XML declaration.
-    #[must_use]
     pub fn new() -> Self {
         Self {
             text: "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned(),
@@ -25,7 +24,6 @@ impl XmlWriter {
     }
 
     /// Builds a document whose root is in S3's namespace. `fill` writes the root's content.
-    #[must_use]
     pub fn document(root: &str, fill: impl FnOnce(&mut Self)) -> String {
         let mut xml = Self::new();
         xml.put(&["<", root, " xmlns=\"", NAMESPACE, "\">"]);
@@ -126,7 +124,6 @@ impl XmlWriter {
     }
 
     /// Returns the document.
-    #[must_use]
     pub fn finish(self) -> String {
         self.text
     }

@@ -58,7 +58,6 @@ pub struct DebtWriter {
 
 impl DebtReporter {
     /// Creates a reporter and the writer that drains its queue.
-    #[must_use]
     pub fn new(clock: Arc<dyn Clock>, metrics: Metrics) -> (Self, DebtWriter) {
         let (sender, receiver) = mpsc::channel(QUEUE_LEN);
         let recent = Arc::default();

@@ -40,13 +40,11 @@ impl SnapshotName {
     }
 
     /// Builds a name from `prefix` and a time, such as `1h-20261226t091500z`.
-    #[must_use]
     pub fn timed(prefix: &str, ms: u64) -> Self {
         Self(format!("{prefix}-{}", compact_time(ms)))
     }
 
     /// Whether the name has the form that schedules generate.
-    #[must_use]
     pub fn is_of_schedule(&self) -> bool {
         self.0.split_once('-').is_some_and(|(interval, time)| {
             let number = interval.strip_suffix(['s', 'm', 'h', 'd']);
@@ -55,7 +53,6 @@ impl SnapshotName {
     }
 
     /// Returns the name as a string.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -142,7 +139,6 @@ impl Point {
     }
 
     /// Returns the bucket name under which S3 clients read `bucket` at this point.
-    #[must_use]
     pub fn alias(&self, bucket: &str) -> String {
         format!("{bucket}--{self}-s3alias")
     }
@@ -174,7 +170,6 @@ fn compact_time(ms: u64) -> String {
 }
 
 /// Formats a time like `2026-12-26T09:15:00Z`.
-#[must_use]
 pub fn time_text(ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp((ms / 1000).cast_signed()).ok();
     time.and_then(|time| time.format(&Rfc3339).ok())

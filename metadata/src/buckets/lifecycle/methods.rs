@@ -22,7 +22,6 @@ use crate::model::{Bucket, BucketId};
 /// Lifecycle.
 impl Metadata {
     /// Returns the length of a day in lifecycle rules.
-    #[must_use]
     pub fn lifecycle_day(&self) -> LifecycleDay {
         self.inner.rules.day()
     }

@@ -19,20 +19,17 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Whether the clock is trusted: see [`crate::cluster::clock_guard`].
 impl Metadata {
     /// Returns the clock's current status.
-    #[must_use]
     pub fn clock_status(&self) -> ClockStatus {
         self.inner.guard.status()
     }
 
     /// Returns the current time, for timestamps.
-    #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.inner.guard.moment().now_ms
     }
 
     /// Returns the time used to decide whether data is old enough to be deleted. It does not
     /// advance while the clock is not trusted.
-    #[must_use]
     pub fn trusted_ms(&self) -> u64 {
         self.inner.guard.moment().trusted_ms
     }

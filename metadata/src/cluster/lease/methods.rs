@@ -45,13 +45,11 @@ impl Metadata {
 
     /// Returns whether an action that cannot be fenced may begin now. See [`Fence::is_good`].
     /// Always true for a handle without a lease.
-    #[must_use]
     pub fn may_act(&self) -> bool {
         self.fence.as_ref().is_none_or(Fence::is_good)
     }
 
     /// Returns whether the database is embedded, so that no other process can use it.
-    #[must_use]
     pub fn is_embedded(&self) -> bool {
         self.inner.engine.is_embedded()
     }

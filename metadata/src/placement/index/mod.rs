@@ -53,7 +53,6 @@ pub(crate) enum Members {
 
 impl PlacementSet {
     /// Creates a set whose only member is `placed`.
-    #[must_use]
     pub fn of_one(placed: OwedBlob) -> Self {
         let OwedBlob { blob, owed } = placed;
         Self {
@@ -80,7 +79,6 @@ impl PlacementSet {
     }
 
     /// Whether the members have a fragment on `drive`.
-    #[must_use]
     pub fn is_on(&self, drive: DriveId) -> bool {
         self.sample.placement.drives.contains(&Some(drive))
     }
@@ -155,7 +153,6 @@ pub(crate) enum Stage {
 
 impl SetWalk {
     /// Creates a walk over the sets that match `filter`.
-    #[must_use]
     pub fn new(filter: SetFilter) -> Self {
         Self {
             filter,
@@ -179,7 +176,6 @@ impl SetWalk {
     }
 
     /// Whether all sets were returned.
-    #[must_use]
     pub fn is_at_end(&self) -> bool {
         self.stage == Stage::End && self.ready.is_empty()
     }
@@ -187,20 +183,17 @@ impl SetWalk {
     /// Whether the finished walk counted each blob exactly once. If not, the index was updated
     /// during the walk. Blobs that changed then may have been counted twice, or missed unless the
     /// walk [is complete](Self::is_complete).
-    #[must_use]
     pub const fn is_exact(&self) -> bool {
         self.is_exact
     }
 
     /// Whether the finished walk missed no blob, so that an empty result proves that no blob
     /// matches.
-    #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.is_exact || self.set_pages <= 1
     }
 
     /// Returns the number of unreadable placements that were skipped. Each may refer to any drive.
-    #[must_use]
     pub const fn unreadable(&self) -> u64 {
         self.unreadable
     }
@@ -243,7 +236,6 @@ impl MemberWalk {
     }
 
     /// Whether all members were returned.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.sets.is_empty()
     }

@@ -122,7 +122,6 @@ impl Manifest {
     /// that have it, and the errors of the others.
     ///
     /// Blocks on disk I/O.
-    #[must_use]
     pub fn post(&self, shelves: &[Arc<dyn FileStore>]) -> (usize, Vec<String>) {
         let (bytes, name) = (self.encode(), name_of(self.backup));
         let mut failed = Vec::new();
@@ -139,7 +138,6 @@ impl Manifests {
     /// Reads all manifests from all drives. One valid copy of each is enough.
     ///
     /// Blocks on disk I/O.
-    #[must_use]
     pub fn read(shelves: &[Arc<dyn FileStore>]) -> Self {
         let (mut found, mut bad) = (BTreeMap::new(), Vec::new());
         for shelf in shelves {

@@ -46,7 +46,6 @@ pub struct DrillFailure {
 
 impl DrillPass {
     /// The table in which its range ended. `None` at the end of the database.
-    #[must_use]
     pub fn to_table(&self) -> Option<&str> {
         self.end.as_ref().map(|it| it.table.as_str())
     }
@@ -55,7 +54,6 @@ impl DrillPass {
 impl DrillRecord {
     /// Returns whether the next drill is due. Each range reads the whole journal, so a day passes
     /// between ranges.
-    #[must_use]
     pub fn is_due(&self, now_ms: u64) -> bool {
         let (last_ms, pause_ms) = match (&self.failure, &self.passed) {
             (Some(failure), _) => (failure.at_ms, HOUR_MS << failure.repeats.min(7)),

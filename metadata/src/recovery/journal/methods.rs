@@ -45,7 +45,6 @@ impl Metadata {
     }
 
     /// Returns the journal's status, or `None` if there is no journal.
-    #[must_use]
     pub fn journal_status(&self) -> Option<JournalStatus> {
         self.inner.engine.journal_status()
     }

@@ -41,7 +41,6 @@ pub struct JournalSize {
 
 impl JournalSize {
     /// Returns the size for a store that has only this layout.
-    #[must_use]
     pub fn of(layout: Layout) -> Self {
         Self {
             layout,
@@ -52,14 +51,12 @@ impl JournalSize {
     }
 
     /// How many of `count` drives a commit needs.
-    #[must_use]
     pub fn drives_to_commit(&self, count: usize) -> usize {
         let by_layout = (self.layout.m() + 1).min(self.layout.write_quorum());
         count.min(by_layout.into()).max(count.div_ceil(2)).max(1)
     }
 
     /// How many of `count` drives a start needs.
-    #[must_use]
     pub fn drives_to_start(&self, count: usize) -> usize {
         self.drives_to_commit(count).max(count / 2 + 1)
     }

@@ -114,7 +114,6 @@ impl FileName {
     }
 
     /// Whether `file` is an undamaged copy of the file with this name.
-    #[must_use]
     pub fn is_intact(&self, file: &[u8]) -> bool {
         file.split_last_chunk()
             .is_some_and(|(rest, sum)| rest.starts_with(MAGIC) && self.checksum(rest) == *sum)

@@ -37,7 +37,6 @@ impl Run {
     /// Returns the runs in the chain of `head`, within the windows that ended before `before_ms`.
     /// The states in `pinned`, the starts of finished walks and the parents of other branches are
     /// preserved. No walk may be in progress.
-    #[must_use]
     pub fn all(
         survey: &Survey,
         head: SegmentId,
@@ -72,7 +71,6 @@ impl Run {
     }
 
     /// Returns the run's last segment, or `None` once that has been merged.
-    #[must_use]
     pub fn end(&self) -> Option<SegmentId> {
         self.0.last().map(|it| it.segment)
     }

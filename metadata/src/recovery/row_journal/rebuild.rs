@@ -33,7 +33,6 @@ pub struct RebuildProgress {
 
 impl RebuildProgress {
     /// Returns the finished rebuild's messages about rows that were omitted or changed.
-    #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.lock().clone()
     }

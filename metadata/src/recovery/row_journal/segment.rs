@@ -55,7 +55,6 @@ pub struct SegmentWriter {
 
 impl SegmentWriter {
     /// `metadata` must be in PostgreSQL.
-    #[must_use]
     pub fn new(metadata: Metadata, cluster: ClusterId, region: Region) -> Self {
         Self {
             metadata,
@@ -75,7 +74,6 @@ impl SegmentWriter {
     }
 
     /// Whether this writer was the last to continue the chain.
-    #[must_use]
     pub fn wrote_last(&self, journal: &RegionJournal) -> bool {
         journal.progress.writer == self.id
     }

@@ -132,7 +132,6 @@ impl Progress {
 
 impl RegionJournal {
     /// Returns the newest state that the region's drives can rebuild.
-    #[must_use]
     pub fn recovery_point(&self) -> RecoveryPoint {
         RecoveryPoint {
             region: self.region.clone(),
@@ -145,13 +144,11 @@ impl RegionJournal {
     }
 
     /// Whether committed changes wait for a segment.
-    #[must_use]
     pub const fn has_changes(&self) -> bool {
         self.pending_ms.is_some()
     }
 
     /// Whether a walk is in progress or should begin.
-    #[must_use]
     pub fn needs_walk(&self, now_ms: u64) -> bool {
         let progress = &self.progress;
         let age_ms = now_ms.abs_diff(progress.walked_ms);
@@ -161,7 +158,6 @@ impl RegionJournal {
     }
 
     /// Returns the table that the current walk has reached, and the bytes that it has stored.
-    #[must_use]
     pub fn walk_position(&self) -> Option<(&str, u64)> {
         self.progress
             .walk
@@ -170,13 +166,11 @@ impl RegionJournal {
     }
 
     /// Returns the last confirmed segment.
-    #[must_use]
     pub const fn head(&self) -> Option<SegmentId> {
         self.progress.head
     }
 
     /// Returns the stamp from which the chain must have no gap.
-    #[must_use]
     pub fn needed_from(&self) -> u64 {
         match &self.progress.walk {
             Some(walk) if self.base == 0 => walk.start.stamp,
@@ -186,7 +180,6 @@ impl RegionJournal {
 
     /// Returns the oldest segment to keep. Earlier segments are obsolete, because two walks have
     /// finished since.
-    #[must_use]
     pub const fn kept_from(&self) -> SegmentId {
         self.progress.previous_walk
     }
@@ -291,7 +284,6 @@ pub struct Confirmation {
 
 impl Confirmation {
     /// Returns the region's record as it will be once the segment is confirmed.
-    #[must_use]
     pub const fn journal(&self) -> &RegionJournal {
         &self.next
     }

@@ -91,7 +91,6 @@ impl Survey {
     }
 
     /// Returns the files of `head` and of its ancestors up to the first gap, newest first.
-    #[must_use]
     pub fn chain(&self, head: SegmentId) -> Vec<FileName> {
         let (whole, mut files) = (self.whole_segments(), Vec::new());
         let mut next = whole.get(&head.random);
@@ -103,7 +102,6 @@ impl Survey {
     }
 
     /// Returns the times of the oldest and the newest recoverable state.
-    #[must_use]
     pub fn span_ms(&self) -> Option<(u64, u64)> {
         let points = self.recovery_points();
         Some((points.iter().min()?.taken_ms, points.iter().max()?.taken_ms))
@@ -111,7 +109,6 @@ impl Survey {
 
     /// Returns the time of the newest segment at or before `until_ms` that was a recovery point
     /// when it was written.
-    #[must_use]
     pub fn newest_ms(&self, until_ms: u64) -> Option<u64> {
         self.files
             .keys()
@@ -157,13 +154,11 @@ impl Survey {
     }
 
     /// Returns the restore points, oldest first. Some may have ended.
-    #[must_use]
     pub fn restore_points(&self) -> Vec<RestorePoint> {
         newest_records(self.point_records.iter().map(|it| it.1))
     }
 
     /// Whether all files of the point's last listed state are listed too.
-    #[must_use]
     pub fn can_recover(&self, point: &RestorePoint) -> bool {
         let last = self.states().rfind(|it| it.segment <= point.last);
         last.is_some_and(|last| {
@@ -184,7 +179,6 @@ impl Survey {
     /// Returns the files of one region that are needed for `points`, and for the last state before
     /// each midnight (UTC) in `daily_ms`. Files are chosen by name, so a gap caused by an offline
     /// drive makes no other file obsolete.
-    #[must_use]
     pub fn retained(&self, points: &[RestorePoint], daily_ms: Range<u64>) -> BTreeSet<FileName> {
         let mut files = BTreeSet::new();
         for state in self.retained_states(points, daily_ms) {
@@ -202,7 +196,6 @@ impl Survey {
 
     /// Returns the last file of each state that `retained` keeps. If a state has a gap, the last
     /// complete state before it is kept too.
-    #[must_use]
     pub fn retained_states(
         &self,
         points: &[RestorePoint],

@@ -58,19 +58,16 @@ pub struct PinJob {
 
 impl PinJob {
     /// Returns the policy whose budget the pin uses, or `None` if the pin has ended.
-    #[must_use]
     pub fn policy(&self) -> Option<&str> {
         self.bucket.as_ref().map(|it| it.policy.as_str())
     }
 
     /// Returns the pin's state.
-    #[must_use]
     pub const fn state(&self) -> PinState {
         self.progress.state
     }
 
     /// See [`super::PinStatus::needed_bytes`].
-    #[must_use]
     pub const fn needed_bytes(&self) -> u64 {
         self.progress.needed_bytes
     }

@@ -296,7 +296,6 @@ fn forbidden(removed: &str, at_ms: u64) -> Option<&'static str> {
 
 impl ChangeAudit {
     /// Whether the key's current state can't have resulted from this change and later ones.
-    #[must_use]
     pub fn is_contradicted(&self) -> bool {
         let ahead_of_key = self.head_sequence.is_some_and(|last| self.sequence > last);
         let still_older = self

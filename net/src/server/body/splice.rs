@@ -39,7 +39,6 @@ impl Pipe {
     pub const MAX_BYTES: usize = 1 << 20;
 
     /// Opens a pipe for exactly `len` bytes. `None` if the process or the system has none to spare.
-    #[must_use]
     pub fn open(len: usize) -> Option<(Self, PipeWriter)> {
         assert!((1..=Self::MAX_BYTES).contains(&len));
         let permit = OPEN_PIPES.try_acquire().ok()?;
@@ -76,7 +75,6 @@ pub struct Splicer {
 
 impl Splicer {
     /// A shorter body is not worth the system calls of a pipe.
-    #[must_use]
     pub const fn min_bytes(&self) -> usize {
         if self.is_encrypted {
             4 * PIECE_BYTES
@@ -86,7 +84,6 @@ impl Splicer {
     }
 
     /// Queues a filled pipe. The response's body must contain the placeholders in the order of these calls.
-    #[must_use]
     pub fn placeholder(&self, pipe: Pipe) -> Bytes {
         let placeholder = PLACEHOLDER.slice(..pipe.unsent_bytes);
         self.activity.pipes.0.lock().push_back(pipe);

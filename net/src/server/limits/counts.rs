@@ -21,7 +21,6 @@ pub struct ClientKey(IpAddr);
 
 impl ClientKey {
     /// Returns the key of the client at `address`.
-    #[must_use]
     pub fn of(address: IpAddr) -> Self {
         Self(match address.to_canonical() {
             IpAddr::V6(address) => {
@@ -33,7 +32,6 @@ impl ClientKey {
     }
 
     /// Returns the key as a number.
-    #[must_use]
     pub fn number(self) -> u128 {
         match self.0 {
             IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),

@@ -9,7 +9,6 @@ pub struct Pressure(Arc<dyn Fn() -> bool + Send + Sync>);
 
 impl Pressure {
     /// `is_there` must be cheap, because it is called on each wait for a client.
-    #[must_use]
     pub fn new(is_there: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self(Arc::new(is_there))
     }

@@ -13,7 +13,6 @@ pub struct Network(IpNet);
 impl Network {
     /// Returns whether the network contains `address`. An IPv4-mapped IPv6 address counts as its
     /// IPv4 address.
-    #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }
@@ -51,7 +50,6 @@ pub struct Networks(Vec<Network>);
 
 impl Networks {
     /// Whether an address is in one of them.
-    #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(address))
     }

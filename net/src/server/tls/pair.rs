@@ -93,7 +93,6 @@ impl TlsPair {
 
     /// Returns whether the pair came with its issuer's key, as those that `cluster init` issues
     /// itself do.
-    #[must_use]
     pub const fn renews_itself(&self) -> bool {
         self.issuer.is_some()
     }
@@ -114,20 +113,17 @@ impl TlsPair {
     }
 
     /// The chain and then the private key.
-    #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
     /// Its DNS names and IP addresses.
-    #[must_use]
     pub fn hosts(&self) -> Vec<String> {
         let addresses = self.addresses.iter().map(IpAddr::to_string);
         self.names.iter().cloned().chain(addresses).collect()
     }
 
     /// Whether the certificate is for this host name, wildcard or IP address.
-    #[must_use]
     pub fn covers(&self, host: &str) -> bool {
         let verified = || {
             let parsed = EndEntityCert::try_from(self.certified.cert.first()?).ok()?;

@@ -37,14 +37,12 @@ struct Written {
 
 impl RemoteStore {
     /// The journal's files on the drives of all nodes.
-    #[must_use]
     pub fn journal(&self) -> Arc<dyn JournalStore> {
         Arc::new(NodeJournal(self.clone()))
     }
 
     /// Returns the backup manifest stores of all nodes' drives. Must be called within a runtime,
     /// and the stores must be used on blocking threads.
-    #[must_use]
     pub fn slips(&self) -> Vec<Arc<dyn FileStore>> {
         let seen = Arc::clone(&self.shared.seen.read());
         let drives = seen.drives.iter().map(|drive| NodeFileStore {

@@ -145,7 +145,6 @@ impl Node {
     }
 
     /// Returns the node's current status.
-    #[must_use]
     pub fn view(&self) -> NodeView {
         let opened = self.opened();
         let drives = self.drives();
@@ -188,7 +187,6 @@ impl Node {
     }
 
     /// Returns the node's store, for metrics.
-    #[must_use]
     pub fn store(&self) -> Option<Arc<LocalStore>> {
         self.opened().map(|it| it.store)
     }

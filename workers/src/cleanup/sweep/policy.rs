@@ -45,7 +45,6 @@ pub(crate) struct Cutoff {
 impl SweepPolicy {
     /// Creates the policy for a grace period of `grace`. `blobs` provides the drives and the reads
     /// of this process.
-    #[must_use]
     pub const fn new(blobs: Blobs, grace: Duration) -> Self {
         Self {
             blobs,

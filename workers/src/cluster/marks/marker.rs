@@ -88,13 +88,11 @@ pub(super) enum Round {
 impl Marker {
     /// Creates a marker for the drives of storage nodes, which processes of another database can
     /// reach too.
-    #[must_use]
     pub const fn of_nodes(marks: Marks) -> Self {
         Self::new(marks, QUIET)
     }
 
     /// Creates a marker for drives that this process has locked.
-    #[must_use]
     pub const fn of_own_drives(marks: Marks) -> Self {
         Self::new(marks, Duration::ZERO)
     }
@@ -409,7 +407,6 @@ fn superseded(records: &MarkRecords, found: &DriveMarks) -> Option<String> {
 
 impl RunningMarker {
     /// Returns a handle to the marks, for the workers.
-    #[must_use]
     pub fn marks(&self) -> Marks {
         self.marks.clone()
     }

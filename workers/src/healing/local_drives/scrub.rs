@@ -23,7 +23,6 @@ pub struct DriveScrub {
 impl DriveScrub {
     /// Creates the worker for one drive. Each drive has its own, so a hanging drive blocks no
     /// other.
-    #[must_use]
     pub fn new(scrub: Scrub, metadata: &Metadata, clock: &Arc<dyn Clock>) -> Self {
         Self {
             scrub,

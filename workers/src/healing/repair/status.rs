@@ -50,7 +50,6 @@ pub struct RepairStatus {
 impl RepairStatus {
     /// Returns the seconds until the backlog is cleared at the current rate, or `None` if the rate
     /// is zero.
-    #[must_use]
     pub fn eta_seconds(&self) -> Option<u64> {
         if self.remaining_bytes == 0 {
             return Some(0);
@@ -71,14 +70,12 @@ struct Shared {
 
 impl RepairHandle {
     /// Returns the current status.
-    #[must_use]
     pub fn status(&self) -> RepairStatus {
         let status = self.0.status.lock();
         status.clone()
     }
 
     /// Returns a receiver that is notified when the repair backlog changes.
-    #[must_use]
     pub fn changes(&self) -> watch::Receiver<()> {
         self.0.changes.subscribe()
     }

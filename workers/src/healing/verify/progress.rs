@@ -29,7 +29,6 @@ pub struct Progress {
 impl Progress {
     /// Returns the seconds left in this phase at the rate so far, or `None` if there is no estimate
     /// yet.
-    #[must_use]
     pub fn left_seconds(&self) -> Option<u64> {
         let elapsed = self.since.elapsed();
         let left = time_left(elapsed, self.done, self.total.saturating_sub(self.done))?;
@@ -43,7 +42,6 @@ pub struct Watch(Arc<Mutex<Progress>>);
 
 impl Watch {
     /// Creates the view for a verification that has not started.
-    #[must_use]
     pub fn new() -> Self {
         Self(Arc::new(Mutex::new(Progress {
             phase: Phase::Waiting,
@@ -57,7 +55,6 @@ impl Watch {
     }
 
     /// Returns the current progress.
-    #[must_use]
     pub fn read(&self) -> Progress {
         let mut progress = *self.0.lock();
         if progress.is_total_estimated {

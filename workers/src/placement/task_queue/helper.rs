@@ -37,7 +37,6 @@ pub struct MoveWorker {
 
 impl MoveWorker {
     /// Creates a worker that takes the tasks of the region of `metadata`.
-    #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, store: Arc<dyn FragmentStore>) -> Self {
         Self {
             mover: Mover::new(metadata, blobs, store),

@@ -77,7 +77,6 @@ enum Trouble {
 impl JournalMaintenance {
     /// Creates the worker for one region. It keeps one recovery state a day for as long as the
     /// inventory keeps unknown fragments.
-    #[must_use]
     pub fn new(region: JournalDrives, config: &WorkerConfig) -> Self {
         let seconds = config
             .unknown_age_seconds

@@ -58,7 +58,6 @@ pub struct JournalWriter {
 
 impl JournalWriter {
     /// Journals the metadata of `cluster`.
-    #[must_use]
     pub fn new(region: JournalDrives, cluster: ClusterId) -> Self {
         let metadata = &region.metadata;
         Self {

@@ -31,7 +31,6 @@ pub enum CorsMethod {
 
 impl CorsMethod {
     /// Parses an upper-case method name.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "GET" => Some(Self::Get),
@@ -44,7 +43,6 @@ impl CorsMethod {
     }
 
     /// Returns the upper-case method name.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Get => "GET",
@@ -122,14 +120,12 @@ impl CorsConfiguration {
     }
 
     /// Returns the rules, in order.
-    #[must_use]
     pub fn rules(&self) -> &[CorsRule] {
         &self.rules
     }
 
     /// Returns the first rule that allows a request from this origin with this method and these
     /// headers.
-    #[must_use]
     pub fn find(
         &self,
         origin: &str,

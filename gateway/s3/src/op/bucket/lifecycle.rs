@@ -75,7 +75,6 @@ pub enum TransitionTime {
 
 impl LifecycleTransition {
     /// Returns the name of the XML element.
-    #[must_use]
     pub const fn element(&self) -> &'static str {
         match self.time {
             TransitionTime::Days(_) | TransitionTime::Date(_) => "Transition",
@@ -126,7 +125,6 @@ pub struct LifecycleFilter {
 
 impl LifecycleFilter {
     /// Returns the number of conditions.
-    #[must_use]
     pub fn conditions(&self) -> usize {
         usize::from(self.prefix.is_some())
             + self.tags.len()
@@ -185,7 +183,6 @@ impl TransitionMinimum {
     }
 
     /// Returns the header's value.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::AllStorageClasses128K => "all_storage_classes_128K",
@@ -251,7 +248,6 @@ impl LifecycleConfiguration {
     }
 
     /// Returns the rules in the order in which the client sent them.
-    #[must_use]
     pub fn rules(&self) -> &[LifecycleRule] {
         &self.rules
     }
@@ -259,7 +255,6 @@ impl LifecycleConfiguration {
 
 impl LifecycleRule {
     /// Returns the rule's conditions, whichever form the client used.
-    #[must_use]
     pub fn filter(&self) -> LifecycleFilter {
         match &self.scope {
             LifecycleScope::Prefix(prefix) => LifecycleFilter {
@@ -386,7 +381,6 @@ pub struct LifecycleNotice {
 impl LifecycleNotice {
     /// Returns the value of `x-amz-expiration`. The id is URL-encoded so that it can't end the
     /// quoted string.
-    #[must_use]
     pub fn expiration(&self) -> String {
         format!(
             "expiry-date=\"{}\", rule-id=\"{}\"",
@@ -396,7 +390,6 @@ impl LifecycleNotice {
     }
 
     /// Returns the rule's id, URL-encoded for use in a header.
-    #[must_use]
     pub fn encoded_id(&self) -> String {
         crate::encode::encode_name(&self.rule_id)
     }

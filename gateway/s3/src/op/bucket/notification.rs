@@ -26,7 +26,6 @@ impl TargetKind {
     pub const ALL: [Self; 3] = [Self::Topic, Self::Queue, Self::Function];
 
     /// Returns the service field of the target's ARN.
-    #[must_use]
     pub const fn service(self) -> &'static str {
         match self {
             Self::Queue => "sqs",
@@ -36,7 +35,6 @@ impl TargetKind {
     }
 
     /// Returns AWS's name for this kind of target.
-    #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
             Self::Queue => "queue",
@@ -46,7 +44,6 @@ impl TargetKind {
     }
 
     /// The inverse of [`Self::service`].
-    #[must_use]
     pub fn of_service(service: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.service() == service)
     }
@@ -70,7 +67,6 @@ impl TargetArn {
     /// Parses `arn:holdfast:SERVICE:REGION:NAME:webhook`, also with `minio` in place of `holdfast`.
     /// For tools that allow only AWS's forms, it also accepts `arn:aws:sqs:REGION:ACCOUNT:NAME`,
     /// `arn:aws:sns:REGION:ACCOUNT:NAME` and `arn:aws:lambda:REGION:ACCOUNT:function:NAME`.
-    #[must_use]
     pub fn parse(text: &str, kind: TargetKind) -> Option<Self> {
         let fields: Vec<&str> = text.split(':').collect();
         let (service, region, webhook) = match fields.as_slice() {
@@ -173,13 +169,11 @@ impl NotificationConfiguration {
 
     /// Wraps rules that were validated when they were stored. Rules stored by releases before 0.5.0
     /// may overlap, because those releases did not decode filters.
-    #[must_use]
     pub const fn from_stored(rules: Vec<NotificationRule>) -> Self {
         Self { rules }
     }
 
     /// Returns the rules, in order.
-    #[must_use]
     pub fn rules(&self) -> &[NotificationRule] {
         &self.rules
     }
@@ -262,7 +256,6 @@ fn covered(name: &str) -> impl Iterator<Item = &'static str> {
 }
 
 /// Returns whether Holdfast never sends this event or group of events.
-#[must_use]
 pub fn is_never_sent(name: &str) -> bool {
     let sent = [
         "s3:ObjectCreated:",

@@ -86,7 +86,6 @@ pub enum RedirectProtocol {
 
 impl RedirectProtocol {
     /// Returns the name used in documents and URLs.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Http => "http",

@@ -23,7 +23,6 @@ struct NodeMarks(RemoteStore);
 
 impl RemoteStore {
     /// The marks of the drives of all regions.
-    #[must_use]
     pub fn marks(&self) -> Arc<dyn MarkStore> {
         Arc::new(NodeMarks(self.clone()))
     }

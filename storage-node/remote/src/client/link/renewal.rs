@@ -9,7 +9,6 @@ use crate::client::{Member, RemoteStore};
 
 impl RemoteStore {
     /// The state of this process's own certificate.
-    #[must_use]
     pub fn certificate_status(&self) -> Option<CertificateStatus> {
         self.shared.peers.certificate_status()
     }
