@@ -142,8 +142,7 @@ pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
 ///
 /// # Errors
 /// `NoSuchBucket`; `PreconditionFailed` for `Unversioned` if versioning was ever enabled;
-/// `HasObjectLock` for any state but `Enabled` if the bucket has object lock; `Unavailable`,
-/// `Database`.
+/// `HasObjectLock` for any state but `Enabled` if the bucket has object lock.
 #[command]
 pub async fn set_versioning(tx: &mut Tx<'_>, name: &str, versioning: Versioning) -> Result<()> {
     let bucket = lock_alone(tx, name).await?;
@@ -207,7 +206,7 @@ pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region
 /// A write in progress may still use the previous setting.
 ///
 /// # Errors
-/// `NoSuchBucket`; `Unavailable`, `Database`.
+/// `NoSuchBucket`.
 #[command(shapes_new_bytes)]
 pub async fn set_default_encryption(
     tx: &mut Tx<'_>,

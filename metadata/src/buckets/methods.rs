@@ -19,7 +19,7 @@ impl Metadata {
     /// Creates an unversioned bucket that uses `policy`.
     ///
     /// # Errors
-    /// `BucketExists`; `NotFound` if there is no such policy; `Unavailable`, `Database`.
+    /// `BucketExists`; `NotFound` if there is no such policy.
     #[boxed]
     pub async fn create_bucket(
         &self,
@@ -74,7 +74,7 @@ impl Metadata {
     /// many or very large uploads are removed in later steps (`expire_uploads`).
     ///
     /// # Errors
-    /// `NoSuchBucket`, `BucketNotEmpty`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`, `BucketNotEmpty`.
     #[boxed]
     pub async fn delete_bucket(&self, name: &str) -> Result<()> {
         run_command!(self, delete_bucket(name))
@@ -83,7 +83,7 @@ impl Metadata {
     /// The bucket of this name.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`, `Corrupt`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn bucket(&self, name: &str) -> Result<Bucket> {
         let query = async { run_query!(self.reader(Lookup), queries::bucket(name)).map(Some) };
@@ -92,9 +92,6 @@ impl Metadata {
     }
 
     /// Whether a bucket accepts a PutObject of unknown length.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn accepts_streamed_uploads(&self, bucket: BucketId) -> Result<bool> {
         Ok(self
@@ -106,7 +103,7 @@ impl Metadata {
     /// Changes [`Self::accepts_streamed_uploads`].
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn set_streamed_uploads(&self, bucket: &str, are_on: bool) -> Result<()> {
         let value = are_on.then(|| "on".to_owned());
@@ -117,7 +114,7 @@ impl Metadata {
     /// Sets or removes a bucket's setting.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn set_bucket_setting(
         &self,
@@ -134,9 +131,6 @@ impl Metadata {
     }
 
     /// Returns the buckets whose names begin with `prefix` and follow `after`, in byte order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn buckets(
         &self,
@@ -151,9 +145,6 @@ impl Metadata {
     }
 
     /// Like `buckets`, for the buckets of one account.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn buckets_of(
         &self,

@@ -53,9 +53,6 @@ pub(crate) async fn buckets(
 }
 
 /// Returns the value of a bucket's setting, as the S3 layer wrote it.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn bucket_setting(
     tx: &mut Tx<'_>,
@@ -95,9 +92,6 @@ pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket
 
 /// Returns the buckets that have replication rules or accept writes without some region, in
 /// name order.
-///
-/// # Errors
-/// See above; `Corrupt`.
 #[query]
 pub async fn buckets_with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>> {
     let sql = concat!(

@@ -139,9 +139,6 @@ async fn check_quotas(tx: &mut Tx<'_>, bucket: &Bucket, needed: Needed) -> Resul
 
 /// Returns the usage that counts against a bucket's quota: the number of versions, and the
 /// bytes of the versions and of the parts of open uploads.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn bucket_stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
@@ -165,7 +162,7 @@ pub async fn bucket_stored(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
 /// Sets a bucket's quota. The default `Quota` removes it. Existing objects are kept.
 ///
 /// # Errors
-/// `NoSuchBucket`; `Unavailable`, `Database`.
+/// `NoSuchBucket`.
 #[command]
 pub async fn set_quota(tx: &mut Tx<'_>, bucket: &str, quota: Quota) -> Result<()> {
     tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;

@@ -121,9 +121,6 @@ fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {
 ///
 /// Deletes the rows of operations and blob ids that were decided so long ago that no COMMIT can
 /// still be in flight.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let before = tx

@@ -82,9 +82,6 @@ fn freed_before_ms(tx: &Tx<'_>, age_ms: u64) -> u64 {
 
 /// Returns the time since which restored metadata has been waiting to be reconciled with the
 /// drives, or `None` if it is not waiting. No data is deleted while it waits.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
     let row = tx
@@ -102,9 +99,6 @@ pub async fn reconcile_pending(tx: &mut Tx<'_>) -> Result<Option<u64>> {
 }
 
 /// All backups, newest first.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
     let rows = tx

@@ -24,9 +24,6 @@ use crate::placement::drive_numbers::DriveNumbers;
 impl Metadata {
     /// Records the missing or damaged fragments that readers found, provided that the placement is
     /// unchanged since the read.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn report_debts(&self, report: ReportDebts) -> Result<()> {
         self.number_drives(report.debts.iter().map(|debt| debt.drive))
@@ -35,9 +32,6 @@ impl Metadata {
     }
 
     /// Returns the debts that follow `after`, ordered by blob, region, generation and index.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn debts(&self, after: Option<&Debt>, limit: usize) -> Result<Vec<Debt>> {
         let numbered = run_query!(self.reader, debts::page(after, limit.min(MAX_ROWS)))?;
@@ -58,9 +52,6 @@ impl Metadata {
 
     /// Returns the garbage that is due for this region's sweeper, oldest first, starting after
     /// `after`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn due_garbage(&self, after: Option<&Garbage>, limit: usize) -> Result<Vec<Garbage>> {
         let due = self.due_garbage_sooner(after, limit, 0).await?;
@@ -71,9 +62,6 @@ impl Metadata {
     /// Like `due_garbage`, but also returns garbage whose grace period ends within `sooner_ms`. A
     /// negative value extends the grace period instead. Includes the garbage of other regions,
     /// which sweep it themselves. The flag says whether an entry belongs to this region.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn due_garbage_sooner(
         &self,
@@ -89,9 +77,6 @@ impl Metadata {
     }
 
     /// The blobs of the garbage from `first` to `last` that belonged to one of `versions`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn garbage_of_versions(
         &self,
@@ -109,9 +94,6 @@ impl Metadata {
     /// Tries to declare a blob dead, so that its fragments can be deleted. `Dead` is permanent, and
     /// is returned again until the sweep is finished. `Referenced` means that the blob is still
     /// referenced, or that its garbage is not due yet.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn begin_sweep(&self, blob: BlobId, region: &Region) -> Result<SweepOutcome> {
         let begun = self.begin_sweeps([blob].into(), region, 0, Arc::default());
@@ -122,9 +104,6 @@ impl Metadata {
     /// `sooner_ms` count as due, and a negative value extends the grace period. A blob that
     /// belonged to one of the versions in `being_read` is not due. The caller must know that no
     /// other running read began before the removal.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn begin_sweeps(
         &self,
@@ -160,18 +139,12 @@ impl Metadata {
     }
 
     /// Records that a dead blob's fragments in this handle's region were deleted.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn finish_sweep(&self, garbage: Garbage) -> Result<()> {
         self.finish_sweeps([garbage.blob].into()).await
     }
 
     /// Like `finish_sweep`, for many blobs in one transaction.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn finish_sweeps(&self, blobs: BTreeSet<BlobId>) -> Result<()> {
         let region = self.inner.region.clone();
@@ -179,9 +152,6 @@ impl Metadata {
     }
 
     /// Makes an id unpublishable, unless it is published.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn condemn(&self, blob: BlobId) -> Result<CondemnOutcome> {
         self.without_assumption().run(Condemn(blob)).await
@@ -190,18 +160,12 @@ impl Metadata {
     /// Aborts abandoned uploads, removes the next rows left by ended uploads and removed objects,
     /// and deletes the records of uploads that ended long ago. Returns the number of uploads
     /// processed. More work may remain unless that is 0.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn expire_uploads(&self, limit: usize) -> Result<u64> {
         self.run(ExpireUploads { limit }).await
     }
 
     /// Takes one step towards deleting the rows that deleted keys leave behind.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn reclaim_heads(&self, limit: usize) -> Result<Reclaimed> {
         let limit = limit.clamp(1, MAX_ROWS);
@@ -209,9 +173,6 @@ impl Metadata {
     }
 
     /// Folds appended usage deltas into the totals. Returns their number.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn fold_usage(&self, limit: usize) -> Result<u64> {
         let floor = self.queue_floors().usage_deltas;
@@ -219,18 +180,12 @@ impl Metadata {
     }
 
     /// The totals, with each queue counted up to [`MOST_COUNTED`].
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn totals(&self) -> Result<Totals> {
         self.totals_up_to(MOST_COUNTED).await
     }
 
     /// The change log after a cursor, without gaps.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn changes(&self, after: ChangeCursor, limit: usize) -> Result<Vec<Change>> {
         run_query!(self.reader, queries::changes(after, limit.min(MAX_ROWS)))

@@ -112,9 +112,6 @@ pub(crate) async fn doomed_strays(
 }
 
 /// Returns a bucket's usage.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
     let row = tx
@@ -134,9 +131,6 @@ pub async fn bucket_usage(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Usage> {
 }
 
 /// Returns the name and usage of the first `limit` buckets, in name order.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn usage_by_bucket(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<(String, Usage)>> {
     let rows = tx

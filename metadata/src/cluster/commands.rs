@@ -10,9 +10,6 @@ use crate::objects::locks::Lock;
 use crate::sql::{Reads, Statement, Tx, values};
 
 /// Adds or updates a node.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
     let detail = crate::engine::apply::json(&node)?;
@@ -26,9 +23,6 @@ pub async fn put_node(tx: &mut Tx<'_>, node: StorageNode) -> Result<()> {
 }
 
 /// Removes a node, and returns whether it existed. None of its drives may still be in use.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn remove_node(tx: &mut Tx<'_>, name: &str) -> Result<bool> {
     let removed = tx
@@ -64,9 +58,6 @@ pub(crate) async fn announce(
 }
 
 /// Records the reads in progress of a gateway. To be called after each [`Metadata::announce`].
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn report_reads(tx: &mut Tx<'_>, gateway: Uuid, report: ReadsReport) -> Result<()> {
     let report = crate::engine::apply::json(&report)?;
@@ -97,9 +88,6 @@ pub async fn probe_write(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
 }
 
 /// Removes the record of a process that is stopping.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn leave(tx: &mut Tx<'_>, process: Uuid) -> Result<()> {
     tx.execute("DELETE FROM processes WHERE id = $1", values![&process])

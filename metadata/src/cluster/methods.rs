@@ -12,9 +12,6 @@ use crate::handle::{Metadata, run_command};
 /// Storage nodes and processes.
 impl Metadata {
     /// Locks older releases out, unless one of their gateways or workers may still run. Returns [`Self::is_upgraded`].
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn finish_upgrade(&self) -> Result<bool> {
         Ok(self.is_upgraded().await? || run_command!(self, finish_upgrade())?)
@@ -22,9 +19,6 @@ impl Metadata {
 
     /// Records that a process is running and which master keys it has. Returns the master keys in
     /// use. Call this every few seconds.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn announce(&self, process: ClusterProcess) -> Result<MasterKeysInUse> {
         let (in_use, is_change_due) = run_command!(self, announce(process))?;

@@ -7,9 +7,6 @@ use crate::error::Result;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// The storage nodes, by name.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
     let rows = tx
@@ -19,9 +16,6 @@ pub async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>> {
 }
 
 /// The processes that were seen within a day.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>> {
     let mut reads = Reads::new();
@@ -59,9 +53,6 @@ pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProces
 }
 
 /// The last report of each gateway that was seen within a day.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>> {
     let rows = tx

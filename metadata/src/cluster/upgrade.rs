@@ -17,9 +17,6 @@ use crate::sql::{Tx, values};
 pub(crate) const SILENT_COUNTS_MS: u64 = 3_600_000;
 
 /// The oldest release that can start with this store.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn oldest_release(tx: &mut Tx<'_>) -> Result<String> {
     let sql = "SELECT value FROM meta WHERE name = 'oldest_binary'";
@@ -29,9 +26,6 @@ pub async fn oldest_release(tx: &mut Tx<'_>) -> Result<String> {
 
 /// Returns whether older releases are locked out. Features that they would mishandle wait for
 /// this.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn is_upgraded(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(at_least(&oldest_release(tx).await?, OURS))

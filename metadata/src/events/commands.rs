@@ -19,7 +19,7 @@ use crate::sql::{Tx, oldest_running, values};
 /// now on.
 ///
 /// # Errors
-/// `Exists`; `Unavailable`, `Database`.
+/// `Exists`.
 #[command]
 pub async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
     let detail = crate::engine::apply::json(&webhook.detail)?;
@@ -56,7 +56,7 @@ pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<()> {
 /// deletes nothing and returns that bucket's name.
 ///
 /// # Errors
-/// `NotFound`; `Unavailable`, `Database`.
+/// `NotFound`.
 #[command]
 pub async fn delete_webhook(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     let found = tx
@@ -219,9 +219,6 @@ pub(crate) async fn end(tx: &mut Tx<'_>, number: i64) -> Result<()> {
 }
 
 /// Records that a message was delivered.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn drop_webhook_message(tx: &mut Tx<'_>, webhook: &str, number: u64) -> Result<()> {
     tx.execute(

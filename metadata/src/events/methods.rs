@@ -18,7 +18,7 @@ impl Metadata {
     /// Returns the webhooks that do not exist. If there are any, nothing was changed.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn set_notifications(
         &self,
@@ -39,9 +39,6 @@ impl Metadata {
 impl Metadata {
     /// Records that a consumer has processed all changes up to `cursor`. Its position never moves
     /// back.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn pass_changes(&self, consumer: &str, cursor: ChangeCursor) -> Result<()> {
         self.run(AdvanceConsumer {
@@ -53,9 +50,6 @@ impl Metadata {
 
     /// Removes about `limit` rows of the change log. A row is removed once every consumer has
     /// passed it, or when it is outside `bounds`, even if a consumer has not read it.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn trim_changes(&self, bounds: LogBounds, limit: usize) -> Result<Trimmed> {
         let floor = self.queue_floors().changes;

@@ -14,9 +14,6 @@ use crate::sql::{Tx, values};
 /// All webhooks, by name.
 ///
 /// Operators create them manually, so there are few.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
     let rows = tx
@@ -38,9 +35,6 @@ pub async fn webhooks(tx: &mut Tx<'_>) -> Result<Vec<Webhook>> {
 }
 
 /// Returns a bucket's notification rules.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn notifications(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<NotificationRule>> {
     let row = tx
@@ -54,9 +48,6 @@ pub async fn notifications(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<Noti
 }
 
 /// The current rules of each bucket that has any.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn all_notifications(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
     let sql = "SELECT buckets.name, notifications.rules FROM buckets \
@@ -76,9 +67,6 @@ pub async fn all_notifications(tx: &mut Tx<'_>) -> Result<Vec<Notifications>> {
 /// change.
 ///
 /// A set exists until the last change that refers to it is trimmed from the log.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn numbered_notifications(tx: &mut Tx<'_>, number: u64) -> Result<Option<Notifications>> {
     let row = tx
@@ -97,9 +85,6 @@ pub async fn numbered_notifications(tx: &mut Tx<'_>, number: u64) -> Result<Opti
 }
 
 /// Returns a consumer of the change log, with its position.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn change_consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<ChangeConsumer>> {
     let row = tx
@@ -113,9 +98,6 @@ pub async fn change_consumer(tx: &mut Tx<'_>, name: &str) -> Result<Option<Chang
 }
 
 /// Measures the backlog of changes after a cursor, reading at most `limit` rows.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn change_backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) -> Result<Backlog> {
     let limit = limit.min(MAX_ROWS);
@@ -138,9 +120,6 @@ pub async fn change_backlog(tx: &mut Tx<'_>, after: ChangeCursor, limit: usize) 
 }
 
 /// Returns a webhook's pending test messages, oldest first.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn webhook_messages(
     tx: &mut Tx<'_>,

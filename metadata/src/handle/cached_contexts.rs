@@ -21,7 +21,7 @@ impl Metadata {
     /// handle is from [`Metadata::with_cached_contexts`], and usually none on SQLite.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`; `StaleContext`; `Secret` if the key's secret can't be decrypted.
+    /// `StaleContext`; `Secret` if the key's secret can't be decrypted.
     #[boxed]
     pub async fn request_context(
         &self,
@@ -76,7 +76,7 @@ impl Metadata {
     /// Makes sure that this handle's contexts were current. It costs a query only if the handle has sent none.
     ///
     /// # Errors
-    /// `StaleContext`; `Unavailable`, `Database`, `Corrupt`.
+    /// `StaleContext`.
     #[boxed]
     pub async fn confirm_context(&self) -> Result<()> {
         match self.context_status() {

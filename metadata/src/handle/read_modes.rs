@@ -31,7 +31,7 @@ impl Metadata {
     /// Sets a bucket's default mode, for reads that do not request one.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn set_read_mode(&self, bucket: &str, mode: ReadMode) -> Result<()> {
         let value = (mode != ReadMode::Strong).then(|| mode.to_string());
@@ -41,7 +41,7 @@ impl Metadata {
     /// Returns a bucket's default mode. A mode that this release does not know counts as strong.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn read_mode(&self, bucket: &str) -> Result<ReadMode> {
         let value = run_query!(
@@ -91,9 +91,6 @@ impl Metadata {
     /// Waits until everything that `token` covers is visible on the leader. Call this before a
     /// session reads from the leader. Returns the token with its transaction horizon cleared, so
     /// that later reads need not wait for it again.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     pub fn catch_up(&self, token: SessionToken) -> BoxFuture<'_, Result<SessionToken>> {
         Box::pin(async move {
             if let Some(engine) = self.inner.engine.with_servers() {

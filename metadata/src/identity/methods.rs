@@ -20,8 +20,8 @@ impl Metadata {
     /// Applies `changes` in order, all or none.
     ///
     /// # Errors
-    /// `IamConflict` if an account, IAM record or key has changed since `expected`; `Exists`, `NotFound`, `Refused`
-    /// (see [`IamChange`]); `Unavailable`, `Database`.
+    /// `IamConflict` if an account, IAM record or key has changed since `expected`; `Exists`,
+    /// `NotFound`, `Refused` (see [`IamChange`]).
     #[boxed]
     pub async fn change_iam(&self, expected: IamVersion, changes: Vec<IamChange>) -> Result<()> {
         let expected = Some(expected);

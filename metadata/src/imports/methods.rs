@@ -1,5 +1,4 @@
-//! Imports. All methods can fail with `Unavailable`, `Database` and `Corrupt`, and with `SourceChanged` if the import
-//! is no longer in the state that the caller read.
+//! The methods for imports that are more than one transaction.
 
 use async_recursion::async_recursion as boxed;
 

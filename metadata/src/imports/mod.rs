@@ -2,7 +2,8 @@
 //! `docs/internals/adr/0026-imports-are-overlays.md`.
 //!
 //! The *switch* is the moment from which, according to the operator, no client writes to the source
-//! any more.
+//! any more. A command fails with `SourceChanged` if the import is no longer in the state that the
+//! caller read.
 //!
 //! - **A key's versions arrive newest first,** at sequences below those of all local writes. The
 //!   local versions are therefore always the newest ones, and ordinary commands find the true

@@ -1,4 +1,4 @@
-//! Links and routes. All methods can fail with `Unavailable`, `Database` and `Corrupt`.
+//! Links and routes.
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `PreconditionFailed`, `NoObjectLock`, `Locked`, `Fenced`,
-    /// `OutcomeUnknown`; `Unavailable`, `Database`.
+    /// `OutcomeUnknown`.
     #[boxed]
     pub async fn put_object(&self, put: PutObject) -> Result<Published> {
         if let Some(blob) = &put.blob {
@@ -63,7 +63,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `NoSuchKey` for `Current` and `NoSuchVersion` for `Exact`, also if the
-    /// version is a delete marker; `Unavailable`, `Database`.
+    /// version is a delete marker.
     #[boxed]
     pub async fn put_tags(&self, put: PutTags) -> Result<()> {
         self.run(put).await
@@ -91,8 +91,7 @@ impl Metadata {
     /// Removes an object or a version, or puts a marker on the key.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NoSuchKey`, `PreconditionFailed`, `Locked`, `Fenced`, `OutcomeUnknown`;
-    /// `Unavailable`, `Database`.
+    /// `NoSuchBucket`, `NoSuchKey`, `PreconditionFailed`, `Locked`, `Fenced`, `OutcomeUnknown`.
     #[boxed]
     pub async fn delete_object(&self, delete: DeleteObject) -> Result<DeleteOutcome> {
         self.run(delete).await
@@ -106,7 +105,7 @@ impl Metadata {
     /// end, and is clamped to the first byte.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NoSuchKey`, `NoSuchVersion`; `Unavailable`, `Database`, `Corrupt`.
+    /// `NoSuchBucket`, `NoSuchKey`, `NoSuchVersion`.
     #[boxed]
     pub async fn find(
         &self,
@@ -159,9 +158,6 @@ impl Metadata {
     /// Returns the slices that overlap `range`, in order, with the locations of their blobs. The
     /// result is empty if the version was deleted. Reads only the rows that it returns, and at most
     /// one more.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn slices(&self, version_uid: Uuid, range: Range<u64>) -> Result<Vec<LocatedSlice>> {
         let packed = run_query!(
@@ -178,9 +174,6 @@ impl Metadata {
     }
 
     /// A page of current objects.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn list_objects(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {
@@ -190,9 +183,6 @@ impl Metadata {
     }
 
     /// A page of versions and markers.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn list_versions(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {

@@ -111,7 +111,7 @@ fn try_read(row: &Row, first: usize) -> Result<VersionLock> {
 /// Enables object lock on a bucket permanently, and sets the default retention of new versions.
 ///
 /// # Errors
-/// `NoSuchBucket`, `VersioningNotEnabled`; `Unavailable`, `Database`, `Corrupt`.
+/// `NoSuchBucket`, `VersioningNotEnabled`.
 #[command]
 pub async fn set_object_lock(
     tx: &mut Tx<'_>,

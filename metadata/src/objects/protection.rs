@@ -164,9 +164,6 @@ impl Underprotected {
 }
 
 /// This region's underprotected blobs.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn underprotected(tx: &mut Tx<'_>) -> Result<Underprotected> {
     let region = &tx.region.clone();

@@ -168,7 +168,7 @@ impl RenameObject {
 /// Whether a rename with this token and the same parameters has been committed.
 ///
 /// # Errors
-/// `TokenReused`; `Unavailable`, `Database`.
+/// `TokenReused`.
 #[query]
 pub async fn was_renamed(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool> {
     let sql = "SELECT op_id FROM outcomes WHERE op_id IN ($1, $2)";

@@ -14,9 +14,6 @@ use crate::placement::walk::{PlacementPage, PlacementWalk};
 impl Metadata {
     /// Returns up to `limit` further placements in a walk over this region, or `None` at the end of
     /// the walk. At the end, it logs the number of unreadable placements that were skipped, if any.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn next_placements(
         &self,
@@ -60,7 +57,7 @@ impl Metadata {
     /// blobs, use [`Metadata::next_placements`].
     ///
     /// # Errors
-    /// `Unavailable`, `Database`; `Corrupt` if a placement can't be read.
+    /// `Corrupt` if a placement can't be read.
     #[boxed]
     pub async fn placements_page(
         &self,
@@ -77,9 +74,6 @@ impl Metadata {
 
     /// Returns the placement of one generation of a blob in this region. Returns `None` if the blob
     /// is not live or the generation was replaced.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn placement(
         &self,
@@ -100,7 +94,7 @@ impl Metadata {
     /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the drive.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`; `Corrupt` if a placement can't be read: it may name the drive.
+    /// `Corrupt` if a placement can't be read: it may name the drive.
     #[boxed]
     pub async fn placed_on(&self, drive: DriveId) -> Result<PlacedOn> {
         loop {

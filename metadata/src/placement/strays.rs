@@ -522,9 +522,6 @@ pub(crate) async fn old_copies(tx: &mut Tx<'_>, most: u64) -> Result<Vec<(u32, O
 }
 
 /// How many strays there are, on all drives, due or not.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn stray_count(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx

@@ -24,7 +24,7 @@ use crate::sql::{Tx, values};
 /// afterwards.
 ///
 /// # Errors
-/// See above; `Exists`.
+/// `Exists`.
 #[command]
 pub async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
     let now_ms = tx.now_ms();
@@ -43,9 +43,6 @@ pub async fn add_region(tx: &mut Tx<'_>, region: Region) -> Result<()> {
 /// Removes an empty region, and returns whether it existed.
 ///
 /// The caller must ensure that it stores no data.
-///
-/// # Errors
-/// See above.
 #[command]
 pub async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
     let name = region.as_str();

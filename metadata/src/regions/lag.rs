@@ -51,9 +51,6 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<La
 /// How many versions have lost bytes with a region.
 ///
 /// Counts each version at its first lost slice, so that the count can stop at its limit.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn count_lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
     macro_rules! count {

@@ -35,9 +35,6 @@ impl Metadata {
     }
 
     /// Where a live blob is: its newest placement in each region that has one.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn everywhere(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
         let packed = run_query!(self.reader, queries::everywhere(blob))?;
@@ -48,7 +45,7 @@ impl Metadata {
     /// Returns those `promises` that are not fulfilled yet.
     ///
     /// # Errors
-    /// See above; `Lost` if a promise can never be fulfilled, because its bytes were lost with a
+    /// `Lost` if a promise can never be fulfilled, because its bytes were lost with a
     /// region.
     #[boxed]
     pub async fn unkept(&self, promises: Vec<CommitRequirement>) -> Result<Vec<CommitRequirement>> {
@@ -56,9 +53,6 @@ impl Metadata {
     }
 
     /// Queues copies to other regions for bytes that do not belong to a version yet.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn owe_early(&self, bucket: BucketId, promises: &[CommitRequirement]) -> Result<()> {
         let debt = |promise: &CommitRequirement| {
@@ -79,9 +73,6 @@ impl Metadata {
 
     /// Removes a blob's pending copy to this region if the region no longer needs the blob, already
     /// has it, or no region has it. The command checks these conditions itself.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn forget_owed(&self, blob: BlobId) -> Result<()> {
         let region = self.inner.region.clone();
@@ -91,7 +82,7 @@ impl Metadata {
     /// Removes the pending copies that a policy queued for a region which it no longer names.
     ///
     /// # Errors
-    /// See above. Some copies may remain, and the call is safe to repeat.
+    /// Some copies may remain, and the call is safe to repeat.
     #[boxed]
     pub async fn forget_unwanted(&self, policy: &str, region: &Region) -> Result<()> {
         let mut after = None;
@@ -110,18 +101,12 @@ impl Metadata {
 
     /// Returns the replication backlog of all regions. It reads up to about [`MOST_COUNTED`] rows,
     /// so it is meant for operators and metrics, not for requests.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn lags(&self) -> Result<Lags> {
         self.lags_up_to(MOST_COUNTED).await
     }
 
     /// Like `lags`, but reads up to about `most` rows.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
         // Read the time before the snapshot begins, so that the snapshot includes every write
@@ -132,9 +117,6 @@ impl Metadata {
 
     /// Returns the versions after `after` of which a region lacks some bytes. Each version is
     /// returned once.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn pending_versions(
         &self,
@@ -151,7 +133,7 @@ impl Metadata {
     /// removed.
     ///
     /// # Errors
-    /// See above. The call is safe to repeat.
+    /// The call is safe to repeat.
     #[boxed]
     pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
         if after.is_none() {
@@ -166,9 +148,6 @@ impl Metadata {
     }
 
     /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not reached its end since.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn is_partly_forgotten(&self, region: &Region) -> Result<bool> {
         Ok(self.forgetting_since_ms(region).await?.is_some())
@@ -181,9 +160,6 @@ impl Metadata {
     }
 
     /// Records that a region is being given up, which stops its gateways and workers.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn mark_forgotten(&self, region: &Region) -> Result<()> {
         let now_ms = self.now_ms().to_string();
@@ -195,18 +171,12 @@ impl Metadata {
     }
 
     /// A value that changes whenever a region of this name is given up; `None` if that never happened.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn forgotten_mark(&self, region: &Region) -> Result<Option<String>> {
         self.setting(&forgotten_setting(region)).await
     }
 
     /// Whether the region was given up, and has had no drives since.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn is_forgotten(&self, region: &Region) -> Result<bool> {
         if self.forgotten_mark(region).await?.is_none() {
@@ -219,9 +189,6 @@ impl Metadata {
 
     /// Whether the first region [is forgotten](Self::is_forgotten), and was not added again. Other regions lose their row
     /// instead.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn is_first_region_closed(&self, first: &Region) -> Result<bool> {
         Ok(self.is_forgotten(first).await?
@@ -229,9 +196,6 @@ impl Metadata {
     }
 
     /// Lets gateways and workers start in the forgotten first region, until it is forgotten again.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn add_first_region_again(&self, first: &Region) -> Result<()> {
         let mark = self.forgotten_mark(first).await?.unwrap_or_default();
@@ -240,9 +204,6 @@ impl Metadata {
 
     /// Returns the versions after `after` that have lost bytes with a region. Each version is
     /// returned once.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn lost_versions(
         &self,
@@ -256,7 +217,7 @@ impl Metadata {
     /// Confines a bucket's bytes to `regions`. An empty list allows any region.
     ///
     /// # Errors
-    /// See above; `NoSuchBucket`; `BucketNotEmpty` if the bucket may already have bytes elsewhere.
+    /// `NoSuchBucket`; `BucketNotEmpty` if the bucket may already have bytes elsewhere.
     #[boxed]
     pub async fn confine_bucket(&self, bucket: &str, mut regions: Vec<Region>) -> Result<()> {
         regions.sort();
@@ -268,9 +229,6 @@ impl Metadata {
     /// Reviews fallbacks (versions that were kept because a region lacked their replacement), and
     /// releases those that no region needs any more. Returns the number reviewed. If that equals
     /// `limit`, more may be due.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
         let floor = self.time_floors().fallbacks;
@@ -299,9 +257,6 @@ impl Metadata {
 
     /// Scans a batch of a bucket's versions after a key and sequence, for those with bytes that
     /// only `region` has.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn only_in(
         &self,
@@ -318,9 +273,6 @@ impl Metadata {
 
     /// Records which buckets need a backfill to this region. Call it again after some seconds,
     /// because a backfill begins only at the second call.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn note_searches(&self) -> Result<()> {
         let region = &self.inner.region;
@@ -329,9 +281,6 @@ impl Metadata {
 
     /// Continues a backfill: scans `limit` more versions of a bucket, and queues copies of the
     /// bytes that this region lacks. Returns the bucket, or `None` if no backfill is pending now.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn search_on(&self, limit: usize) -> Result<Option<BucketId>> {
         let region = self.inner.region.clone();

@@ -24,9 +24,6 @@ pub(crate) fn region(row: &Row, column: usize) -> Result<Region> {
 }
 
 /// All regions but the first, by name.
-///
-/// # Errors
-/// See above; `Corrupt`.
 #[query]
 pub async fn regions(tx: &mut Tx<'_>) -> Result<Vec<KnownRegion>> {
     let rows = tx
@@ -140,9 +137,6 @@ fn lacking<'v>(promise: &'v CommitRequirement, names: &'v str) -> Statement<'v> 
 }
 
 /// The regions that are declared down, and since when.
-///
-/// # Errors
-/// See above; `Corrupt`.
 #[query]
 pub async fn regions_down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>> {
     let sql = "SELECT name, since_ms FROM regions_down ORDER BY name";
@@ -245,9 +239,6 @@ fn listed(row: &Row) -> Result<PendingVersion> {
 }
 
 /// How many blobs were lost with `region` and have not been swept since.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM lost_blobs WHERE region = $1";
@@ -362,9 +353,6 @@ static EXPOSED: ListSql = ListSql::new(
 );
 
 /// Up to `limit` versions with bytes in one of `blobs` that only `region` has.
-///
-/// # Errors
-/// See above; `Corrupt`.
 #[query]
 pub async fn exposed_versions(
     tx: &mut Tx<'_>,
@@ -388,9 +376,6 @@ pub async fn exposed_versions(
 }
 
 /// Up to `limit` blobs that wait to be copied to `region`.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn blobs_pending_for(
     tx: &mut Tx<'_>,
@@ -414,9 +399,6 @@ static OWNER_SIZES: ListSql = ListSql::new(
 
 /// The owners of up to `limit` slices in `blobs`. Object versions come with their size, also those in history.
 /// Parts of open uploads and fallbacks have `None`.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn owner_sizes(
     tx: &mut Tx<'_>,

@@ -91,9 +91,6 @@ struct Change {
 
 /// Like `settle_debts`, for several blobs in one transaction. The results are in the same
 /// order.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command(keeps_settings)]
 pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
     let blobs: Vec<BlobId> = all.iter().map(|it| it.blob).collect();

@@ -26,9 +26,6 @@ const MIN_OWED_ROWS: usize = 96;
 impl Metadata {
     /// Returns the live blobs after `after` whose newest placement in this region has debts, in id
     /// order. A page has at most about `limit` debts.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn owed_page(&self, after: Option<BlobId>, limit: usize) -> Result<Vec<OwedBlob>> {
         let limit = limit.clamp(MIN_OWED_ROWS, MAX_ROWS);
@@ -54,9 +51,6 @@ impl Metadata {
     }
 
     /// Reserves the target drives of a repair, before anything is written to them.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn reserve_targets(&self, reserve: ReserveTargets) -> Result<Reservation> {
         let answer = self.reserve_all(vec![reserve]).await?.pop();
@@ -65,9 +59,6 @@ impl Metadata {
 
     /// Like `reserve_targets`, for several blobs in one transaction. The results are in the same
     /// order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn reserve_all(&self, all: Vec<ReserveTargets>) -> Result<Vec<Reservation>> {
         let targets = all.iter().flat_map(|it| &it.targets);
@@ -79,9 +70,6 @@ impl Metadata {
     /// Records the new locations of repaired fragments in the placement and deletes their debts, in
     /// one transaction. Each fragment is settled only if its entry in the placement is unchanged
     /// since the repair read it.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn settle_debts(&self, settle: SettleDebts) -> Result<Settlement> {
         let answer = self.settle_all(vec![settle]).await?.pop();
@@ -89,9 +77,6 @@ impl Metadata {
     }
 
     /// The drives that have strays, due or not.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn drives_with_strays(&self) -> Result<Vec<DriveId>> {
         let drives = run_query!(self.reader, strays::drives())?;
@@ -103,9 +88,6 @@ impl Metadata {
     }
 
     /// Returns the strays on one drive that are due, in order, starting after `after`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn due_strays(
         &self,
@@ -123,9 +105,6 @@ impl Metadata {
 
     /// Like `due_strays`, with the state of each stray. Also returns the old copies whose grace
     /// period ends within `sooner_ms`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn stray_page(
         &self,
@@ -144,9 +123,6 @@ impl Metadata {
     }
 
     /// The old copies on the drives of all regions. It reads about [`MOST_COUNTED`] rows at most.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn old_copies(&self) -> Result<HashMap<DriveId, OldCopies>> {
         let numbered = run_query!(self.reader, strays::old_copies(MOST_COUNTED))?;
@@ -161,9 +137,6 @@ impl Metadata {
     }
 
     /// A blob's strays in all regions, except the doomed ones.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn strays_of(&self, blob: BlobId) -> Result<Vec<Stray>> {
         let numbered = run_query!(self.reader, strays::undoomed(&blob))?;
@@ -182,9 +155,6 @@ impl Metadata {
     }
 
     /// Decides whether a stray may be deleted. `Doomed` is permanent.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
         let verdicts = self.judge_strays(stray.drive, None, vec![stray.fragment], 0);
@@ -195,9 +165,6 @@ impl Metadata {
     /// in the same order. All strays are kept if this database has not issued the mark, so nothing
     /// is deleted before a rollback is detected. Old copies may be deleted `sooner_ms` before their
     /// grace period ends.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn judge_strays(
         &self,
@@ -218,9 +185,6 @@ impl Metadata {
 
     /// Returns those `fragments` that were doomed earlier. Returns none if this database has not
     /// issued the drive's mark.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn doomed_strays(
         &self,

@@ -1,4 +1,4 @@
-//! Snapshots and the settings of history. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+//! Snapshots and the settings of history.
 
 mod jobs;
 mod reads;

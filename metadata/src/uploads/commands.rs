@@ -322,7 +322,7 @@ pub(crate) async fn insert_part(
 /// only from encrypted parts.
 ///
 /// # Errors
-/// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+/// `NoSuchUpload`.
 #[command]
 pub async fn encrypt_upload(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
     let upload = Statement::new(
@@ -346,7 +346,7 @@ pub async fn encrypt_upload(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
 /// steps (`expire_uploads`).
 ///
 /// # Errors
-/// `NoSuchUpload`; `Unavailable`, `Database`.
+/// `NoSuchUpload`.
 #[command]
 pub async fn abort_upload(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8], id: Uuid) -> Result<()> {
     let state = Statement::new(

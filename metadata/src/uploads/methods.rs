@@ -16,7 +16,7 @@ impl Metadata {
     /// Begins an upload.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn create_upload(&self, create: CreateUpload) -> Result<Upload> {
         let id = Uuid::now_v7();
@@ -26,7 +26,7 @@ impl Metadata {
     /// An upload of this bucket and key, in any state.
     ///
     /// # Errors
-    /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+    /// `NoSuchUpload`.
     #[boxed]
     pub async fn upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
         run_query!(self.reader(Key), queries::upload(bucket, key, &id))
@@ -35,7 +35,7 @@ impl Metadata {
     /// Commits a part.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NoSuchUpload`, `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`, `NoSuchUpload`, `Fenced`, `OutcomeUnknown`.
     #[boxed]
     pub async fn put_part(&self, put: PutPart) -> Result<Part> {
         if let Some(blob) = &put.blob {
@@ -54,9 +54,6 @@ impl Metadata {
     }
 
     /// Parts of an open upload, after a part number. Empty once it is completed or aborted.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn parts(&self, upload: Uuid, after_part: u32, limit: usize) -> Result<Vec<Part>> {
         run_query!(
@@ -69,16 +66,13 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchUpload`, `NoSuchKey`, `PreconditionFailed`, `SourceChanged`,
-    /// `PlainParts`, `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
+    /// `PlainParts`, `Fenced`, `OutcomeUnknown`.
     #[boxed]
     pub async fn complete_upload(&self, complete: CompleteUpload) -> Result<Published> {
         self.run(complete).await
     }
 
     /// A page of open uploads, after a key and, within it, after an upload.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn list_uploads(
         &self,

@@ -52,7 +52,7 @@ pub(crate) async fn upload(
 /// Returns an upload with all its parts, in one round trip. An upload has at most 10,000 parts.
 ///
 /// # Errors
-/// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+/// `NoSuchUpload`.
 #[query]
 pub async fn upload_with_parts(
     tx: &mut Tx<'_>,

@@ -29,7 +29,7 @@ impl Metadata {
     /// Replaces or removes a bucket's lifecycle rules.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn set_lifecycle(&self, bucket: &str, change: Option<LifecycleChange>) -> Result<()> {
         self.run(SetLifecycle {
@@ -41,9 +41,6 @@ impl Metadata {
     }
 
     /// Returns a bucket's lifecycle rules as the S3 layer wrote them.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn lifecycle_document(&self, bucket: BucketId) -> Result<Option<String>> {
         run_query!(
@@ -54,9 +51,6 @@ impl Metadata {
 
     /// Returns a bucket's enabled rules, if it has any. Rules that were read before come from a
     /// cache.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn lifecycle_rules(&self, bucket: &Bucket) -> Result<Option<Arc<LifecycleRules>>> {
         match bucket.lifecycle_generation {
@@ -99,9 +93,6 @@ impl Metadata {
 
     /// Sets the due times of one page of versions or uploads that are older than their bucket's
     /// rules. Returns `None` when no walk is pending.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn walk_lifecycle(&self, limit: usize) -> Result<Option<LifecycleWalk>> {
         self.run(WalkLifecycle {

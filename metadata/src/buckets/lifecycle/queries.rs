@@ -17,9 +17,6 @@ pub(crate) async fn rules(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Option<Arc
 
 /// Returns the versions that are due for a lifecycle check, earliest due time first, starting
 /// after `after`.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn due_versions(
     tx: &mut Tx<'_>,
@@ -53,9 +50,6 @@ pub async fn due_versions(
 
 /// Returns the uploads that are due for a lifecycle check, earliest due time first, starting
 /// after `after`.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn due_uploads(
     tx: &mut Tx<'_>,
@@ -100,9 +94,6 @@ fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle> {
 }
 
 /// Counts the pending lifecycle work, up to a limit.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query(snapshot)]
 pub async fn lifecycle_backlog(tx: &mut Tx<'_>) -> Result<LifecycleBacklog> {
     let most = MAX_ROWS;

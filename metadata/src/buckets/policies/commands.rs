@@ -18,7 +18,7 @@ use crate::sql::{Statement, Tx, values};
 /// Creates a policy.
 ///
 /// # Errors
-/// `Exists`; `Unavailable`, `Database`.
+/// `Exists`.
 #[command]
 pub async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let detail = crate::engine::apply::json(&policy)?;
@@ -41,7 +41,7 @@ pub async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
 /// Changes a policy: `policy.generation` is one more than that of the policy that was read.
 ///
 /// # Errors
-/// `NotFound`; `SourceChanged` if it was changed since; `Unavailable`, `Database`.
+/// `NotFound`; `SourceChanged` if it was changed since.
 #[command(shapes_new_bytes)]
 pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let now = locked(tx, &policy.name).await?;
@@ -69,7 +69,7 @@ pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
 /// Deletes a policy, or returns the use that prevents its deletion.
 ///
 /// # Errors
-/// `NotFound`; `Unavailable`, `Database`.
+/// `NotFound`.
 #[command]
 pub async fn delete_policy(tx: &mut Tx<'_>, name: &str) -> Result<PolicyUse> {
     locked(tx, name).await?;
@@ -116,7 +116,7 @@ async fn locked(tx: &mut Tx<'_>, name: &str) -> Result<Policy> {
 /// Assigns a policy to a bucket. The policy applies to new objects.
 ///
 /// # Errors
-/// `NoSuchBucket`; `NotFound` if there is no such policy; `Unavailable`, `Database`.
+/// `NoSuchBucket`; `NotFound` if there is no such policy.
 #[command(shapes_new_bytes)]
 pub async fn set_bucket_policy(tx: &mut Tx<'_>, bucket: &str, policy: &str) -> Result<()> {
     tx.fetch_in_turn(&[Lock::bucket(bucket).alone()]).await?;

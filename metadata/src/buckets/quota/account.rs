@@ -93,7 +93,7 @@ pub(crate) async fn check(tx: &mut Tx<'_>, account: AccountId, more: Usage) -> R
 /// Returns an account's quota and usage.
 ///
 /// # Errors
-/// `NotFound`; `Unavailable`, `Database`.
+/// `NotFound`.
 #[query]
 pub async fn account_usage(tx: &mut Tx<'_>, account: AccountId) -> Result<AccountUsage> {
     let sql = concat!(
@@ -124,7 +124,7 @@ pub async fn account_usage(tx: &mut Tx<'_>, account: AccountId) -> Result<Accoun
 /// Existing data is not affected.
 ///
 /// # Errors
-/// `NotFound`; `Unavailable`, `Database`.
+/// `NotFound`.
 #[command]
 pub async fn set_account_quota(tx: &mut Tx<'_>, account: AccountId, quota: Quota) -> Result<()> {
     let id = account.to_string();

@@ -12,7 +12,7 @@ use crate::sql::{Tx, values};
 /// A limit is deleted together with its bucket or key.
 ///
 /// # Errors
-/// `NoSuchBucket`, `NotFound` (no such key or account); `Unavailable`, `Database`.
+/// `NoSuchBucket`, `NotFound` (no such key or account).
 #[command]
 pub async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()> {
     let NamedRateLimit { of, name, limit } = &limit;

@@ -10,9 +10,6 @@ use crate::model::NamedRateLimit;
 impl Metadata {
     /// Returns all configured limits, in the order of `rate_limits`. A limit that is set during the
     /// call may be missing.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn all_rate_limits(&self) -> Result<Vec<NamedRateLimit>> {
         let mut all: Vec<NamedRateLimit> = Vec::new();

@@ -27,9 +27,6 @@ macro_rules! select_limits {
 
 /// Returns the limit of a bucket or an access key. The limit is empty if none is set, or if the
 /// bucket or key does not exist.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn rate_limit(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<RateLimit> {
     let row = tx
@@ -53,9 +50,6 @@ pub async fn rate_limit(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<
 
 /// Returns a page of the configured limits that follow `after`. The order is accounts, buckets,
 /// keys, each by name in byte order.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn rate_limits(
     tx: &mut Tx<'_>,

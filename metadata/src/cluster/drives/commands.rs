@@ -85,9 +85,6 @@ pub(crate) fn number_list(dialect: Dialect, numbers: impl Iterator<Item = u32>) 
 }
 
 /// Stores an operator's settings for the workers with one name.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn put_worker_orders(tx: &mut Tx<'_>, orders: OrdersChange) -> Result<()> {
     let OrdersChange {

@@ -14,7 +14,7 @@ impl Metadata {
     /// `Removed` is permanent, and reservations on a removed drive can no longer be settled.
     ///
     /// # Errors
-    /// `NotFound`; `Unavailable`, `Database`.
+    /// `NotFound`.
     #[boxed]
     pub async fn set_drive_duty(
         &self,

@@ -10,9 +10,6 @@ use crate::objects::locks::transaction_id;
 use crate::sql::{Row, Tx, oldest_running, values};
 
 /// Returns all drives, including removed ones, in id order.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn drive_records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>> {
     let rows = tx
@@ -54,9 +51,6 @@ pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>> {
 ///
 /// On SQLite it is empty, because readers see only transactions that the single writer has
 /// finished.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn running(tx: &mut Tx<'_>) -> Result<Running> {
     let sql = tx.dialect().pick(
@@ -72,9 +66,6 @@ pub async fn running(tx: &mut Tx<'_>) -> Result<Running> {
 }
 
 /// Returns the operators' settings for workers, in name order.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn worker_orders(tx: &mut Tx<'_>) -> Result<Vec<WorkerOrders>> {
     let rows = tx

@@ -34,7 +34,7 @@ pub(crate) async fn upsert_drives(tx: &mut Tx<'_>, drives: Vec<Drive>) -> Result
 /// Changes a drive's class. It moves no fragment.
 ///
 /// # Errors
-/// `NotFound`; `Unavailable`, `Database`.
+/// `NotFound`.
 #[command]
 pub async fn set_drive_class(tx: &mut Tx<'_>, drive: DriveId, class: DriveClass) -> Result<()> {
     let changed = tx

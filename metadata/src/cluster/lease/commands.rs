@@ -171,9 +171,6 @@ impl Apply for EndLeases {
 
 /// Ensures that the next holder of a lease gets a generation above `seen`, because a restored
 /// database may have lost later generations. A holder with a lower generation loses the lease.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn raise_lease(tx: &mut Tx<'_>, name: &str, seen: u64) -> Result<()> {
     tx.execute(

@@ -98,9 +98,6 @@ impl Metadata {
 
     /// Renews all leases of a holder, and returns their names and generations. The holder has lost
     /// any lease that is not in the result.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn renew_leases(&self, holder: Uuid, term_ms: u64) -> Result<Vec<(String, u64)>> {
         self.inner
@@ -135,9 +132,6 @@ impl Metadata {
     /// Ends the leases of the processes that used the embedded database before this one. This
     /// process now has exclusive access, so they are gone. Does nothing on a shared database, where
     /// other holders may be alive.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn end_leases_of_the_dead(&self) -> Result<()> {
         if !self.is_embedded() {

@@ -39,9 +39,6 @@ pub(crate) fn read_lease(row: &Row, first: usize) -> Result<LeaseRow> {
 }
 
 /// Returns all leases, including ended ones, in name order.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn worker_leases(tx: &mut Tx<'_>) -> Result<Vec<WorkerLease>> {
     let rows = tx

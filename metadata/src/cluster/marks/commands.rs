@@ -19,9 +19,6 @@ use crate::error::Result;
 use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
 /// Gives the epoch an id if it has none.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
     let row = Claim::Held.row(Uuid::new_v4());
@@ -36,9 +33,6 @@ pub async fn name_epoch(tx: &mut Tx<'_>) -> Result<()> {
 /// Issues the next counters of some drives, and records which drives are behind. Returns
 /// whether each request was granted. A counter may be written to its drive only if it was
 /// granted.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn issue_marks(
     tx: &mut Tx<'_>,
@@ -124,9 +118,6 @@ static ACKNOWLEDGE: ListSql = ListSql::new(
 );
 
 /// Records counters that are durable on their drives.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn acknowledge_marks(
     tx: &mut Tx<'_>,
@@ -144,9 +135,6 @@ pub async fn acknowledge_marks(
 
 /// Enters the reconcile state if `mark` belongs to this epoch and was never issued. Returns
 /// whether the state was entered.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Result<bool> {
     let Mark { epoch, counter } = mark;
@@ -194,9 +182,6 @@ pub(crate) async fn decide_claim(
 }
 
 /// Lets the next process take the drives from any other database, and enters the reconcile state.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
     set(tx, EPOCH_ROW, &Claim::Forced.row(Uuid::new_v4())).await?;
@@ -205,9 +190,6 @@ pub async fn force_claim(tx: &mut Tx<'_>) -> Result<()> {
 
 /// Records that a drive, which has been behind since `behind_since_ms`, was compared with the
 /// placements.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn note_compared(tx: &mut Tx<'_>, drive: DriveId, behind_since_ms: u64) -> Result<()> {
     tx.execute(

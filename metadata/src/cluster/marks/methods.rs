@@ -13,9 +13,6 @@ use crate::handle::{Metadata, run_command, run_query};
 /// Marks.
 impl Metadata {
     /// The epoch and the records of all drives; `None` before [`Metadata::name_epoch`].
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
         // Only a query that begins after the promotion was detected may clear the flag.
@@ -30,9 +27,6 @@ impl Metadata {
 
     /// Begins a new epoch with this number. Returns false, without a change, if the claim has
     /// changed since `seen`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn grant_claim(&self, seen: &MarkRecords, number: u64) -> Result<bool> {
         self.decide_claim(seen, Some(number)).await
@@ -40,9 +34,6 @@ impl Metadata {
 
     /// Records that the drives belong to another database. Returns false, without a change, if the
     /// claim has changed since `seen`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn refuse_claim(&self, seen: &MarkRecords) -> Result<bool> {
         self.decide_claim(seen, None).await

@@ -119,9 +119,6 @@ pub(crate) async fn is_current(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> R
 
 /// Returns the first of the `count` blobs in this region that precede `end`, or `None` if there
 /// are none. A walk from the newest blob to the oldest continues there.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn first_blob_before(
     tx: &mut Tx<'_>,

@@ -17,9 +17,6 @@ use crate::sql::{Reads, Statement, Tx, values};
 
 /// Registers master keys by name. This must happen before a key wraps its first data key. A
 /// retired key stays retired.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn admit_master_keys(tx: &mut Tx<'_>, keys: Vec<String>) -> Result<()> {
     let now_ms = tx.now_ms();

@@ -15,7 +15,7 @@ impl Metadata {
     /// false if the key is still in use.
     ///
     /// # Errors
-    /// `NotFound`; `Unavailable`, `Database`.
+    /// `NotFound`.
     #[boxed]
     pub async fn retire_master_key(&self, key: &str) -> Result<bool> {
         self.retire(key, Retiring::Unused).await
@@ -26,7 +26,7 @@ impl Metadata {
     /// found later.
     ///
     /// # Errors
-    /// `NotFound`; `Unavailable`, `Database`.
+    /// `NotFound`.
     #[boxed]
     pub async fn give_up_master_key(&self, key: &str) -> Result<bool> {
         self.retire(key, Retiring::Lost).await
@@ -39,9 +39,6 @@ impl Metadata {
 
     /// Returns a page of the data keys that a master key wraps, in blob order, starting after
     /// `after`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn wrapped_by(
         &self,
@@ -60,7 +57,7 @@ impl Metadata {
     /// they were read. Returns the number stored.
     ///
     /// # Errors
-    /// `KeyRetired`; `Unavailable`, `Database`.
+    /// `KeyRetired`.
     #[boxed]
     pub async fn rewrap(&self, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
         let to = to.to_owned();

@@ -7,9 +7,6 @@ use crate::model::MasterKeyUse;
 use crate::sql::{Tx, values};
 
 /// Every master key that was ever admitted, and how much it wraps.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn master_keys(tx: &mut Tx<'_>) -> Result<Vec<MasterKeyUse>> {
     let rows = tx

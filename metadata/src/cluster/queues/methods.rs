@@ -16,9 +16,6 @@ use crate::handle::{Metadata, run_query};
 /// Polls.
 impl Metadata {
     /// The queues in which this region's workers may find work.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn pending_queues(&self) -> Result<BTreeSet<Queue>> {
         let (region, floors, times) = (&self.inner.region, self.queue_floors(), self.time_floors());
@@ -38,9 +35,6 @@ impl Metadata {
     }
 
     /// The oldest open transaction on PostgreSQL's leader. `None` with SQLite.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn oldest_transaction(&self) -> Result<Option<OldestTransaction>> {
         if self.is_embedded() {
@@ -50,9 +44,6 @@ impl Metadata {
     }
 
     /// The sizes and row counts of the tables in PostgreSQL. Empty with SQLite.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn table_statistics(&self) -> Result<Vec<TableStatistics>> {
         if self.is_embedded() {

@@ -8,9 +8,6 @@ use crate::model::Policy;
 use crate::sql::{Tx, values};
 
 /// Sets a setting if it has no value yet. Returns the value in effect.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn fix_setting(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<String> {
     tx.execute(
@@ -34,9 +31,6 @@ pub(crate) async fn put_setting(tx: &mut Tx<'_>, name: String, value: String) ->
 }
 
 /// Sets a setting that has no value, or still has the `expected` one. Returns whether it did.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn swap_setting(
     tx: &mut Tx<'_>,
@@ -51,9 +45,6 @@ pub async fn swap_setting(
 }
 
 /// Creates or replaces a policy.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn put_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let detail = crate::engine::apply::json(&policy)?;

@@ -20,18 +20,12 @@ use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
 /// Settings, policies, keys, drives.
 impl Metadata {
     /// Sets a setting unconditionally.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn put_setting(&self, key: &str, value: &str) -> Result<()> {
         run_command!(self, put_setting(key, value))
     }
 
     /// The policy of this name.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn policy(&self, name: &str) -> Result<Option<Policy>> {
         let query = async { run_query!(self.reader(Lookup), queries::policy(name)) };
@@ -41,7 +35,7 @@ impl Metadata {
     /// Adds an access key.
     ///
     /// # Errors
-    /// `Exists`; `NotFound` without its account or user; `Unavailable`, `Database`.
+    /// `Exists`; `NotFound` without its account or user.
     #[boxed]
     pub async fn create_key(&self, key: AccessKey) -> Result<()> {
         self.change_key(IamChange::CreateKey(key)).await
@@ -59,9 +53,6 @@ impl Metadata {
     ///
     /// Returns false, without a change, if `key` is itself a former root key. Such a key is
     /// accepted anyway if `may_revive` is set, or if it was imported again as an unrestricted key.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn set_root_key(&self, key: AccessKey, may_revive: bool) -> Result<bool> {
         let secrets = Arc::clone(&self.inner.secrets);
@@ -72,9 +63,6 @@ impl Metadata {
 
     /// The access key of this name, of any account or user, even if disabled or expired. To authenticate a request,
     /// use `request_context`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
         let row = run_query!(self.reader(Lookup), keys::one(access_key))?;
@@ -82,9 +70,6 @@ impl Metadata {
     }
 
     /// All access keys of all accounts and users, by name.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn keys(&self) -> Result<Vec<AccessKey>> {
         let rows = run_query!(self.reader, keys::rows())?;
@@ -94,7 +79,7 @@ impl Metadata {
     /// Removes an access key.
     ///
     /// # Errors
-    /// `NotFound`; `Unavailable`, `Database`.
+    /// `NotFound`.
     #[boxed]
     pub async fn delete_key(&self, access_key: &str) -> Result<()> {
         self.change_key(IamChange::DeleteKey(access_key.to_owned()))
@@ -102,9 +87,6 @@ impl Metadata {
     }
 
     /// Records the state of drives. Drives that were recorded before keep their class.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
         run_command!(self, upsert_drives(drives))?;

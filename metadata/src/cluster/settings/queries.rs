@@ -8,9 +8,6 @@ use crate::model::Policy;
 use crate::sql::{Tx, values};
 
 /// The value of a setting.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn setting(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
     let row = tx
@@ -29,9 +26,6 @@ pub(crate) async fn policy(tx: &mut Tx<'_>, name: &str) -> Result<Option<Policy>
 /// All policies, by name.
 ///
 /// Operators create them manually, so there are few.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>> {
     let rows = tx
@@ -41,9 +35,6 @@ pub async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>> {
 }
 
 /// All drives as they were last recorded, in the order of their ids, without removed ones.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>> {
     let rows = tx

@@ -15,9 +15,6 @@ const STATEMENT_ROWS: u64 = 1000;
 
 impl Metadata {
     /// The noncurrent versions of these buckets, taken in their order. Stops after about `most` versions of any kind.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn noncurrent_bytes(
         &self,

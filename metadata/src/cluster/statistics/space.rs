@@ -7,9 +7,6 @@ use crate::model::{BucketId, BucketSpace, CountedBytes};
 use crate::sql::{Tx, values};
 
 /// The counters of all buckets, the largest first.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn bucket_space(tx: &mut Tx<'_>) -> Result<Vec<BucketSpace>> {
     let sql = "SELECT bucket_id, name, versioning, version_bytes, upload_bytes FROM buckets JOIN \
@@ -64,9 +61,6 @@ pub(crate) async fn version_page(
 }
 
 /// The overwritten versions that wait for a region. Stops after `most`.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn fallback_bytes(tx: &mut Tx<'_>, most: u64) -> Result<CountedBytes> {
     let sql = "SELECT COALESCE(name, ''), CAST(SUM(size) AS BIGINT), COUNT(*) \
@@ -84,9 +78,6 @@ pub async fn fallback_bytes(tx: &mut Tx<'_>, most: u64) -> Result<CountedBytes> 
 }
 
 /// Returns whether a bucket has overwritten versions that wait for a region.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn has_fallbacks(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     let sql =

@@ -10,9 +10,6 @@ use crate::sql::{Tx, values};
 ///
 /// Reads at most `most + 1` entries of each queue.  A blob that a copy still uses can be in the
 /// garbage queue. It adds no bytes, because the sweep will keep it.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn totals_up_to(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
     // With `state = 'open'` and no statistics, PostgreSQL would read and sort all open uploads.

@@ -17,9 +17,6 @@ use crate::sql::{Tx, values};
 
 /// Stores an event that its webhook refuses. The oldest letters beyond `MAX_DEAD_LETTERS` are
 /// deleted.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn put_dead_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()> {
     tx.execute(
@@ -171,9 +168,6 @@ impl ApplyDeadLetterAction {
 
 /// Records the result of a letter's retry. Does nothing if the letter was discarded or
 /// scheduled again in the meantime.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn settle_dead_letter(
     tx: &mut Tx<'_>,

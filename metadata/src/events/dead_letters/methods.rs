@@ -13,7 +13,7 @@ impl Metadata {
     /// All letters are processed page by page, so a failure may leave only some of them scheduled.
     ///
     /// # Errors
-    /// `NotFound` if one of `These` does not exist; `Unavailable`, `Database`.
+    /// `NotFound` if one of `These` does not exist.
     #[boxed]
     pub async fn retry_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
         self.order_letters(webhook, letters, DeadLetterAction::Retry)
@@ -23,7 +23,7 @@ impl Metadata {
     /// Deletes letters, and returns their number. See [`Self::retry_dead_letters`].
     ///
     /// # Errors
-    /// `NotFound` if one of `These` does not exist; `Unavailable`, `Database`.
+    /// `NotFound` if one of `These` does not exist.
     #[boxed]
     pub async fn discard_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
         self.order_letters(webhook, letters, DeadLetterAction::Discard)

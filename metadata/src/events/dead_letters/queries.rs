@@ -9,9 +9,6 @@ use crate::model::{BucketId, ChangeCursor};
 use crate::sql::{Row, Tx, values};
 
 /// A webhook's letters, newest first.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn dead_letters(tx: &mut Tx<'_>, webhook: &str, limit: usize) -> Result<Vec<DeadLetter>> {
     let limit = limit.min(MAX_ROWS);
@@ -27,9 +24,6 @@ pub async fn dead_letters(tx: &mut Tx<'_>, webhook: &str, limit: usize) -> Resul
 }
 
 /// Returns a webhook's letters that follow the cursor `after`, oldest first.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn dead_letters_after(
     tx: &mut Tx<'_>,
@@ -52,9 +46,6 @@ pub async fn dead_letters_after(
 
 /// Returns the first letter after the cursor that is scheduled for a retry. Skips a letter if
 /// an earlier letter of the same key is also scheduled.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn asked_dead_letter(
     tx: &mut Tx<'_>,
@@ -85,9 +76,6 @@ pub async fn asked_dead_letter(
 }
 
 /// How many letters a webhook has.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn dead_letter_count(tx: &mut Tx<'_>, webhook: &str) -> Result<LetterCount> {
     let row = tx

@@ -49,9 +49,6 @@ impl Metadata {
 
     /// Returns the rights of the user with this id, as an unrestricted key of that user would have
     /// them. The key id is empty.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn user_identity(&self, user_id: &str) -> Result<Option<Identity>> {
         let parsed = &self.inner.parsed_policies;
@@ -61,9 +58,6 @@ impl Metadata {
     /// Returns the user or role that saved a rule of `bucket`, with its current policies. If it has
     /// none, its former Deny statements are used. Returns `None` for the account, and for an author
     /// that an older release deleted.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn rule_author(
         &self,
@@ -81,8 +75,8 @@ impl Metadata {
     /// Changes a bucket's policy, ACL, ownership controls, public access block or website.
     ///
     /// # Errors
-    /// `NoSuchBucket`, also if another bucket has its name by now; `Refused` if the block or the ownership controls
-    /// forbid the change; `Unavailable`, `Database`, `Corrupt`.
+    /// `NoSuchBucket`, also if another bucket has its name by now; `Refused` if the block or the
+    /// ownership controls forbid the change.
     #[boxed]
     pub async fn change_bucket_access(
         &self,
@@ -95,8 +89,8 @@ impl Metadata {
     /// Replaces a version's ACL.
     ///
     /// # Errors
-    /// `NoSuchBucket`; `NoSuchKey` or `NoSuchVersion`, also for a delete marker; `SourceChanged` if it is not the
-    /// expected version; `Refused`; `Unavailable`, `Database`, `Corrupt`.
+    /// `NoSuchBucket`; `NoSuchKey` or `NoSuchVersion`, also for a delete marker; `SourceChanged` if
+    /// it is not the expected version; `Refused`.
     #[boxed]
     pub async fn set_object_acl(&self, set: SetObjectAcl) -> Result<()> {
         self.run(set).await

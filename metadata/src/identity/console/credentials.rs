@@ -98,9 +98,6 @@ pub(crate) async fn revoke(tx: &mut Tx<'_>, filter: &SessionFilter) -> Result<u6
 }
 
 /// A page of the selected sign-ins and links of permanent keys, by name.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn console_credentials(
     tx: &mut Tx<'_>,

@@ -14,9 +14,6 @@ const END: &str = "~";
 /// Records of the console. All methods fail with `Unavailable` or `Database`. Ids are printable ASCII.
 impl Metadata {
     /// The record with this id. Any text may be given.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn console_record(
         &self,
@@ -30,9 +27,6 @@ impl Metadata {
     }
 
     /// A page of an access key's records, by descending id.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn console_records(
         &self,
@@ -49,9 +43,6 @@ impl Metadata {
     }
 
     /// Replaces the detail of a record. Returns false, without a change, if the record is no longer as it was `read`.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn update_console_record(
         &self,
@@ -63,9 +54,6 @@ impl Metadata {
     }
 
     /// Removes a record. Returns false, without a change, if it is no longer as it was `read`.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn remove_console_record(&self, read: &ConsoleRecord) -> Result<bool> {
         let (read, detail) = (read.clone(), None);

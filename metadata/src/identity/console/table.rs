@@ -22,9 +22,6 @@ macro_rules! remove_expired {
 }
 
 /// Stores a new record.
-///
-/// # Errors
-/// See above.
 #[command(keeps_settings)]
 pub async fn add_console_record(tx: &mut Tx<'_>, record: ConsoleRecord) -> Result<()> {
     let (new, trusted_ms) = (&record, tx.trusted_ms());

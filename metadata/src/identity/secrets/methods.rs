@@ -36,9 +36,6 @@ impl Metadata {
 
     /// Assumes that stopped gateways and workers have the master key. New secrets are encrypted
     /// from then on, and [`Metadata::reseal_secrets`] encrypts the existing ones.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn enable_secret_encryption(&self) -> Result<()> {
         if run_query!(self.reader, wrapping_key::was_unshared())? {
@@ -50,7 +47,7 @@ impl Metadata {
     /// The secret of a key, even of a disabled one.
     ///
     /// # Errors
-    /// `Secret` if it can't be decrypted; `Unavailable`, `Database`.
+    /// `Secret` if it can't be decrypted.
     #[boxed]
     pub async fn key_secret(&self, access_key: &str) -> Result<Option<String>> {
         let row = run_query!(self.reader(Lookup), keys::one(access_key))?;
@@ -63,7 +60,7 @@ impl Metadata {
     /// older releases. Writes nothing if there is nothing to do.
     ///
     /// # Errors
-    /// `KeyRetired`; `Unavailable`, `Database`, `Corrupt`.
+    /// `KeyRetired`.
     #[boxed]
     pub async fn reseal_secrets(&self) -> Result<u64> {
         let secrets = Arc::clone(&self.inner.secrets);
@@ -107,9 +104,6 @@ impl Metadata {
     }
 
     /// The secrets that are not encrypted, or that this process can't decrypt.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn secrets_report(&self) -> Result<SecretsReport> {
         run_query!(self.reader, resealing::report(&self.inner.secrets))

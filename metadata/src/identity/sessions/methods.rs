@@ -1,4 +1,4 @@
-//! Temporary credentials. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+//! Temporary credentials.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_identity::Identity;

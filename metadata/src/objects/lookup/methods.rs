@@ -12,9 +12,6 @@ impl Metadata {
     /// Returns the current objects of up to 1000 keys, in no particular order, using one statement.
     /// An object comes with its slice if it has only one, and that slice is in this region and at
     /// most `max_len` bytes long.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn find_many(
         &self,

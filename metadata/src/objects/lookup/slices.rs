@@ -120,9 +120,6 @@ pub(crate) async fn slices(
 }
 
 /// The number of slices that overlap `range`.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn count_slices(tx: &mut Tx<'_>, uid: Uuid, range: Range<u64>) -> Result<u64> {
     let sql = concat!("SELECT COUNT(*) FROM slices WHERE ", overlap!());

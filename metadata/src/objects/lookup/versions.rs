@@ -138,8 +138,7 @@ fn read_columns(
 /// Returns one version of a key, which may be a delete marker.
 ///
 /// # Errors
-/// `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`; `Unavailable`, `Database`,
-/// `Corrupt`.
+/// `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`.
 #[query(key)]
 pub async fn version(
     tx: &mut Tx<'_>,
@@ -197,9 +196,6 @@ pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
 }
 
 /// Parts of a completed object, after a part number.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query(lookup)]
 pub async fn object_parts(
     tx: &mut Tx<'_>,
@@ -219,9 +215,6 @@ pub async fn object_parts(
 }
 
 /// The ETag and the checksums of the part that has exactly these bytes of a completed object, if they were recorded.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query(lookup)]
 pub async fn part_digests(
     tx: &mut Tx<'_>,
@@ -246,9 +239,6 @@ pub async fn part_digests(
 }
 
 /// One part of a completed object.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query(key)]
 pub async fn object_part(
     tx: &mut Tx<'_>,

@@ -14,9 +14,6 @@ use crate::objects::protection::{self, Scan, Strengthen};
 
 impl Metadata {
     /// The placements in all regions of the blobs that hold a range of a version. Empty if the version is gone.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn placements_of_range(
         &self,
@@ -38,9 +35,6 @@ impl Metadata {
     }
 
     /// This region's progress in the scan for underprotected blobs.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn protection_scan(&self) -> Result<Scan> {
         run_query!(self.reader, protection::scan(&self.inner.region))

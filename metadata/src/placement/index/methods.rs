@@ -33,9 +33,6 @@ type Turn = (usize, usize);
 impl Metadata {
     /// Indexes the next batch of blobs that have changed or predate the index. Returns whether more
     /// are waiting. Any process may call this at any time.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn update_placement_index(&self) -> Result<bool> {
         let state = self.index_state().await?;
@@ -52,9 +49,6 @@ impl Metadata {
 
     /// Returns the last blob that the index's backfill has added, or `None` once the backfill is
     /// complete. Until then, walks read all placements.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn placement_index_built_up_to(&self) -> Result<Option<BlobId>> {
         Ok(self.index_state().await?.backfill_after)
@@ -246,9 +240,6 @@ impl Metadata {
 
     /// The placements in this region of those `blobs` that are live, with their debts, by blob. Placements that can't
     /// be read are left out.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
         Ok(self.read_placed(&self.inner.region, blobs).await?.0)
@@ -257,7 +248,7 @@ impl Metadata {
     /// Like `placed_blobs`, for all regions.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`; `Corrupt` if one of the placements can't be read.
+    /// `Corrupt` if one of the placements can't be read.
     #[boxed]
     pub async fn placed_everywhere(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
         let found = run_query!(self.reader, current::of_blobs(blobs))?;

@@ -21,7 +21,7 @@ use crate::sql::{Tx, Value, values};
 /// Begins a re-encode of a bucket's objects whose keys begin with `prefix`.
 ///
 /// # Errors
-/// `NoSuchBucket`; `Exists` while the bucket has an open one; `Unavailable`, `Database`.
+/// `NoSuchBucket`; `Exists` while the bucket has an open one.
 #[command]
 pub async fn start_reencode(
     tx: &mut Tx<'_>,
@@ -67,7 +67,7 @@ pub async fn start_reencode(
 /// Resumes, pauses or ends a bucket's open re-encode.
 ///
 /// # Errors
-/// `NoSuchBucket`; `NotFound` if none is open; `Unavailable`, `Database`.
+/// `NoSuchBucket`; `NotFound` if none is open.
 #[command]
 pub async fn tell_reencode(tx: &mut Tx<'_>, bucket: &str, state: JobState) -> Result<ReencodeJob> {
     let bucket = crate::buckets::commands::lock_for_publish(tx, bucket).await?;

@@ -21,9 +21,6 @@ impl Metadata {
     /// Returns a page of a bucket's blobs after a cursor. Each blob is found through an object, or
     /// a part of an open upload, whose key begins with `prefix`. A blob with several references is
     /// returned several times. An empty page marks the end.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn met_blobs(
         &self,
@@ -63,9 +60,6 @@ impl Metadata {
     }
 
     /// The owners of each of these blobs, in the same order.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn blob_owners(&self, blobs: &[BlobId]) -> Result<Vec<BlobOwners>> {
         if blobs.is_empty() {
@@ -75,9 +69,6 @@ impl Metadata {
     }
 
     /// This region's layout checks that are due.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn due_layout_checks(&self, limit: usize) -> Result<Vec<LayoutCheck>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
@@ -97,9 +88,6 @@ impl Metadata {
     }
 
     /// How many layout checks this region has, postponed ones included. The count stops at 10,000.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn pending_layout_checks(&self) -> Result<u64> {
         let region = &self.inner.region;
@@ -116,9 +104,6 @@ impl Metadata {
     }
 
     /// Reserves drives for a new generation of a blob, before anything is written to them.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn begin_move(&self, begin: BeginMove) -> Result<Begun> {
         self.number_drives(begin.targets.iter().map(|target| Some(target.1)))
@@ -151,18 +136,12 @@ impl Metadata {
     }
 
     /// The newest re-encode of each bucket, newest first.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn reencodes(&self, limit: usize) -> Result<Vec<ReencodeJob>> {
         run_query!(self.reader, queries::jobs(limit.min(MAX_ROWS)))
     }
 
     /// Leases a running job that no other worker holds, for `lease_ms`.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
         let region = self.inner.region.clone();
@@ -171,9 +150,6 @@ impl Metadata {
 
     /// Saves a job's progress and renews its lease. Returns the job's current state, or `None` if
     /// another worker holds the lease.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn save_reencode(&self, save: SaveJob) -> Result<Option<JobState>> {
         self.run(save).await

@@ -327,9 +327,6 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJo
 }
 
 /// The newest re-encode of a bucket.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn reencode_of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<ReencodeJob>> {
     let row = tx

@@ -123,9 +123,6 @@ async fn doom(
 }
 
 /// Records that doomed strays were deleted from their drive.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn forget_strays(
     tx: &mut Tx<'_>,

@@ -54,7 +54,7 @@ pub(crate) async fn begin_backup(
 /// Records that a backup is complete.
 ///
 /// # Errors
-/// `NotFound`, `Unavailable`, `Database`.
+/// `NotFound`.
 #[command]
 pub async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Result<()> {
     let found = tx
@@ -72,7 +72,7 @@ pub async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Result<()> 
 /// Removes a backup's record, so that the data it pinned may be deleted.
 ///
 /// # Errors
-/// `NotFound`, `Unavailable`, `Database`.
+/// `NotFound`.
 #[command]
 pub async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
     if id == PIN {

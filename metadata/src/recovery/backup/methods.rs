@@ -17,7 +17,7 @@ impl Metadata {
     /// an image taken from now on refers to.
     ///
     /// # Errors
-    /// `Exists` (there are too many backups), `Unavailable`, `Database`.
+    /// `Exists` (there are too many backups).
     #[boxed]
     pub async fn begin_backup(&self, place: &str, keep: Duration) -> Result<Backup> {
         let id = Uuid::now_v7();
@@ -28,9 +28,6 @@ impl Metadata {
     /// Returns the number of deleted bytes that each backup keeps on the drives. `backups` must be
     /// newest first, as [`Metadata::backups`] returns them. Bytes that several backups keep count
     /// for each of them. Reads all garbage rows.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn held_by(&self, backups: &[Backup]) -> Result<Vec<u64>> {
         let mut held = Vec::with_capacity(backups.len());
@@ -49,9 +46,6 @@ impl Metadata {
 
     /// Ends the reconcile state, so that data can be deleted again. Returns whether the metadata
     /// was in that state.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn confirm_reconciled(&self) -> Result<bool> {
         Ok(self.confirm_discarding(&[]).await?.is_some())

@@ -15,9 +15,6 @@ use crate::sql::{Row, Tx, values};
 
 impl Metadata {
     /// The results in this region.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn drill_record(&self) -> Result<DrillRecord> {
         Ok(self
@@ -28,9 +25,6 @@ impl Metadata {
     }
 
     /// Requests a drill in this region, from whichever worker has the lease.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn request_drill(&self) -> Result<()> {
         self.put_setting(&self.request_setting(), &Uuid::new_v4().to_string())
@@ -38,9 +32,6 @@ impl Metadata {
     }
 
     /// The id of this region's open request.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn drill_request(&self) -> Result<Option<String>> {
         Ok(self
@@ -53,9 +44,6 @@ impl Metadata {
     ///
     /// After a failure PostgreSQL's journal begins a new chain beside the old one. SQLite's is left as it is, because a
     /// new image would replace the only other copy of a database that may be the damaged side.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn finish_drill(
         &self,
@@ -97,9 +85,6 @@ impl Metadata {
 /// The results of the drills, by region.
 ///
 /// An unreadable record counts as none, so the next drill replaces it.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn drills(tx: &mut Tx<'_>) -> Result<BTreeMap<String, DrillRecord>> {
     let sql = "SELECT substr(name, 7), value FROM settings WHERE name LIKE 'drill/%'";

@@ -117,9 +117,6 @@ impl Metadata {
 
     /// Starts an image of everything that has been committed so far. `backup` is the backup's id,
     /// if the image is for one.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn image(
         &self,

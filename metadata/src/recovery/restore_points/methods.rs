@@ -35,18 +35,12 @@ impl Metadata {
     }
 
     /// Reads the hold from the database.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn current_hold(&self) -> Result<Option<Hold>> {
         Ok(run_query!(self.reader, marks::queries::epoch())?.and_then(|it| it.hold))
     }
 
     /// The points that are kept, oldest first.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn restore_points(&self) -> Result<Vec<RestorePoint>> {
         Ok(run_query!(self.reader, rows::read())?.kept())
@@ -56,7 +50,7 @@ impl Metadata {
     /// whether the objects that it has lost need it.
     ///
     /// # Errors
-    /// `Conflict` while a point is kept; `Unavailable`, `Database`.
+    /// `Conflict` while a point is kept.
     #[boxed]
     pub async fn check_no_restore_point_needs(&self, resource: &str) -> Result<()> {
         match self.restore_points().await?.first() {
@@ -72,9 +66,6 @@ impl Metadata {
     /// Updates the restore points from a survey of the drives, which may reveal points or a lost
     /// database state. Returns the records that the drives should have, including points that ended
     /// recently.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn update_restore_points(&self, survey: &Survey) -> Result<Vec<RestorePoint>> {
         let stored = run_query!(self.reader, rows::read())?;
@@ -89,18 +80,12 @@ impl Metadata {
     }
 
     /// Each region whose drives can't recover a point, with that point's name.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn incomplete_restore_points(&self) -> Result<BTreeSet<(String, String)>> {
         Ok(run_query!(self.reader, rows::read())?.incomplete)
     }
 
     /// Sets this region's part of [`Self::incomplete_restore_points`].
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn note_incomplete_restore_points(&self, names: &[String]) -> Result<()> {
         let region = self.region().as_str();
@@ -108,9 +93,6 @@ impl Metadata {
     }
 
     /// After a drill: makes this region's journal a restore point, and stops all deletion. Only for PostgreSQL.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn note_lost_rows(&self) -> Result<()> {
         let region = self.region();

@@ -68,9 +68,6 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
 }
 
 /// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim has changed. Only for PostgreSQL.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
     if !lock_if(tx, new.epoch, new.claim).await? {
@@ -145,7 +142,7 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<Re
 /// `None` if the database was not waiting.
 ///
 /// # Errors
-/// `Conflict` if a point must be named; `Unavailable`, `Database`.
+/// `Conflict` if a point must be named.
 #[command]
 pub async fn confirm_discarding(
     tx: &mut Tx<'_>,
@@ -168,7 +165,7 @@ pub async fn confirm_discarding(
 /// Keeps a point for at least `keep_ms` from now.
 ///
 /// # Errors
-/// `NotFound`, `Unavailable`, `Database`.
+/// `NotFound`.
 #[command]
 pub async fn extend_restore_point(
     tx: &mut Tx<'_>,
@@ -183,7 +180,7 @@ pub async fn extend_restore_point(
 /// Ends a point, so that its data may be deleted.
 ///
 /// # Errors
-/// `Conflict` while it is open; `NotFound`, `Unavailable`, `Database`.
+/// `Conflict` while it is open; `NotFound`.
 #[command]
 pub async fn release_restore_point(tx: &mut Tx<'_>, name: &str) -> Result<RestorePoint> {
     let mut ledger = lock(tx).await?;
@@ -194,9 +191,6 @@ pub async fn release_restore_point(tx: &mut Tx<'_>, name: &str) -> Result<Restor
 }
 
 /// While the database is empty: the first node that was found with drives of another cluster.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn used_node(tx: &mut Tx<'_>) -> Result<Option<String>> {
     let sql = concat!(
@@ -210,9 +204,6 @@ pub async fn used_node(tx: &mut Tx<'_>) -> Result<Option<String>> {
 }
 
 /// Sets [`crate::Metadata::used_node`].
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn note_used_node(tx: &mut Tx<'_>, node: &str) -> Result<()> {
     let sql = concat!(
@@ -224,9 +215,6 @@ pub async fn note_used_node(tx: &mut Tx<'_>, node: &str) -> Result<()> {
 }
 
 /// Clears [`crate::Metadata::used_node`] if it is this node.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn forget_used_node(tx: &mut Tx<'_>, node: &str) -> Result<()> {
     let sql = "DELETE FROM meta WHERE name = 'used_node' AND value = $1";

@@ -10,9 +10,6 @@ use crate::recovery::row_journal::{Confirmation, RecoveryPoint, RegionJournal};
 
 impl Metadata {
     /// The chains of all regions that have begun one. SQLite has none.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn region_journals(&self) -> Result<Vec<RegionJournal>> {
         if self.is_embedded() {
@@ -22,9 +19,6 @@ impl Metadata {
     }
 
     /// Returns the recovery point of each region that has a journal.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn recovery_points(&self) -> Result<Vec<RecoveryPoint>> {
         let journals = self.region_journals().await?;
@@ -32,18 +26,12 @@ impl Metadata {
     }
 
     /// Makes a stored segment the last of its chain. `false` if the chain or the leader has changed since it was read.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn confirm_segment(&self, segment: Confirmation) -> Result<bool> {
         self.run(segment).await
     }
 
     /// Deletes queued changes that all regions have stored. Returns whether more may be left.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn trim_journal_queue(&self) -> Result<bool> {
         let floor = self.queue_floors().journal_queue;
@@ -51,9 +39,6 @@ impl Metadata {
     }
 
     /// Sets [`RegionJournal::gap`] of this region. A gap starts a walk.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn record_journal_gap(&self, gap: u64) -> Result<()> {
         let region = self.region();

@@ -24,9 +24,6 @@ pub(crate) async fn confirm_copy(tx: &mut Tx<'_>) -> Result<bool> {
 }
 
 /// Turns a copy into the store's own database. Returns whether it was a copy.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
     let found = tx
@@ -37,9 +34,6 @@ pub async fn admit_copy(tx: &mut Tx<'_>) -> Result<bool> {
 
 /// Assigns all drives of a store to a storage node. `settings` are the store's settings that
 /// change with this step.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn hand_to_node(
     tx: &mut Tx<'_>,

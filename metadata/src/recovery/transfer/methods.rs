@@ -10,9 +10,6 @@ use crate::recovery::transfer::commands::confirm_copy;
 /// Moving to another database.
 impl Metadata {
     /// How many rows there are in all tables.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn count_rows(&self) -> Result<u64> {
         let mut snapshot = self.inner.engine.image_snapshot().await?;
@@ -22,7 +19,7 @@ impl Metadata {
     /// Ensures that the copy exists and would survive a failover.
     ///
     /// # Errors
-    /// `NotFound` if the database is not a copy; `Unavailable`, `Database`.
+    /// `NotFound` if the database is not a copy.
     #[boxed]
     pub async fn confirm_copy(&self) -> Result<()> {
         match run_command!(self, confirm_copy())? {

@@ -15,9 +15,6 @@ async fn meta(tx: &mut Tx<'_>, name: &str) -> Result<Option<String>> {
 }
 
 /// Returns the epoch, which increases with each restore and each migration.
-///
-/// # Errors
-/// `Unavailable`, `Database`, `Corrupt`.
 #[query]
 pub async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
     let Some(epoch) = meta(tx, "cluster_epoch").await? else {
@@ -29,9 +26,6 @@ pub async fn epoch(tx: &mut Tx<'_>) -> Result<u64> {
 }
 
 /// Returns whether this database is a copy that has not yet served a store.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn is_copy(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(meta(tx, COPY).await?.is_some())

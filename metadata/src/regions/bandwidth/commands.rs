@@ -8,9 +8,6 @@ use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::sql::{Tx, values};
 
 /// Adds a limit, or replaces the one with the same regions and window.
-///
-/// # Errors
-/// See above.
 #[command]
 pub async fn set_bandwidth_limit(tx: &mut Tx<'_>, limit: BandwidthLimit) -> Result<()> {
     tx.execute(
@@ -31,9 +28,6 @@ pub async fn set_bandwidth_limit(tx: &mut Tx<'_>, limit: BandwidthLimit) -> Resu
 }
 
 /// Removes a limit, and returns whether it existed.
-///
-/// # Errors
-/// See above.
 #[command]
 pub async fn remove_bandwidth_limit(
     tx: &mut Tx<'_>,

@@ -20,7 +20,7 @@ impl Metadata {
     /// Replaces a bucket's replication rules, and the document that they were read from.
     ///
     /// # Errors
-    /// See above; `NoSuchBucket`.
+    /// `NoSuchBucket`.
     #[boxed]
     pub async fn set_replication_rules(
         &self,
@@ -43,18 +43,12 @@ impl Metadata {
     }
 
     /// The document that a bucket's replication rules were read from.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn replication_document(&self, bucket: BucketId) -> Result<Option<String>> {
         self.bucket_setting(bucket, DOCUMENT).await
     }
 
     /// Whether any policy, replication rule or pending snapshot names this region.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn is_destination(&self) -> Result<bool> {
         if self
@@ -71,9 +65,6 @@ impl Metadata {
     }
 
     /// Declares a region down, so that buckets can be set to accept writes without it.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn region_down(&self, region: &Region) -> Result<()> {
         self.run(SetRegionState(region.clone(), RegionState::Down))
@@ -83,7 +74,7 @@ impl Metadata {
     /// Sets how a bucket's writes behave while a region is down.
     ///
     /// # Errors
-    /// See above; `NoSuchBucket`; `SourceChanged` if the region is up.
+    /// `NoSuchBucket`; `SourceChanged` if the region is up.
     #[boxed]
     pub async fn set_outage(&self, bucket: &str, region: &Region, outage: Outage) -> Result<()> {
         let (bucket, region) = (bucket.to_owned(), region.clone());
@@ -99,7 +90,7 @@ impl Metadata {
     /// Declares a region up, so that the writes of all buckets wait for it again.
     ///
     /// # Errors
-    /// See above. After `SourceChanged` the region is still down, and the call may be repeated.
+    /// After `SourceChanged` the region is still down, and the call may be repeated.
     #[boxed]
     pub async fn region_up(&self, region: &Region) -> Result<()> {
         for bucket in self.buckets_with_replication().await? {

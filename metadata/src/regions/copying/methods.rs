@@ -16,9 +16,6 @@ use crate::regions::{BeginCopy, SettleCopy};
 /// database cannot be queried.
 impl Metadata {
     /// Returns the lists that have pending copies to this region.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn owed_lists(&self) -> Result<Vec<OwedList>> {
         let floor = self.time_floors().owed_copies;
@@ -33,9 +30,6 @@ impl Metadata {
 
     /// Returns up to `limit` pending blobs for each page. Takes one round trip, and another for the
     /// owners of shared blobs.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn owed_copies(
         &self,
@@ -52,9 +46,6 @@ impl Metadata {
     }
 
     /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for, oldest first.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn owed_for_next_point(
         &self,
@@ -81,9 +72,6 @@ impl Metadata {
 
     /// Reserves drives for copies before anything is written to them, in one transaction. Returns
     /// an outcome for each copy.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn begin_copies(&self, copies: Vec<BeginCopy>) -> Result<Vec<Begun>> {
         let targets = copies.iter().flat_map(|copy| &copy.targets);
@@ -93,9 +81,6 @@ impl Metadata {
     }
 
     /// Keeps the drives of a copy to this region reserved for another hour at least.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn renew_copy(&self, blob: BlobId, generation: Generation) -> Result<()> {
         let region = self.inner.region.clone();
@@ -111,7 +96,7 @@ impl Metadata {
     /// that already have a placement there or were deleted.
     ///
     /// # Errors
-    /// See above. The change may have been committed despite an error.
+    /// The change may have been committed despite an error.
     #[boxed]
     pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<SwitchOutcome>> {
         self.run(SettleCopies(copies)).await

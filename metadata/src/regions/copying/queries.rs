@@ -318,9 +318,6 @@ fn checksum(row: &Row) -> Option<StoredChecksum> {
 }
 
 /// The bandwidth limits between all regions.
-///
-/// # Errors
-/// See above; `Corrupt`.
 #[query]
 pub async fn bandwidth_limits(tx: &mut Tx<'_>) -> Result<Vec<BandwidthLimit>> {
     let rows = tx

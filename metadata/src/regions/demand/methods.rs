@@ -17,9 +17,6 @@ use crate::regions::demand::{ColdCopy, ReadReport};
 /// `Database` if the database cannot be queried.
 impl Metadata {
     /// Passes a gateway's reads to the region's copy worker.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn report_blob_reads(&self, reports: Vec<ReadReport>) -> Result<()> {
         let region = self.region().clone();
@@ -29,7 +26,7 @@ impl Metadata {
     /// Removes and returns up to `limit` reports, the oldest first.
     ///
     /// # Errors
-    /// See above. The reports may be lost after an error.
+    /// The reports may be lost after an error.
     #[boxed]
     pub async fn take_read_reports(&self, limit: usize) -> Result<Vec<ReadReport>> {
         let region = self.region().clone();
@@ -38,9 +35,6 @@ impl Metadata {
 
     /// Frees the budget of up to `limit` copies that were promoted, cancelled or deleted. Returns
     /// their number.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn release_ended_copies(&self, limit: usize) -> Result<usize> {
         let region = self.region().clone();
@@ -48,9 +42,6 @@ impl Metadata {
     }
 
     /// Up to `limit` copies of a policy, the oldest recorded read first.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
     #[boxed]
     pub async fn coldest_copies(&self, policy: &str, limit: usize) -> Result<Vec<ColdCopy>> {
         let limit = limit.min(MAX_ROWS);
@@ -70,9 +61,6 @@ impl Metadata {
     }
 
     /// Records later reads of copies, which moves them back in [`Metadata::coldest_copies`].
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn record_copy_reads(&self, read_ms: BTreeMap<BlobId, u64>) -> Result<()> {
         if read_ms.is_empty() {
@@ -85,7 +73,7 @@ impl Metadata {
     /// Queues those of `blobs` that need a copy and fit into the policy's budget.
     ///
     /// # Errors
-    /// See above. The call is safe to repeat.
+    /// The call is safe to repeat.
     #[boxed]
     pub async fn queue_demand_copies(
         &self,
@@ -109,7 +97,7 @@ impl Metadata {
     /// that `holders` names for it has an undamaged full copy.
     ///
     /// # Errors
-    /// See above. The call is safe to repeat.
+    /// The call is safe to repeat.
     #[boxed]
     pub async fn drop_demand_copies(
         &self,

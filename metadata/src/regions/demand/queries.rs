@@ -46,9 +46,6 @@ macro_rules! is_queued {
 ///
 /// Returns the usage of each region and policy that has a rule or copies. Counting the pending
 /// copies is cheap, because the copy worker limits their number.
-///
-/// # Errors
-/// See above; `Corrupt`.
 #[query]
 pub async fn demand_usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     let mut reads = Reads::new();
@@ -124,9 +121,6 @@ pub(crate) fn len_if_absent<'v>(blob: &'v BlobId, region: &'v Region) -> Stateme
 
 /// Returns the length of each blob, or `None` for a blob that needs no copy because it is
 /// already here, queued, deleted or lost.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn absent_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Option<u64>>> {
     let region = &tx.region.clone();

@@ -1,4 +1,4 @@
-//! Pins: see [`crate::regions::pins`]. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+//! Pins: see [`crate::regions::pins`].
 
 use async_recursion::async_recursion as boxed;
 

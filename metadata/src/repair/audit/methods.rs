@@ -17,18 +17,12 @@ use crate::repair::audit::{
 /// queried, and with `Corrupt` if a column has a value that is invalid for its type.
 impl Metadata {
     /// Returns the amount of data to audit.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_size(&self) -> Result<AuditSize> {
         self.audit_size_up_to(MOST_COUNTED).await
     }
 
     /// Returns a page of the versions that follow `after`.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_versions(
         &self,
@@ -58,9 +52,6 @@ impl Metadata {
 
     /// Returns a page of the blobs that follow `after`, in any state. Includes rows whose blob id
     /// has no blob.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_blobs(&self, after: Option<BlobId>, limit: usize) -> Result<BlobPage> {
         self.blob_page(&queries::Ids::After(after), limit.clamp(1, MAX_ROWS))
@@ -68,9 +59,6 @@ impl Metadata {
     }
 
     /// Returns the current state of one blob, or `None` if no row refers to it.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_blob(&self, blob: BlobId) -> Result<Option<BlobAudit>> {
         let mut page = self.blob_page(&queries::Ids::Only(blob), 2).await?;
@@ -98,9 +86,6 @@ impl Metadata {
     }
 
     /// Returns the metadata about a fragment that was found on a drive.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_found(
         &self,
@@ -119,9 +104,6 @@ impl Metadata {
     }
 
     /// Returns the owners that refer to a blob.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_owners(&self, blob: BlobId, limit: usize) -> Result<Vec<OwnerName>> {
         run_query!(self.snapshot, queries::owners(&blob, limit))
@@ -129,9 +111,6 @@ impl Metadata {
 
     /// Checks a page of slices. Returns the owner and blob of each slice whose owner is missing,
     /// and the cursor of the next page, if there may be one.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_ownerless_slices(
         &self,
@@ -144,9 +123,6 @@ impl Metadata {
 
     /// Checks a page of object parts. Returns the owners that are missing, and the cursor of the
     /// next page.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_ownerless_parts(
         &self,
@@ -159,9 +135,6 @@ impl Metadata {
 
     /// Checks a page of upload parts. Returns those that are inconsistent with their upload or
     /// their bytes, and the cursor of the next page.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_bad_parts(
         &self,
@@ -174,9 +147,6 @@ impl Metadata {
 
     /// Checks the rows of the change log that follow the number `after`. Reports those that other
     /// rows contradict, or that record a removal which an object lock forbade.
-    ///
-    /// # Errors
-    /// See above.
     #[boxed]
     pub async fn audit_changes(&self, after: u64, limit: usize) -> Result<ChangePage> {
         let limit = limit.clamp(1, MAX_ROWS);

@@ -36,9 +36,6 @@ pub(super) fn span(row: &Row, column: usize) -> Result<Span> {
 /// Like `audit_size`, but counts no more than about `most` versions and blobs.
 ///
 /// Above `most` versions or blobs, the result is estimated from the usage counters.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn audit_size_up_to(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
     let row = tx
@@ -69,9 +66,6 @@ pub async fn audit_size_up_to(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
 /// Returns the problems that the database's own integrity check finds, if it has such a check.
 ///
 /// Always empty on PostgreSQL.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn audit_database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String>> {
     let sql = tx
@@ -444,9 +438,6 @@ pub(crate) async fn owners(tx: &mut Tx<'_>, blob: &BlobId, limit: usize) -> Resu
 /// Versions that refer to a blob and are locked at `now_ms`.
 ///
 /// Governance locks count although they can be bypassed.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn audit_locked_owners(
     tx: &mut Tx<'_>,

@@ -144,9 +144,6 @@ pub(crate) async fn bad_parts(
 const LARGE_BUCKET: i64 = 5_000_000;
 
 /// Returns the recorded and the actual usage of the buckets that follow `after`.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn audit_usage(
     tx: &mut Tx<'_>,
@@ -196,9 +193,6 @@ pub async fn audit_usage(
 }
 
 /// Sums about `limit` versions of a bucket, starting at the key that follows `after`.
-///
-/// # Errors
-/// See above.
 #[query]
 pub async fn audit_usage_page(
     tx: &mut Tx<'_>,
@@ -307,9 +301,6 @@ impl ChangeAudit {
 
 /// Returns the queues in the metadata that exceed their limits: the dead letters, and the
 /// change log with the bounds in `log`.
-///
-/// # Errors
-/// See above.
 #[query(snapshot)]
 pub async fn audit_limits(
     tx: &mut Tx<'_>,

@@ -9,9 +9,6 @@ use crate::repair::inventory::{FoundVerdict, NoteFound};
 impl Metadata {
     /// Classifies a fragment that was found on a drive where no placement is known to expect it. A
     /// fragment that is not needed is recorded as a stray.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn note_found(&self, note: NoteFound) -> Result<FoundVerdict> {
         self.number_drives([Some(note.found.drive), note.seen_on].into_iter())

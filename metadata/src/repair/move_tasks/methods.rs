@@ -33,7 +33,7 @@ impl Metadata {
     /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns their numbers.
     ///
     /// # Errors
-    /// `LeaseLost`, `Unavailable`, `Database`; `NotFound` for a handle under no lease.
+    /// `LeaseLost`; `NotFound` for a handle under no lease.
     #[boxed]
     pub async fn post_tasks(&self, worker: &'static str, tasks: Vec<String>) -> Result<Vec<u64>> {
         self.run(PostTasks(self.poster(worker)?, tasks)).await
@@ -62,18 +62,12 @@ impl Metadata {
     }
 
     /// Claims the next repairs or moves of this region, if there are any.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn claim_task(&self) -> Result<Option<ClaimedTask>> {
         self.claim_from(self.inner.region.as_str()).await
     }
 
     /// Like `claim_task`, for copies to this region.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn claim_copy_task(&self) -> Result<Option<ClaimedTask>> {
         self.claim_from(&self.copy_queue()).await
@@ -94,7 +88,7 @@ impl Metadata {
     /// Renews the claim that this handle is under. With an `outcome` the task is finished.
     ///
     /// # Errors
-    /// `LeaseLost` if the task was taken back, `Unavailable`, `Database`; `NotFound` for a handle under no claim.
+    /// `LeaseLost` if the task was taken back; `NotFound` for a handle under no claim.
     #[boxed]
     pub async fn report_task(&self, outcome: Option<String>) -> Result<()> {
         let task = self.fence.as_ref().and_then(Fence::task);

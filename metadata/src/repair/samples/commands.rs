@@ -35,9 +35,6 @@ fn insertion(blob: &BlobId, due_ms: u64, stage: u32, written_ms: u64) -> Stateme
 }
 
 /// Records that a sample was checked, and schedules the next check of the same blob.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn settle_sample(tx: &mut Tx<'_>, sample: Sample) -> Result<()> {
     let settled = tx

@@ -10,9 +10,6 @@ use crate::repair::samples::Sample;
 /// Samples.
 impl Metadata {
     /// Returns the samples that are due to be read back, earliest due time first.
-    ///
-    /// # Errors
-    /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn due_samples(&self, limit: usize) -> Result<Vec<Sample>> {
         let floor = self.time_floors().samples;

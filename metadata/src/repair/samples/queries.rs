@@ -42,9 +42,6 @@ pub(crate) async fn due(
 }
 
 /// Returns the number of scheduled read-backs, due or not.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[query]
 pub async fn pending_samples(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx

@@ -1,4 +1,4 @@
-//! Restores, forks, and the background work of history. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+//! Restores, forks, and the background work of history.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads of past states, of forks and of change feeds. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+//! Reads of past states, of forks and of change feeds.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Safe points. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+//! Safe points.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;

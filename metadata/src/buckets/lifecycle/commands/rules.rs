@@ -99,9 +99,6 @@ impl SetLifecycle {
 
 /// Restarts the walks of all buckets whose due times were computed with a different day length.
 /// Returns the number of those buckets.
-///
-/// # Errors
-/// `Unavailable`, `Database`.
 #[command]
 pub async fn restart_lifecycle_walks(tx: &mut Tx<'_>) -> Result<u64> {
     let day_ms = tx.rules().day().as_ms();
