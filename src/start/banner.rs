@@ -285,13 +285,7 @@ const DEV_BUILD: &str = "for development. For production, use a package or `carg
 
 /// A path, quoted for a shell if necessary.
 fn shell(path: &Path) -> String {
-    let text = path.display().to_string();
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '_' | '-');
-    if text.chars().all(plain) {
-        text
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    holdfast_types::shell_word(&path.to_string_lossy())
 }
 
 #[cfg(test)]

@@ -19,8 +19,8 @@ use webpki::EndEntityCert;
 use zeroize::Zeroizing;
 
 use super::certificate::{
-    CertificateError, INTERMEDIATE, PeerCertificate, RENEWER, ROOT, Signer, common_name, day, id,
-    now, public_key,
+    CertificateError, INTERMEDIATE, PeerCertificate, RENEWER, ROOT, Signer, common_name, day,
+    fields, id, now,
 };
 use super::{Peer, PeerRole};
 
@@ -106,7 +106,8 @@ impl Authority {
             .find(END)
             .map_or(pem.len(), |at| begins + at + END.len());
         let mut params = CertificateParams::default();
-        let name = common_name(parsed.subject()).ok_or(CertificateError::NoPeer)?;
+        let fields = fields(&der).ok_or(CertificateError::NoPeer)?;
+        let name = common_name(fields.subject()).ok_or(CertificateError::NoPeer)?;
         params.distinguished_name = subject(&certificate.cluster, name);
         params.key_usages = AUTHORITY_USAGES.to_vec();
         Ok(Self {
@@ -186,8 +187,7 @@ impl Authority {
     pub(super) fn extend(&self, original: &CertificateDer<'_>) -> Result<String, AuthorityError> {
         let read = PeerCertificate::read(original)?;
         let parsed = EndEntityCert::try_from(original).map_err(CertificateError::from)?;
-        let info = parsed.subject_public_key_info();
-        let (Some(peer), Some(key)) = (&read.peer, public_key(&info)) else {
+        let (Some(peer), Some(fields)) = (&read.peer, fields(original)) else {
             return Err(CertificateError::NoPeer.into());
         };
         let life = Duration::seconds(read.ends - read.begins);
@@ -195,7 +195,10 @@ impl Authority {
         // Peers accept it even if this machine's clock is ahead.
         params.not_before = moment(read.begins);
         params.serial_number = Some(SerialNumber::from_slice(parsed.serial()));
-        self.sign(params, &PublicKey(key))
+        self.sign(
+            params,
+            &PublicKey(&fields.public_key().subject_public_key.data),
+        )
     }
 
     /// Returns the certificate and its chain, without the root.

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use time::{Date, Month, PrimitiveDateTime, Time};
+use time::Date;
 use webpki::{EndEntityCert, Error};
+use x509_parser::prelude::{GeneralName, X509Certificate, X509Name};
 
 use super::Peer;
 
@@ -43,7 +44,7 @@ pub enum Signer {
 }
 
 impl Signer {
-    fn named(issuer: &[u8]) -> Self {
+    fn named(issuer: &X509Name<'_>) -> Self {
         match common_name(issuer).and_then(|name| name.split_once(' ')) {
             Some((ROOT, serial)) => Self::Authority(serial.to_owned()),
             Some((RENEWER, _)) => Self::Renewer,
@@ -85,14 +86,15 @@ impl PeerCertificate {
         if cluster.is_empty() {
             return Err(CertificateError::NoPeer);
         }
-        let (begins, ends) = validity(certificate).ok_or(Error::BadDer)?;
+        let fields = fields(certificate).ok_or(Error::BadDer)?;
+        let (begins, ends) = period(&fields);
         Ok(Self {
             cluster: cluster.to_owned(),
             peer,
             serial: hex::encode(parsed.serial()),
             begins,
             ends,
-            signer: Signer::named(parsed.issuer()),
+            signer: Signer::named(fields.issuer()),
         })
     }
 
@@ -121,27 +123,16 @@ impl PeerCertificate {
     }
 }
 
+/// Parses the fields that webpki does not expose.
+pub(super) fn fields(certificate: &[u8]) -> Option<X509Certificate<'_>> {
+    Some(x509_parser::parse_x509_certificate(certificate).ok()?.1)
+}
+
 /// `NAME` of the distinguished name `O=Holdfast CLUSTER, CN=NAME`; `None` for any other name.
-pub(super) fn common_name(name: &[u8]) -> Option<&str> {
-    let (organization, rest) = attribute(name)?;
-    let (common, _) = attribute(rest)?;
+pub(super) fn common_name<'a>(name: &'a X509Name<'_>) -> Option<&'a str> {
+    let mut values = name.iter_attributes().map(|it| it.as_str().ok());
+    let (organization, common) = (values.next()??, values.next()??);
     organization.starts_with("Holdfast ").then_some(common)
-}
-
-/// The value of the first attribute of a distinguished name, and the other attributes.
-fn attribute(name: &[u8]) -> Option<(&str, &[u8])> {
-    let (set, rest) = field(name, SET)?;
-    let (pair, _) = field(set, SEQUENCE)?;
-    let (_, value) = field(pair, OBJECT_ID)?;
-    let (text, _) = field(value, UTF8_STRING)?;
-    Some((std::str::from_utf8(text).ok()?, rest))
-}
-
-/// The key in a `SubjectPublicKeyInfo`.
-pub(super) fn public_key(info: &[u8]) -> Option<&[u8]> {
-    let (info, _) = field(info, SEQUENCE)?;
-    let (_algorithm, rest) = field(info, SEQUENCE)?;
-    field(rest, BIT_STRING)?.0.strip_prefix(&[0])
 }
 
 /// The day of a time in seconds since 1970, in UTC.
@@ -162,91 +153,34 @@ pub(super) fn id(cluster: &str, peer: Option<&Peer>) -> String {
     }
 }
 
-/// Returns the validity period, the fifth field of the certificate's signed part. webpki checks it
-/// but does not expose it.
+/// Returns the first and the last second of the validity period, since 1970.
 pub(crate) fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
-    let (certificate, _) = field(certificate, SEQUENCE)?;
-    let (mut rest, _) = field(certificate, SEQUENCE)?;
-    for before in [VERSION, SERIAL, SEQUENCE, SEQUENCE] {
-        (_, rest) = field(rest, before)?;
-    }
-    let (validity, _) = field(rest, SEQUENCE)?;
-    let (begins, rest) = moment(validity)?;
-    let (ends, _) = moment(rest)?;
-    Some((begins, ends))
+    fields(certificate).as_ref().map(period)
 }
 
-/// The IP addresses among a certificate's alternative names. webpki lists only DNS names and URIs.
+fn period(certificate: &X509Certificate<'_>) -> (i64, i64) {
+    let validity = certificate.validity();
+    (
+        validity.not_before.timestamp(),
+        validity.not_after.timestamp(),
+    )
+}
+
+/// The IP addresses among a certificate's alternative names.
 pub(crate) fn ip_addresses(certificate: &[u8]) -> Vec<IpAddr> {
-    let address = |bytes: &[u8]| match <[u8; 4]>::try_from(bytes) {
-        Ok(v4) => Some(IpAddr::from(v4)),
-        Err(_) => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
+    let address = |name: &GeneralName<'_>| match *name {
+        GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(bytes)
+            .map(IpAddr::from)
+            .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+            .ok(),
+        _ => None,
     };
-    let names = alternative_names(certificate).unwrap_or_default();
-    fields(names, IP_ADDRESS).filter_map(address).collect()
-}
-
-fn alternative_names(certificate: &[u8]) -> Option<&[u8]> {
-    let (certificate, _) = field(certificate, SEQUENCE)?;
-    let (signed, _) = field(certificate, SEQUENCE)?;
-    let (extensions, _) = field(fields(signed, EXTENSIONS).next()?, SEQUENCE)?;
-    let (_, extension) = fields(extensions, SEQUENCE)
-        .filter_map(|it| field(it, OBJECT_ID))
-        .find(|it| it.0 == SUBJECT_ALT_NAME)?;
-    Some(field(fields(extension, OCTET_STRING).next()?, SEQUENCE)?.0)
-}
-
-/// The contents of the DER fields that have this tag.
-fn fields(mut der: &[u8], tag: u8) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        loop {
-            let found = *der.first()?;
-            let (content, rest) = field(der, found)?;
-            der = rest;
-            if found == tag {
-                return Some(content);
-            }
-        }
-    })
-}
-
-/// Returns the content of the first DER field, which must have this tag, and the remaining input.
-fn field(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (&found, rest) = der.split_first()?;
-    let (&first, rest) = rest.split_first()?;
-    let (length, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
-        0x81..=0x83 => {
-            let (digits, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-            let length = digits.iter().fold(0, |sum, &it| sum << 8 | usize::from(it));
-            (length, rest)
-        }
-        _ => return None,
-    };
-    (found == tag).then(|| rest.split_at_checked(length))?
-}
-
-/// Parses a leading time (`YYMMDDHHMMSSZ`, or with a four-digit year) into seconds since 1970.
-fn moment(der: &[u8]) -> Option<(i64, &[u8])> {
-    let (text, rest, century) = match *der.first()? {
-        UTC_TIME => {
-            let (text, rest) = field(der, UTC_TIME)?;
-            let century = if *text.first()? < b'5' { "20" } else { "19" };
-            (text, rest, century)
-        }
-        _ => {
-            let (text, rest) = field(der, GENERALIZED_TIME)?;
-            (text, rest, "")
-        }
-    };
-    let text = format!("{century}{}", std::str::from_utf8(text).ok()?);
-    let digits = text.strip_suffix('Z').filter(|it| it.len() == 14)?;
-    let number = |from: usize, to: usize| digits.get(from..to)?.parse::<u8>().ok();
-    let month = Month::try_from(number(4, 6)?).ok()?;
-    let date = Date::from_calendar_date(digits.get(..4)?.parse().ok()?, month, number(6, 8)?);
-    let time = Time::from_hms(number(8, 10)?, number(10, 12)?, number(12, 14)?);
-    let moment = PrimitiveDateTime::new(date.ok()?, time.ok()?).assume_utc();
-    Some((moment.unix_timestamp(), rest))
+    let certificate = fields(certificate);
+    let extension = certificate
+        .as_ref()
+        .and_then(|it| it.subject_alternative_name().ok()?);
+    let names = extension.iter().flat_map(|it| &it.value.general_names);
+    names.filter_map(address).collect()
 }
 
 const SCHEME: &str = "spiffe://";
@@ -255,22 +189,6 @@ const SCHEME: &str = "spiffe://";
 pub(super) const ROOT: &str = "authority";
 pub(super) const RENEWER: &str = "renewer";
 pub(super) const INTERMEDIATE: &str = "intermediate";
-
-const SERIAL: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const OCTET_STRING: u8 = 0x04;
-const OBJECT_ID: u8 = 0x06;
-const UTF8_STRING: u8 = 0x0c;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const IP_ADDRESS: u8 = 0x87;
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
-
-/// The object id 2.5.29.17.
-const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
 #[cfg(test)]
 mod tests {

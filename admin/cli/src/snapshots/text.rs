@@ -22,15 +22,12 @@ pub(crate) fn printable(key: &str) -> String {
     text
 }
 
-/// Quotes `word` as one argument of a shell command.
+/// Quotes `word` as one argument of a shell command, and escapes its unprintable characters.
 pub(crate) fn shell_quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
     if !word.contains(is_unprintable) {
-        return format!("'{}'", word.replace('\'', r"'\''"));
+        return holdfast_types::shell_word(word);
     }
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     let mut text = "$'".to_owned();
     for byte in word.bytes() {
         if is_plain(byte.into()) {
