@@ -25,6 +25,7 @@ use anyhow::Context;
 use holdfast_admin::{MetricsReaders, check_token_file};
 use holdfast_admin_cli::text::invalid::{Invalid, position};
 use holdfast_net::server::{Limits, Network};
+use holdfast_runtime::read_text;
 use holdfast_storage_node::StoreConfig;
 use holdfast_types::{Layout, Region};
 use holdfast_workers::WorkerConfig;
@@ -258,8 +259,7 @@ impl Config {
     }
 
     pub(crate) fn text_of(file: &Path) -> anyhow::Result<String> {
-        std::fs::read_to_string(file)
-            .map_err(|error| anyhow::anyhow!("can't read {}: {error}", file.display()))
+        read_text(file).map_err(|error| anyhow::anyhow!("can't read {}: {error}", file.display()))
     }
 
     /// Parses and validates a text. Returns the configuration and its warnings.

@@ -11,10 +11,10 @@ mod web_identity;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
-use holdfast_identity::session_token;
 use holdfast_identity::{
     AccessPolicy, AccountId, Identity, PolicyKind, TrustedRole, arn, builtin, evaluate_assume_role,
 };
+use holdfast_identity::{policy_json, session_token};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
     ConsoleCredential, IamRole, IamUser, MAX_SESSIONS_PER_SOURCE, ManagedPolicy,
@@ -497,7 +497,7 @@ fn inline_policy(policy: &str) -> Result<String> {
 
 /// Strips the white space from a valid document, which may have up to 128 KiB of it.
 fn compact(document: &str) -> String {
-    let parsed = serde_json::from_str::<serde_json::Value>(document.trim_start_matches('\u{feff}'));
+    let parsed = serde_json::from_str::<serde_json::Value>(policy_json(document));
     parsed.map_or_else(|_| document.to_owned(), |it| it.to_string())
 }
 

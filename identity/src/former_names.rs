@@ -20,7 +20,7 @@ const GONE: &str = "gone/";
 /// A grant is the `Principal` of an Allow or the `NotPrincipal` of a Deny. A Deny of the name is
 /// kept.
 pub fn without_grants_to(document: &str, former: &str) -> Option<String> {
-    let mut json: Value = serde_json::from_str(document.trim_start_matches('\u{feff}')).ok()?;
+    let mut json: Value = serde_json::from_str(crate::policy_json(document)).ok()?;
     let mut is_changed = false;
     for statement in items(json.get_mut("Statement")?) {
         let element = match statement["Effect"].as_str() {

@@ -43,7 +43,7 @@ pub use former_names::without_grants_to;
 pub use key_limit::{KeyLimit, KeyPolicy};
 pub use policy::{
     AccessPolicy, Impact, PolicyError, PolicyErrorKind, PolicyKind, PolicyWarning, StoreFacts,
-    action_matches, escape_invisible,
+    action_matches, escape_invisible, policy_json,
 };
 pub use principal::{GrantedPolicy, Identity, Principal, SessionFacts, SessionOrigin};
 pub use session_token::{session_token, token_expiry_seconds};

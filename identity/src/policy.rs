@@ -16,6 +16,7 @@ mod truth;
 
 pub use check::{Impact, PolicyWarning, StoreFacts};
 pub use invisible::escape_invisible;
+pub use parse::policy_json;
 pub(crate) use pattern::Pattern;
 pub use pattern::action_matches;
 pub(crate) use principals::Named;

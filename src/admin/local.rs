@@ -13,6 +13,7 @@ use anyhow::{Context, bail};
 use holdfast_admin::settings::https::Https;
 use holdfast_admin_cli::client::Credentials;
 use holdfast_admin_cli::client::endpoint::Endpoint;
+use holdfast_runtime::read_text;
 use holdfast_s3_client::Key;
 
 use crate::cli::ConnectionArgs;
@@ -202,7 +203,7 @@ impl Service {
             Config::default()
         });
         let environment_file = file.with_file_name("environment");
-        let text = std::fs::read_to_string(&environment_file).unwrap_or_else(|error| {
+        let text = read_text(&environment_file).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 problems.push(unreadable(&environment_file, &error));
             }
@@ -266,7 +267,7 @@ fn assignments(text: &str) -> Variables {
         let (name, value) = line.split_once('=')?;
         Some((name.trim().to_owned(), unquote(value.trim())))
     };
-    let lines = text.trim_start_matches('\u{feff}').lines();
+    let lines = text.lines();
     let mut variables: Variables = lines.filter_map(assignment).collect();
     variables.retain(|_, value| !value.is_empty());
     variables

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use holdfast_admin::alerts::{AlertSettings, Alerts};
 use holdfast_net::{HttpUrl, Poster};
+use holdfast_runtime::read_text;
 use serde::Deserialize;
 
 use super::audit::webhook_poster;
@@ -68,15 +69,13 @@ impl AlertsConfig {
                 let unreadable = || format!("alerts.webhook_file: can't read {}", file.display());
                 (
                     "alerts.webhook_file",
-                    std::fs::read_to_string(&file).with_context(unreadable)?,
+                    read_text(&file).with_context(unreadable)?,
                 )
             }
             None if self.webhook.trim().is_empty() => return Ok(None),
             None => ("alerts.webhook", self.webhook.clone()),
         };
-        HttpUrl::parse(text.trim_start_matches('\u{feff}').trim())
-            .map(Some)
-            .context(source)
+        HttpUrl::parse(text.trim()).map(Some).context(source)
     }
 
     /// Creates the webhook client from the local files, without calling the webhook.

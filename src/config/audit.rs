@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 use holdfast_gateway::audit::{AuditTarget, BucketTarget, FileTarget, Strictness, WebhookTarget};
 use holdfast_gateway::ops::Gateway;
 use holdfast_net::{Allowance, HttpUrl, Poster, SystemNet};
+use holdfast_runtime::read_text;
 use holdfast_s3::name::BucketName;
 use holdfast_types::Clock;
 use http::HeaderValue;
@@ -183,9 +184,8 @@ fn parse(target: &str) -> Result<Option<Destination>, String> {
 /// Reads the `Authorization` header from a token file. A token with a space includes its own
 /// scheme, as in `Splunk TOKEN`.
 fn authorization(file: &Path) -> anyhow::Result<HeaderValue> {
-    let text =
-        std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let text = read_text(file).with_context(|| format!("can't read {}", file.display()))?;
+    let token = text.trim();
     let scheme = if token.contains(' ') { "" } else { "Bearer " };
     match HeaderValue::from_bytes(format!("{scheme}{token}").as_bytes()) {
         Ok(value) if !token.is_empty() => Ok(value),

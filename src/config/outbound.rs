@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_net::server::Network;
 use holdfast_net::{HttpUrl, OutboundProxy, Wire};
+use holdfast_runtime::read_text;
 use serde::Deserialize;
 
 use super::{check_domain, given};
@@ -69,9 +70,8 @@ impl OutboundConfig {
 }
 
 fn credentials(file: &Path) -> anyhow::Result<String> {
-    let text =
-        std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = read_text(file).with_context(|| format!("can't read {}", file.display()))?;
+    let text = text.trim();
     ensure!(
         text.contains(':') && !text.contains('\n'),
         "{} must hold one line USER:PASSWORD",

@@ -14,7 +14,7 @@ pub(super) struct EnvFile {
 impl EnvFile {
     /// The file overrides `environment`. The error is the number of a line that is not `NAME=VALUE`.
     pub(super) fn parse(text: &str, environment: &Variables) -> Result<Self, usize> {
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let text = text.replace("\r\n", "\n");
         let (mut values, mut warnings) = (BTreeMap::new(), Vec::new());
         for (number, line) in (1_usize..).zip(text.split(['\n', '\r']).map(str::trim)) {
             if line.is_empty() || line.starts_with('#') {
@@ -117,7 +117,8 @@ mod tests {
     fn a_file_of_variables_is_read_as_people_write_it() {
         for end in ["\n", "\r\n", "\r"] {
             let text = "\u{feff}# MinIO\nexport\tMINIO_A=\"a b\"\n\n MINIO_B = 'x=y' \nMINIO_C=\n";
-            let file = parse(&text.replace('\n', end));
+            let saved = text.replace('\n', end);
+            let file = parse(&holdfast_runtime::decode_text(saved.as_bytes()).unwrap());
             let expected = [("MINIO_A", "a b"), ("MINIO_B", "x=y")];
             assert!(
                 file.variables

@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow};
 use holdfast_metadata::Metadata;
 use holdfast_minio::Volume;
+use holdfast_runtime::read_text;
 use serde::{Deserialize, Serialize};
 
 use super::env_file::EnvFile;
@@ -78,8 +79,7 @@ impl StoredSettings {
 }
 
 fn read_file(file: &Path) -> anyhow::Result<Variables> {
-    let text =
-        std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
+    let text = read_text(file).with_context(|| format!("can't read {}", file.display()))?;
     EnvFile::parse(&text, &Variables::default())
         .map(|it| it.variables)
         .map_err(|line| anyhow!("line {line} of {} is not NAME=VALUE", file.display()))

@@ -9,6 +9,7 @@ use holdfast_admin::KeyPair;
 use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_identity::minio_habits::{self, Treatment};
 use holdfast_minio::StaticKey;
+use holdfast_runtime::read_text;
 use holdfast_sealing::MasterKey;
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +67,7 @@ impl Variables {
         let Some(file) = self.get(ENV_FILE) else {
             return Ok(self);
         };
-        let text = match std::fs::read_to_string(&file) {
+        let text = match read_text(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 if file != minio_habits::variable(ENV_FILE, "").1 {
                     eprintln!("holdfast: warning: {file}, which {ENV_FILE} names, does not exist");
@@ -238,8 +239,8 @@ impl Variables {
         };
         let is_optional = value.is_some() || file == minio_habits::variable(&variable, "").1;
         let file = Path::new("/run/secrets").join(file);
-        match std::fs::read_to_string(&file) {
-            Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned())),
+        match read_text(&file) {
+            Ok(text) => Ok(Some(text.trim().to_owned())),
             Err(error) if error.kind() == ErrorKind::NotFound && is_optional => Ok(value),
             Err(error) => bail!(
                 "can't read {}, which {variable} names: {error}",

@@ -32,6 +32,7 @@ use holdfast_admin_api::buckets::BucketsView;
 use holdfast_admin_api::endpoint::route::{DeletedView, DoneView};
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
 use holdfast_admin_api::iam::keys::{CreateKey, NewKeyView};
+use holdfast_runtime::{decode_text, read_text};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -196,11 +197,11 @@ fn out_while_read(text: &str) -> anyhow::Result<bool> {
 
 pub fn first_line(file: &Path) -> anyhow::Result<String> {
     let text = if file == Path::new("-") {
-        let mut text = String::new();
-        std::io::stdin().take(4096).read_to_string(&mut text)?;
-        text
+        let mut bytes = Vec::new();
+        std::io::stdin().take(4096).read_to_end(&mut bytes)?;
+        decode_text(&bytes).context("can't read standard input")?
     } else {
-        std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?
+        read_text(file).with_context(|| format!("can't read {}", file.display()))?
     };
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }

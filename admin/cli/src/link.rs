@@ -11,6 +11,7 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::links::registry::{LinkFields, LinksView};
 use holdfast_admin_api::links::routes::{KeyProblem, RoutesView};
 use holdfast_admin_api::units::{bytes, duration};
+use holdfast_runtime::read_text;
 
 use super::snapshots::text::printable;
 use super::{Admin, done, first_line};
@@ -153,9 +154,9 @@ impl RemoteArgs {
         let token = secret(self.remote_token_file.as_ref(), TOKEN_VARIABLE)?;
         let secret = secret(self.remote_secret_file.as_ref(), SECRET_VARIABLE)?;
         let read = |file: PathBuf| {
-            std::fs::read_to_string(&file).with_context(|| format!("can't read {}", file.display()))
+            read_text(&file).with_context(|| format!("can't read {}", file.display()))
         };
-        let clean = |text: String| text.trim_start_matches('\u{feff}').trim().to_owned();
+        let clean = |text: String| text.trim().to_owned();
         Ok(LinkFields {
             url,
             region: self.remote_region,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use holdfast_runtime::read_text;
 use holdfast_s3_client::xml;
 use http::Method;
 use serde_json::Value;
@@ -302,14 +303,8 @@ async fn anonymous(aliases: &Aliases, words: &[String]) -> anyhow::Result<()> {
             return out(&format!("Access permission for `{text}` is `{access}`\n"));
         }
         ["set-json", file] => {
-            let bytes = std::fs::read(file).with_context(|| format!("can't read {file}"))?;
-            (
-                Some(
-                    crate::iam::document::decode(&bytes)
-                        .with_context(|| format!("{file} is not text"))?,
-                ),
-                "custom",
-            )
+            let text = read_text(file).with_context(|| format!("can't read {file}"))?;
+            (Some(text), "custom")
         }
         ["set", access] | [access] => {
             let new = anonymous::statements(name, prefix, access)?;

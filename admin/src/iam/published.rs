@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_identity::{AccessPolicy, PolicyKind, arn, escape_invisible};
+use holdfast_identity::{AccessPolicy, PolicyKind, arn, escape_invisible, policy_json};
 use serde_json::{Value, json};
 
 use crate::http::error::AdminError;
@@ -37,7 +37,7 @@ impl Parts {
         AccessPolicy::parse(text, PolicyKind::Bucket)
             .and_then(|policy| policy.check_bucket(bucket))
             .map_err(|error| malformed(&error))?;
-        let text = text.trim_start_matches('\u{feff}');
+        let text = policy_json(text);
         let mut document: Value = serde_json::from_str(text).map_err(|error| malformed(&error))?;
         let (mut prefixes, mut others) = (BTreeSet::new(), Vec::new());
         for statement in list(&document["Statement"]) {

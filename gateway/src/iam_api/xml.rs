@@ -3,6 +3,7 @@
 use holdfast_iam::{
     Entity, KeyInfo, KeyStatus, Page, PolicyHolder, PolicyInfo, VersionInfo, names,
 };
+use holdfast_identity::policy_json;
 use holdfast_metadata::identity::{IamGroup, IamUser, KeyUse};
 use holdfast_metadata::model::AccessKey;
 use holdfast_model::timestamp::Timestamp;
@@ -171,10 +172,7 @@ pub(super) fn version_with_document(xml: &mut XmlWriter, info: &VersionInfo) {
 /// Writes a policy document, URL-encoded as in RFC 3986. Strips a byte order mark, which clients
 /// can't parse as JSON.
 pub(super) fn document(xml: &mut XmlWriter, name: &str, text: &str) {
-    xml.leaf(
-        name,
-        &encode_query_component(text.trim_start_matches('\u{feff}').as_bytes()),
-    );
+    xml.leaf(name, &encode_query_component(policy_json(text).as_bytes()));
 }
 
 pub(super) fn new_key(xml: &mut XmlWriter, (user_name, key): &(Option<String>, AccessKey)) {

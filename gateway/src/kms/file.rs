@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 
 use async_trait::async_trait;
+use holdfast_runtime::decode_text;
 use holdfast_sealing::{CustomerKey, Keyring, MasterKey, SecretError};
 use zeroize::Zeroizing;
 
@@ -26,7 +27,7 @@ impl KeyFile {
     /// If the file can't be read, or a line is not a key.
     pub fn open(path: PathBuf) -> Result<Self, KmsError> {
         let file = Self { path, fixed: None };
-        file.parse(std::fs::read_to_string(&file.path))?;
+        file.parse(std::fs::read(&file.path))?;
         Ok(file)
     }
 
@@ -39,18 +40,19 @@ impl KeyFile {
             path: name.into(),
             fixed: Some(value.clone().into()),
         };
-        file.parse(Ok(value))?;
+        file.parse(Ok(value.into_bytes()))?;
         Ok(file)
     }
 
     fn parse(
         &self,
-        text: std::io::Result<String>,
+        content: std::io::Result<Vec<u8>>,
     ) -> Result<Vec<(KmsKeyName, MasterKey)>, KmsError> {
         let fault =
             |cause: String| KmsError::Unavailable(format!("{}: {cause}", self.path.display()));
+        let text = content.and_then(|bytes| decode_text(&Zeroizing::new(bytes)));
         let text = Zeroizing::new(text.map_err(|error| fault(error.to_string()))?);
-        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        let lines = (1..).zip(text.lines().map(str::trim));
         let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         keys.map(|(number, line)| {
             let (name, key) = line.split_once(':').unwrap_or_default();
@@ -68,8 +70,8 @@ impl KeyFile {
     /// Returns the versions of a key, oldest first.
     async fn versions(&self, name: &KmsKeyName) -> Result<Vec<MasterKey>, KmsError> {
         let keys = match &self.fixed {
-            Some(text) => self.parse(Ok(text.to_string()))?,
-            None => self.parse(tokio::fs::read_to_string(&self.path).await)?,
+            Some(text) => self.parse(Ok(text.to_string().into_bytes()))?,
+            None => self.parse(tokio::fs::read(&self.path).await)?,
         };
         Ok(keys
             .into_iter()

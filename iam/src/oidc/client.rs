@@ -10,6 +10,7 @@ use holdfast_metadata::identity::OidcProvider;
 use holdfast_net::{
     Allowance, Credentials, HttpUrl, Trust, UrlError, Wire, fetch, fetch_following,
 };
+use holdfast_runtime::decode_text;
 use http::header::{ACCEPT, AUTHORIZATION};
 use http::{Method, Request, Response, request};
 use jsonwebtoken::jwk::Jwk;
@@ -187,8 +188,8 @@ impl Client<'_> {
             )));
         };
         let file = folder.join(name);
-        match tokio::fs::read_to_string(&file).await {
-            Ok(text) => Ok(text.trim_start_matches('\u{feff}').trim().to_owned()),
+        match tokio::fs::read(&file).await.and_then(|it| decode_text(&it)) {
+            Ok(text) => Ok(text.trim().to_owned()),
             Err(error) => Err(self.unreachable(format!("can't read {}: {error}", file.display()))),
         }
     }

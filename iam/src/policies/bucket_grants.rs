@@ -6,7 +6,7 @@
 //! reads the policy of each bucket and role of the account, and is skipped for callers with full
 //! permissions.
 
-use holdfast_identity::{AccessPolicy, PolicyKind, arn, covers};
+use holdfast_identity::{AccessPolicy, PolicyKind, arn, covers, policy_json};
 use holdfast_metadata::identity::IamRole;
 use serde_json::{Value, json};
 
@@ -54,7 +54,7 @@ impl Session {
             self.metadata()
                 .iam_list::<IamRole>(self.account, "/", None, limits::ROLES_PER_ACCOUNT);
         for role in roles.await? {
-            let document = serde_json::from_str::<Value>(role.trust.trim_start_matches('\u{feff}'));
+            let document = serde_json::from_str::<Value>(policy_json(&role.trust));
             let is_affected = document.map_or(true, |document| {
                 let text = document.to_string().to_lowercase();
                 subject.has_key_in(&text)
@@ -104,9 +104,7 @@ impl Session {
     }
 
     fn stays_within_rights(&self, policy_text: &str, subject: &Subject) -> bool {
-        let Ok(document) =
-            serde_json::from_str::<Value>(policy_text.trim_start_matches('\u{feff}'))
-        else {
+        let Ok(document) = serde_json::from_str::<Value>(policy_json(policy_text)) else {
             return false;
         };
         let statements = match document.get("Statement") {

@@ -124,16 +124,12 @@ fn decoded(json: &Value) -> Option<Vec<u8>> {
 impl StaticKey {
     /// Reads `NAME:BASE64`.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let parsed = text
-            .trim_start_matches('\u{feff}')
-            .trim()
-            .split_once(':')
-            .and_then(|(name, key)| {
-                Some(Self {
-                    name: name.to_owned(),
-                    secret: Secret(STANDARD.decode(key).ok()?.try_into().ok()?),
-                })
-            });
+        let parsed = text.trim().split_once(':').and_then(|(name, key)| {
+            Some(Self {
+                name: name.to_owned(),
+                secret: Secret(STANDARD.decode(key).ok()?.try_into().ok()?),
+            })
+        });
         let form = "MinIO's KMS key must be NAME:KEY, where KEY is 32 bytes in Base64";
         parsed.ok_or_else(|| Error::Volume(form.to_owned()))
     }

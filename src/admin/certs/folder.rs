@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use holdfast_net::peers::{Authority, ClusterSecret, Peer, PeerCertificate, PeerRole, revocable};
 use holdfast_runtime::durable;
+use holdfast_runtime::read_text;
 use uuid::Uuid;
 
 use self::delegation::add_renewer;
@@ -409,7 +410,7 @@ impl CertsFolder {
 
 /// Reads a file. Returns `None` if it does not exist.
 pub(crate) fn read(file: &Path) -> anyhow::Result<Option<String>> {
-    match fs::read_to_string(file) {
+    match read_text(file) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("can't read {}", file.display())),

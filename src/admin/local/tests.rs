@@ -133,7 +133,7 @@ fn a_missing_configuration_is_an_error_only_if_the_flag_names_it() {
 #[test]
 fn the_environment_file_is_read_as_systemd_reads_it() {
     let text = "\u{feff}A=1\r\n#B=2\n C = 'x\\y=' \nD=\"q\\\"\\n\"\nE=a\\ b\nF=1\nF=\n";
-    let variables = assignments(text);
+    let variables = assignments(&holdfast_runtime::decode_text(text.as_bytes()).unwrap());
     let value = |name: &str| variables.get(name).map(String::as_str);
     assert_eq!(
         ["A", "B", "C", "D", "E", "F"].map(value),

@@ -49,7 +49,7 @@ impl Plan {
             secrets::check_unused(out)?;
             return Ok(None);
         };
-        let plan = Self::parse(text.trim_start_matches('\u{feff}'));
+        let plan = Self::parse(&text);
         plan.with_context(|| format!("{} is damaged: restore it from your backup", file.display()))
             .map(Some)
     }

@@ -87,7 +87,7 @@ pub(super) fn is_copied(path: &str) -> bool {
 
 pub(super) fn read_history(out: &Path) -> anyhow::Result<Vec<String>> {
     let text = read(&out.join(HISTORY))?.unwrap_or_default();
-    let states = text.trim_start_matches('\u{feff}').split_whitespace();
+    let states = text.split_whitespace();
     Ok(states.map(str::to_owned).collect())
 }
 

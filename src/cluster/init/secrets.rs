@@ -176,7 +176,7 @@ pub(super) fn read_existing(file: &Path) -> anyhow::Result<String> {
             file.display()
         );
     };
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+    Ok(text.replace("\r\n", "\n"))
 }
 
 pub(super) const ENVIRONMENT: &str = "environment";

@@ -26,6 +26,7 @@ use holdfast_model::policy::CommitMode;
 use holdfast_model::read_mode::ReadMode;
 use holdfast_model::regions::ObjectFilter;
 use holdfast_net::node_address::NodeAddress;
+use holdfast_runtime::read_text;
 use holdfast_types::{DriveClass, FailureDomain, Layout, Region};
 use serde::Deserialize;
 use toml::Spanned;
@@ -37,7 +38,6 @@ pub(super) use self::links::LinkEntry;
 pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
 pub(super) use self::roles::{ProviderEntry, RoleEntry};
-use crate::iam::document::decode;
 use crate::snapshots::OrOff;
 use crate::text::invalid::{Invalid, position};
 
@@ -246,11 +246,8 @@ impl ClusterFile {
     /// Reads a cluster file without loading the documents and secrets that it refers to.
     pub(super) fn read_alone(file: &Path) -> anyhow::Result<Self> {
         let name = file.display();
-        let bytes =
-            std::fs::read(file).map_err(|error| anyhow::anyhow!("can't read {name}: {error}"))?;
-        let text = decode(&bytes).ok_or_else(|| {
-            anyhow::anyhow!("{name} is not text in UTF-8 or UTF-16; save it as UTF-8")
-        })?;
+        let text =
+            read_text(file).map_err(|error| anyhow::anyhow!("can't read {name}: {error}"))?;
         Self::parse(&text).map_err(|invalid| anyhow::anyhow!("{name}: {invalid}"))
     }
 
@@ -267,8 +264,6 @@ impl ClusterFile {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, Invalid> {
-        // Some editors begin a file with a byte order mark.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         // The parser would keep the editor's line endings inside multi-line documents.
         let text = &text.replace("\r\n", "\n");
         let mut file: Self = toml::from_str(text).map_err(|error| Invalid {
@@ -453,13 +448,17 @@ mod tests {
         assert_eq!(sample.bucket[0].quota.unwrap().bytes, Some(500 << 30));
     }
 
+    fn decoded(saved: &str) -> String {
+        holdfast_runtime::decode_text(saved.as_bytes()).unwrap()
+    }
+
     #[test]
     fn a_file_from_another_editor_is_the_same_file() {
         let windows = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
-        let file = ClusterFile::parse(&windows).unwrap();
+        let file = ClusterFile::parse(&decoded(&windows)).unwrap();
         assert_eq!(file.node[0].name(), "n1");
         let wrong = format!("\u{feff}{}", "[[node]]\r\nname = \"n1\"\r\nzne = \"a\"\r\n");
-        assert!(refused(&wrong).starts_with("line 3, column 1: unknown field `zne`"));
+        assert!(refused(&decoded(&wrong)).starts_with("line 3, column 1: unknown field `zne`"));
     }
 
     #[test]
@@ -510,7 +509,7 @@ mod tests {
     #[test]
     fn an_empty_file_is_told_what_one_looks_like() {
         for text in ["", "\u{feff}", "# later\r\n", "node = []"] {
-            let message = refused(text);
+            let message = refused(&decoded(text));
             assert!(message.contains("describes nothing"), "{message}");
             assert!(message.contains("[[node]]\nname = \"n1\""), "{message}");
         }

@@ -39,6 +39,7 @@ use holdfast_admin_api::settings::gateways::GatewaySettingsView;
 use holdfast_admin_api::storage::drives::DriveView;
 use holdfast_admin_api::storage::nodes::NodeView;
 use holdfast_admin_api::storage::policies::PolicyView;
+use holdfast_identity::policy_json;
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -344,8 +345,8 @@ impl Plan {
 
 /// Returns a hash of a policy document that ignores white space and the order of fields.
 fn digest(document: &str) -> String {
-    let mut json = serde_json::from_str(document.trim_start_matches('\u{feff}'))
-        .unwrap_or_else(|_| Value::from(document));
+    let mut json =
+        serde_json::from_str(policy_json(document)).unwrap_or_else(|_| Value::from(document));
     if let Some(single) = json.get_mut("Statement").filter(|it| it.is_object()) {
         *single = Value::Array(vec![single.take()]);
     }

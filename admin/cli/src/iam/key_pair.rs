@@ -38,7 +38,7 @@ impl KeyPairArgs {
         };
         let secret_key = match (self.secret_key, self.secret_key_file) {
             (Some(secret), _) => secret,
-            (None, Some(file)) => first_line(&file)?.trim_start_matches('\u{feff}').to_owned(),
+            (None, Some(file)) => first_line(&file)?,
             (None, None) => {
                 bail!("an imported key needs its secret: --secret-key-file or --secret-key")
             }

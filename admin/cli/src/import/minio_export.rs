@@ -221,7 +221,7 @@ fn unpack(zip: &mut ZipArchive<File>, name: &str) -> anyhow::Result<String> {
         bytes.len() as u64 <= MAX_FILE_BYTES,
         "{path} is larger than 256 MiB"
     );
-    crate::iam::document::decode(&bytes).with_context(|| format!("{path} is not text"))
+    holdfast_runtime::decode_text(&bytes).with_context(|| format!("can't read {path}"))
 }
 
 /// Parses one file of the export. Every file is required, because a user could lose a Deny if the

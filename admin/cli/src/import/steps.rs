@@ -12,9 +12,9 @@ use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::links::imports::{ImportOrder, ImportView, ImportsView, LateWritesRequest};
 use holdfast_admin_api::units::{bytes, count, duration};
 use holdfast_model::links::ImportPhase;
+use holdfast_runtime::read_text;
 
 use super::Buckets;
-use crate::iam::document::decode;
 use crate::link::problem_lines;
 use crate::snapshots::text::printable;
 use crate::text::progress::{Position, Progress};
@@ -90,10 +90,7 @@ impl Admin {
         let [bucket] = &buckets.names[..] else {
             bail!("--keys is for one bucket: sync each by itself");
         };
-        let content =
-            std::fs::read(file).with_context(|| format!("can't read {}", file.display()))?;
-        let text = decode(&content)
-            .with_context(|| format!("{} is not text: save it as UTF-8", file.display()))?;
+        let text = read_text(file).with_context(|| format!("can't read {}", file.display()))?;
         let mut lines = text.lines().filter(|it| !it.is_empty()).peekable();
         while lines.peek().is_some() {
             let (mut keys, mut len) = (Vec::new(), 0);

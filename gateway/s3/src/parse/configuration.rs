@@ -2,7 +2,7 @@
 //! writers.
 
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
-use holdfast_identity::{AccessPolicy, PolicyKind};
+use holdfast_identity::{AccessPolicy, PolicyKind, policy_json};
 
 use super::{BodyUse, FromRequest, Request};
 use crate::error::{ErrorCode, S3Error};
@@ -39,7 +39,7 @@ impl FromRequest for PutBucketPolicyInput {
 /// Removes the white space outside strings, or returns `None` for invalid JSON. A round trip through a parser would
 /// hide duplicate keys, which a policy must not have.
 fn compact(json: &str) -> Option<String> {
-    serde_json::from_str::<serde::de::IgnoredAny>(json.trim_start_matches('\u{feff}')).ok()?;
+    serde_json::from_str::<serde::de::IgnoredAny>(policy_json(json)).ok()?;
     let (mut is_in_string, mut is_escaped) = (false, false);
     let kept = json.chars().filter(|&it| {
         is_in_string ^= it == '"' && !is_escaped;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::decode_text;
 use http::{HeaderValue, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,11 +33,12 @@ struct Lease {
 impl Vault {
     pub(super) async fn token(&self) -> Result<HeaderValue, String> {
         let file = self.token_file.display();
-        let text = tokio::fs::read_to_string(&self.token_file).await;
+        let bytes = tokio::fs::read(&self.token_file).await;
+        let text = bytes.and_then(|it| decode_text(&Zeroizing::new(it)));
         let text = Zeroizing::new(
             text.map_err(|error| format!("can't read its token in {file}: {error}"))?,
         );
-        let token = HeaderValue::from_str(text.trim_start_matches('\u{feff}').trim());
+        let token = HeaderValue::from_str(text.trim());
         token.map_err(|_| format!("{file} must hold only the token"))
     }
 

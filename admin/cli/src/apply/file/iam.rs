@@ -8,7 +8,7 @@ use anyhow::{Context as _, anyhow};
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_identity::arn::provider_name;
-use holdfast_identity::{AccessPolicy, Impact, PolicyKind, StoreFacts, builtin};
+use holdfast_identity::{AccessPolicy, Impact, PolicyKind, StoreFacts, builtin, policy_json};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -196,11 +196,7 @@ pub(super) fn load(
     kind: PolicyKind,
     warnings: &mut Vec<String>,
 ) -> anyhow::Result<AccessPolicy> {
-    if !document
-        .trim_start_matches('\u{feff}')
-        .trim_start()
-        .starts_with('{')
-    {
+    if !policy_json(document).trim_start().starts_with('{') {
         *document = read_text(&folder.join(&*document)).with_context(|| title.to_owned())?;
     }
     let policy =

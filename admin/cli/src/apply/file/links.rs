@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use holdfast_admin_api::links::registry::LinkFields;
+use holdfast_runtime::read_text;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
 use super::ClusterFile;
 use super::values::Quantity;
-use crate::iam::document::decode;
 
 /// `[[link]]`.
 #[derive(Debug, Clone, Deserialize)]
@@ -92,9 +92,8 @@ impl ClusterFile {
 
 pub(super) fn read(file: &Path) -> anyhow::Result<String> {
     let name = file.display();
-    let bytes = std::fs::read(file).with_context(|| format!("can't read {name}"))?;
-    let text = decode(&bytes).with_context(|| format!("{name} is not text: save it as UTF-8"))?;
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = read_text(file).with_context(|| format!("can't read {name}"))?;
+    let text = text.trim();
     ensure!(!text.is_empty(), "{name} is empty");
     Ok(text.to_owned())
 }

@@ -5,13 +5,14 @@
 
 use std::net::IpAddr;
 
+use holdfast_identity::policy_json;
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// Returns the statements of a document, as they were written.
 pub(super) fn of(document: &str) -> Vec<Value> {
-    let json = serde_json::from_str::<Value>(document.trim_start_matches('\u{feff}'));
+    let json = serde_json::from_str::<Value>(policy_json(document));
     match json.unwrap_or_default().get("Statement") {
         Some(Value::Array(all)) => all.clone(),
         single => Vec::from_iter(single.cloned()),
