@@ -82,52 +82,20 @@ fn filter(asked: Option<&str>) -> anyhow::Result<EnvFilter> {
              module write MODULE=LEVEL"
         );
     }
-    EnvFilter::try_new(with_moved(text))
+    EnvFilter::try_new(with_gateway_crates(text))
         .with_context(|| format!("HOLDFAST_LOG is not a valid filter: `{text}`"))
 }
 
-/// Extends filters that name a module's former path to its current crate. A filter for the entire
-/// gateway also covers the crates that were split from it.
-fn with_moved(text: &str) -> String {
-    let mut all = text.to_owned();
-    for directive in text.split(',').map(str::trim) {
-        let is_gateway = |rest: &&str| rest.is_empty() || rest.starts_with('=');
-        let now = if let Some(rest) = directive.strip_prefix("holdfast_gateway::server") {
-            format!(",holdfast_net::server{rest}")
-        } else if let Some(rest) = directive.strip_prefix("holdfast_gateway::admin") {
-            format!(",holdfast_admin{rest}")
-        } else if let Some(rest) = directive.strip_prefix("holdfast::serve") {
-            let level = rest.find('=').map_or("", |at| &rest[at..]);
-            FORMERLY_SERVE.map(|now| format!(",{now}{level}")).concat()
-        } else if let Some(rest) = directive.strip_prefix("holdfast_gateway::iam::api") {
-            format!(",holdfast_gateway::iam_api{rest}")
-        } else if let Some(rest) = directive.strip_prefix("holdfast_gateway::iam") {
-            format!(",holdfast_iam{rest}")
-        } else if let Some(rest) = directive.strip_prefix("holdfast_gateway::oidc") {
-            format!(",holdfast_iam::oidc{rest}")
-        } else if let Some(rest) = directive.strip_prefix("holdfast_outbound") {
-            format!(",holdfast_net{rest}")
-        } else if let Some(level) = directive
-            .strip_prefix("holdfast_gateway")
-            .filter(is_gateway)
-        {
-            format!(",holdfast_net{level},holdfast_admin{level},holdfast_iam{level}")
-        } else {
-            continue;
-        };
-        all.push_str(&now);
-    }
-    all
+/// Extends a filter for the gateway to the other crates that serve its requests.
+fn with_gateway_crates(text: &str) -> String {
+    let levels = text
+        .split(',')
+        .filter_map(|it| it.trim().strip_prefix("holdfast_gateway"));
+    let levels = levels.filter(|rest| rest.is_empty() || rest.starts_with('='));
+    levels.fold(text.to_owned(), |all, level| {
+        format!("{all},holdfast_net{level},holdfast_admin{level},holdfast_iam{level}")
+    })
 }
-
-/// The current paths of the former modules of `holdfast::serve`.
-const FORMERLY_SERVE: [&str; 5] = [
-    "holdfast::start",
-    "holdfast::roles",
-    "holdfast_admin",
-    "holdfast_workers::healing::local_drives",
-    "holdfast_workers::cluster::clock_watch",
-];
 
 /// sqlx logs each slow statement at WARN with its text. The metadata crate logs the relevant cases
 /// itself.
@@ -150,26 +118,9 @@ mod tests {
                 "warn, holdfast_gateway=info",
                 ",holdfast_net=info,holdfast_admin=info,holdfast_iam=info",
             ),
-            ("holdfast_gateway::admin=debug", ",holdfast_admin=debug"),
-            (
-                "holdfast_gateway::admin::webhooks=debug",
-                ",holdfast_admin::webhooks=debug",
-            ),
-            ("holdfast_gateway::s3=debug", ""),
-            ("holdfast_gateway::iam=debug", ",holdfast_iam=debug"),
-            ("holdfast_gateway::oidc=off", ",holdfast_iam::oidc=off"),
-            (
-                "holdfast_gateway::server::limits=debug",
-                ",holdfast_net::server::limits=debug",
-            ),
-            ("holdfast_outbound=debug", ",holdfast_net=debug"),
-            (
-                "holdfast::serve::drive_watch=warn",
-                ",holdfast::start=warn,holdfast::roles=warn,holdfast_admin=warn\
-                 ,holdfast_workers::healing::local_drives=warn,holdfast_workers::cluster::clock_watch=warn",
-            ),
+            ("holdfast_gateway::pipeline=debug", ""),
         ] {
-            assert_eq!(with_moved(asked), format!("{asked}{added}"));
+            assert_eq!(with_gateway_crates(asked), format!("{asked}{added}"));
         }
         assert!(filter(Some("WARN")).is_ok() && filter(Some("holdfast_gateway")).is_ok());
         let refused = filter(Some("debgu")).unwrap_err().to_string();
