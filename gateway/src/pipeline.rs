@@ -282,7 +282,7 @@ impl Pipeline {
         let answer = match plan.answer_locally(head, &addressing, &mut body, id).await {
             Some(answer) => answer,
             None => {
-                self.answer_strongly(head, &addressing, route, body, id, &mut plan)
+                self.answer_from_leader(head, &addressing, route, body, id, &mut plan)
                     .await
             }
         };

@@ -37,14 +37,14 @@ use crate::engine::postgres::{PostgresEngine, Replica};
 use crate::engine::requester::Requester;
 use crate::engine::servers::DatabaseProbe;
 use crate::engine::sqlite::settings_cache::Cached;
-use crate::engine::{self, Engine, Surroundings};
+use crate::engine::{self, Engine, EngineContext};
 use crate::error::{OpenError, Result};
 use crate::identity::context::cache::{Assumption, ContextCache};
 use crate::identity::context::parsed::ParsedPolicies;
 use crate::identity::keys::RecentUses;
 use crate::identity::secrets::Secrets;
 use crate::model::Upload;
-use crate::objects::authorized_target::Pin;
+use crate::objects::authorized_target::AuthorizedTarget;
 use crate::objects::lookup::ReplicationHint;
 use crate::objects::write_order::RequestTimer;
 use crate::placement::drive_numbers::{DriveNumbers, UnknownNumber};
@@ -88,7 +88,7 @@ pub struct Metadata {
     /// The lease under which every command of this handle runs.
     pub(crate) fence: Option<Fence>,
     /// The ids to which the bucket and version names in this handle's commands must resolve.
-    pub(crate) pin: Pin,
+    pub(crate) pin: AuthorizedTarget,
     /// The cached contexts on which this handle's request relies.
     pub(crate) assumption: Option<Arc<Assumption>>,
     /// The replica that serves this handle's queries instead of the leader.
@@ -158,9 +158,9 @@ impl Metadata {
         clock: Arc<dyn Clock>,
         hook: Option<Arc<dyn StatementHook>>,
     ) -> Result<Self, OpenError> {
-        let surroundings = surroundings(config, region, clock, hook);
-        let engine = Engine::open(config, &surroundings.region, surroundings.clone()).await?;
-        let metadata = Self::over(engine, surroundings, config);
+        let engine_context = engine_context(config, region, clock, hook);
+        let engine = Engine::open(config, &engine_context.region, engine_context.clone()).await?;
+        let metadata = Self::over(engine, engine_context, config);
         metadata.resume_clock().await?;
         // This saves the first requests a query. If it fails, they load the numbers themselves.
         if let Err(error) = metadata.learn_drives().await {
@@ -180,21 +180,21 @@ impl Metadata {
         clock: Arc<dyn Clock>,
         saved: LogPosition,
     ) -> Result<Self, OpenError> {
-        let surroundings = surroundings(config, region, clock, None);
-        let engine = PostgresEngine::open_without_leader(config, surroundings.clone(), saved)?;
-        Ok(Self::over(Engine::Postgres(engine), surroundings, config))
+        let engine_context = engine_context(config, region, clock, None);
+        let engine = PostgresEngine::open_without_leader(config, engine_context.clone(), saved)?;
+        Ok(Self::over(Engine::Postgres(engine), engine_context, config))
     }
 
-    fn over(engine: Engine, surroundings: Surroundings, config: &MetadataConfig) -> Self {
+    fn over(engine: Engine, engine_context: EngineContext, config: &MetadataConfig) -> Self {
         // Opening may have switched the clock to the database's time, so trust its current value.
-        surroundings.guard.begin_anew();
+        engine_context.guard.begin_anew();
         Self {
             inner: Arc::new(Inner {
                 engine,
-                region: surroundings.region,
-                drives: surroundings.drives,
-                rules: surroundings.rules,
-                guard: surroundings.guard,
+                region: engine_context.region,
+                drives: engine_context.drives,
+                rules: engine_context.rules,
+                guard: engine_context.guard,
                 parsed_policies: ParsedPolicies::default(),
                 key_uses: RecentUses::default(),
                 secrets: Arc::default(),
@@ -205,7 +205,7 @@ impl Metadata {
                 storing_ranges: Arc::default(),
             }),
             fence: None,
-            pin: Pin::default(),
+            pin: AuthorizedTarget::default(),
             assumption: None,
             replica: None,
             requester: Requester::Process,
@@ -283,7 +283,7 @@ impl Metadata {
         let term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         let (engine, assumption) = (&self.inner.engine, self.assumption.clone());
         let place = self.timer.as_ref().map(|it| it.place(self.now_ms()));
-        let pin = Pin { place, ..self.pin };
+        let pin = AuthorizedTarget { place, ..self.pin };
         let outcome = engine
             .run(command, &self.requester, pin, assumption, term)
             .await;
@@ -327,19 +327,19 @@ impl Metadata {
     }
 }
 
-fn surroundings(
+fn engine_context(
     config: &MetadataConfig,
     region: Region,
     clock: Arc<dyn Clock>,
     hook: Option<Arc<dyn StatementHook>>,
-) -> Surroundings {
+) -> EngineContext {
     let database_clock = (engine::is_postgres(&config.url) && !clock.is_set())
         .then(|| Arc::new(DatabaseClock::new(Arc::clone(&clock))));
     let clock = match &database_clock {
         Some(shared) => Arc::clone(shared) as Arc<dyn Clock>,
         None => clock,
     };
-    Surroundings {
+    EngineContext {
         guard: Arc::new(ClockGuard::new(Arc::clone(&clock))),
         clock,
         database_clock,
@@ -395,7 +395,7 @@ macro_rules! run_query {
                     .await;
                 reader.finish(answer.as_ref().err());
                 match answer {
-                    Err(error) if engine.asks_again(&error, &mut tries).await => {}
+                    Err(error) if engine.should_retry(&error, &mut tries).await => {}
                     answer => break answer,
                 }
             }

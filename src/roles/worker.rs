@@ -235,7 +235,7 @@ fn start_placing(
     let gone_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(reencoder);
     let grace = Duration::from_secs(config.garbage_grace_seconds);
-    let repairer = repairer.with_haste(SweepPolicy::new(blobs.clone(), grace));
+    let repairer = repairer.with_sweep_policy(SweepPolicy::new(blobs.clone(), grace));
     workers.start(repairer.with_marks(ground.marks.clone()));
     if !metadata.is_embedded() && fragments.is_remote() {
         let helper = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));
@@ -298,7 +298,7 @@ fn start_chores(workers: &Workers, ground: &WorkerContext<'_>, config: &WorkerCo
     let metadata = &cluster.metadata;
     let grace = Duration::from_secs(config.garbage_grace_seconds);
     let sweeper = Sweeper::new(metadata.clone(), blobs.clone(), cluster.region.clone());
-    workers.start(sweeper.with_haste(SweepPolicy::new(blobs.clone(), grace)));
+    workers.start(sweeper.with_sweep_policy(SweepPolicy::new(blobs.clone(), grace)));
     workers.start(MetadataMaintenance::expire_uploads(metadata.clone()));
     workers.start(MetadataMaintenance::expire_outcomes(metadata.clone()));
     workers.start(MetadataMaintenance::fold_usage(metadata.clone()));

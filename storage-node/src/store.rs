@@ -33,7 +33,7 @@ const PASS_EVERY: Duration = Duration::from_secs(1);
 /// disks.
 const LONGEST_PASS: Duration = Duration::from_secs(2);
 /// How long a refresh waits for one drive. The refresh of a hung drive continues in the background.
-const REFRESH_PATIENCE: Duration = Duration::from_secs(5);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The id and location of a local drive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -275,7 +275,7 @@ impl LocalStore {
     pub async fn refresh(&self) {
         let job = |drive: Arc<LocalDrive>| move || drive.refresh();
         let jobs: Vec<_> = self.all().into_iter().map(job).collect();
-        crate::fan_out::run(jobs, REFRESH_PATIENCE).await;
+        crate::fan_out::run(jobs, REFRESH_TIMEOUT).await;
     }
 
     /// Advances the clock of the disk timeouts by `time`. A drive is [`DriveState::NotResponding`]
@@ -355,7 +355,7 @@ impl LocalStore {
         let opened = Arc::clone(&drive);
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
         // A hung drive stays in the state "not opened yet" and is rejected.
-        let _in_time = tokio::time::timeout(REFRESH_PATIENCE, opening).await;
+        let _in_time = tokio::time::timeout(REFRESH_TIMEOUT, opening).await;
         let seen = drive.describe();
         if seen.state != DriveState::Online {
             close(drive).await;
@@ -391,7 +391,7 @@ impl LocalStore {
         let opened = Arc::clone(&drive);
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
         // If the drive hangs, it continues to open in the background.
-        let _in_time = tokio::time::timeout(REFRESH_PATIENCE, opening).await;
+        let _in_time = tokio::time::timeout(REFRESH_TIMEOUT, opening).await;
         let mut drives = self.drives.write();
         drives.entry(id).or_insert(drive);
         true
@@ -577,7 +577,7 @@ impl FragmentStore for LocalStore {
         // A small index is rebuilt at once, and the caller need not skip the drive.
         let damaged = Arc::clone(&drive);
         let rebuild = tokio::task::spawn_blocking(move || damaged.refresh());
-        let _in_time = tokio::time::timeout(REFRESH_PATIENCE, rebuild).await;
+        let _in_time = tokio::time::timeout(REFRESH_TIMEOUT, rebuild).await;
         drive.check_files(check).await
     }
 
@@ -608,5 +608,5 @@ impl FragmentStore for LocalStore {
 /// Closes a drive after its running operations. If they hang, closing continues in the background.
 async fn close(drive: Arc<LocalDrive>) {
     let closing = tokio::task::spawn_blocking(move || drive.close());
-    let _in_time = tokio::time::timeout(REFRESH_PATIENCE, closing).await;
+    let _in_time = tokio::time::timeout(REFRESH_TIMEOUT, closing).await;
 }

@@ -138,7 +138,7 @@ async fn set_state(
     bucket: &str,
     state: JobState,
 ) -> Reply<ReencodeView> {
-    match catalog.metadata.tell_reencode(bucket, state).await {
+    match catalog.metadata.set_reencode_state(bucket, state).await {
         Ok(job) => view(catalog, caller, job).await,
         Err(MetadataError::NotFound(_)) => Err(AdminError::exists(format!(
             "bucket {bucket} is not being re-encoded"

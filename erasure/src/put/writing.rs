@@ -38,7 +38,7 @@ const SLOW_FACTOR: u32 = 4;
 
 /// How long to wait for essential commits if other drives could take their fragments. The rest of
 /// [`WRITE_DEADLINE`] is left for rebuilding them.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(WRITE_DEADLINE.as_secs() / 2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(WRITE_DEADLINE.as_secs() / 2);
 
 /// The grace period for slow commits is this multiple of the time that the quorum took, within the
 /// bounds below.
@@ -357,7 +357,7 @@ impl<'a> Writing<'a> {
     async fn wait_for_commits(&mut self) {
         let mut commits = FuturesUnordered::new();
         let started = Instant::now();
-        let mut patience = std::pin::pin!(sleep(COMMIT_PATIENCE));
+        let mut patience = std::pin::pin!(sleep(COMMIT_TIMEOUT));
         let (mut enough, mut is_last_wait) = (false, false);
         let replay = self.replay.take();
         let mut times = Vec::with_capacity(self.fragments.len());

@@ -57,7 +57,7 @@ impl Handler {
                 awaited = Some(group.writes.iter().map(|write| write.uid).collect());
             }
             promises.retain(|promise| !promise.is_kept_by(&group.durable_in));
-            self.await_promises(promises, &bucket, target).await?;
+            self.await_requirements(promises, &bucket, target).await?;
         }
         let commit = CommitGroup {
             op: OpId::generate(),

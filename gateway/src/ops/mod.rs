@@ -227,7 +227,7 @@ impl Gateway {
     }
 
     /// Runs `work` to completion even if the caller's future is dropped.
-    async fn to_its_end<T: Send + 'static>(
+    async fn run_to_completion<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, S3Error>> + Send + 'static,
     ) -> Result<T, S3Error> {

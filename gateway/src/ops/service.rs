@@ -49,7 +49,7 @@ macro_rules! run {
             handler.abandon_when(left);
             handler.$method($input $(, $body)?).await
         });
-        $self.to_its_end(work).await
+        $self.run_to_completion(work).await
     }};
 }
 

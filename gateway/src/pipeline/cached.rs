@@ -131,7 +131,7 @@ async fn check_hold(
 impl Pipeline {
     /// Runs [`Pipeline::answer`] against the leader, on a cached context if the operation allows
     /// it.
-    pub(super) async fn answer_strongly(
+    pub(super) async fn answer_from_leader(
         &self,
         head: &Parts,
         addressing: &Addressing,

@@ -145,7 +145,7 @@ pub(crate) async fn delete_bucket(tx: &mut Tx<'_>, name: String) -> Result<()> {
 /// `HasObjectLock` for any state but `Enabled` if the bucket has object lock.
 #[command]
 pub async fn set_versioning(tx: &mut Tx<'_>, name: &str, versioning: Versioning) -> Result<()> {
-    let bucket = lock_alone(tx, name).await?;
+    let bucket = lock_exclusive(tx, name).await?;
     let now = bucket.versioning;
     if versioning != now {
         bucket.check_allows(Capability::Versioning)?;
@@ -170,7 +170,7 @@ pub async fn set_versioning(tx: &mut Tx<'_>, name: &str, versioning: Versioning)
 /// Confines a bucket's data to `regions`. An empty list removes the restriction. Fails with
 /// `BucketNotEmpty` if the bucket may have data in a region that would be excluded.
 pub(crate) async fn confine(tx: &mut Tx<'_>, bucket: String, regions: Vec<Region>) -> Result<()> {
-    let bucket = lock_alone(tx, &bucket).await?;
+    let bucket = lock_exclusive(tx, &bucket).await?;
     let goes_on = |region: &Region| regions.contains(region);
     let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
     if !regions.is_empty() && !admits_all {
@@ -281,20 +281,23 @@ pub(crate) async fn lock_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Opti
 
 /// Takes the bucket's exclusive lock, to change a setting that writes depend on. No write can
 /// publish meanwhile.
-pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
+pub(crate) async fn lock_exclusive(tx: &mut Tx<'_>, name: &str) -> Result<Bucket> {
     let row = locks::fetch_under(tx, Lock::bucket(name).alone(), by_name(name)).await?;
     let bucket = read_for_write(&row.ok_or(MetadataError::NoSuchBucket)?)?;
     tx.pin.check_bucket(bucket.id)?;
     Ok(bucket)
 }
 
-/// Like [`lock_alone`], by id. Returns `None` if the bucket no longer exists.
-pub(crate) async fn lock_alone_by_id(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Bucket>> {
+/// Like [`lock_exclusive`], by id. Returns `None` if the bucket no longer exists.
+pub(crate) async fn lock_exclusive_by_id(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+) -> Result<Option<Bucket>> {
     let row = locks::fetch_under(tx, locks::bucket_of_alone(bucket), by_id(bucket)).await?;
     row.as_ref().map(read_for_write).transpose()
 }
 
-/// Like [`lock_alone`], but returns the bucket's id and the number of its notification
+/// Like [`lock_exclusive`], but returns the bucket's id and the number of its notification
 /// configuration.
 pub(crate) async fn lock_with_notification(tx: &mut Tx<'_>, name: &str) -> Result<(BucketId, i64)> {
     let numbers = Statement::new(

@@ -12,7 +12,7 @@ use crate::engine::apply::{Apply, SetKey};
 use crate::error::{MetadataError, Result};
 use crate::identity::context::cache::Assumption;
 use crate::model::{BucketId, OpId};
-use crate::objects::authorized_target::Pin;
+use crate::objects::authorized_target::AuthorizedTarget;
 use crate::sql::{Purpose, Tx};
 
 /// A type-erased command that an engine runs.
@@ -63,7 +63,7 @@ pub(super) trait Job: Send {
 pub(super) struct Pending<C: Apply> {
     command: C,
     requester: Requester,
-    pin: Pin,
+    pin: AuthorizedTarget,
     assumption: Option<Arc<Assumption>>,
     term: Option<LeaseTerm>,
     outcome: Option<Result<C::Outcome>>,
@@ -80,7 +80,7 @@ impl<C: Apply> Pending<C> {
         let pending = Self {
             command,
             requester: Requester::Process,
-            pin: Pin::default(),
+            pin: AuthorizedTarget::default(),
             assumption: None,
             term,
             outcome: None,
@@ -94,7 +94,7 @@ impl<C: Apply> Pending<C> {
         self
     }
 
-    pub(super) const fn pinned(mut self, pin: Pin) -> Self {
+    pub(super) const fn pinned(mut self, pin: AuthorizedTarget) -> Self {
         self.pin = pin;
         self
     }
@@ -130,7 +130,7 @@ impl<C: Apply> Job for Pending<C> {
         // already holds its locks.
         let outcome = outcome.and_then(|it| self.requester.check_present().map(|()| it));
         // Other commands may share the transaction.
-        tx.pin = Pin::default();
+        tx.pin = AuthorizedTarget::default();
         let done = outcome.as_ref().map(|_| ()).map_err(Clone::clone);
         self.outcome = Some(outcome);
         done

@@ -45,7 +45,7 @@ use crate::engine::apply::Apply;
 use crate::engine::hook::StatementHook;
 use crate::error::{MetadataError, OpenError, Result};
 use crate::identity::context::cache::Assumption;
-use crate::objects::authorized_target::Pin;
+use crate::objects::authorized_target::AuthorizedTarget;
 use crate::placement::drive_numbers::DriveNumbers;
 use crate::recovery::journal::{JournalConfig, JournalStatus};
 use crate::repair::samples::SampleRule;
@@ -58,7 +58,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// The context that both engines need to create a [`Tx`].
 #[derive(Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct EngineContext {
     pub(crate) clock: Arc<dyn Clock>,
     /// The same clock, if it is the database's.
     pub(crate) database_clock: Option<Arc<DatabaseClock>>,
@@ -72,7 +72,7 @@ pub(crate) struct Surroundings {
     pub(crate) region: Region,
 }
 
-impl Surroundings {
+impl EngineContext {
     /// Creates a transaction on `connection`, with the current time.
     fn tx<'c>(&self, connection: Connection<'c>) -> Tx<'c> {
         let Moment { now_ms, trusted_ms } = self.guard.moment();
@@ -116,18 +116,18 @@ impl Engine {
     pub(crate) async fn open(
         config: &MetadataConfig,
         region: &Region,
-        surroundings: Surroundings,
+        engine_context: EngineContext,
     ) -> Result<Self, OpenError> {
         if let Some(path) = config.url.strip_prefix("sqlite:") {
             let path = path.strip_prefix("//").unwrap_or(path);
             if !path.is_empty() && !path.starts_with(':') && !path.contains('?') {
                 let reserve = Reserve::beside(path.as_ref(), config.reserve_bytes);
-                let engine = SqliteEngine::open(path.as_ref(), reserve, surroundings).await?;
+                let engine = SqliteEngine::open(path.as_ref(), reserve, engine_context).await?;
                 return Ok(Self::Sqlite(engine));
             }
         } else if is_postgres(&config.url) {
             return Ok(Self::Postgres(
-                PostgresEngine::open(config, region, surroundings).await?,
+                PostgresEngine::open(config, region, engine_context).await?,
             ));
         }
         Err(OpenError::Address(config.url.clone()))
@@ -139,7 +139,7 @@ impl Engine {
         &self,
         command: C,
         requester: &Requester,
-        pin: Pin,
+        pin: AuthorizedTarget,
         assumption: Option<Arc<Assumption>>,
         term: Option<LeaseTerm>,
     ) -> Result<C::Outcome> {
@@ -192,7 +192,7 @@ impl Engine {
 
     /// Returns whether a failed query should be retried, because another PostgreSQL server may be
     /// the leader by now. Waits until that is known.
-    pub(crate) fn asks_again<'a>(
+    pub(crate) fn should_retry<'a>(
         &'a self,
         error: &'a MetadataError,
         tries: &'a mut Tries,
@@ -200,7 +200,7 @@ impl Engine {
         Box::pin(async move {
             match self {
                 Self::Sqlite(_) => false,
-                Self::Postgres(engine) => engine.asks_again(error, tries).await,
+                Self::Postgres(engine) => engine.should_retry(error, tries).await,
             }
         })
     }
@@ -329,7 +329,7 @@ pub(crate) enum Snapshot {
 
 /// A connection that a query borrows. It is returned when dropped.
 pub(crate) struct Reader {
-    surroundings: Surroundings,
+    engine_context: EngineContext,
     lent: Box<dyn BorrowedConnection>,
     /// The server that the connection belongs to.
     bounds: QueryLimits,
@@ -400,7 +400,7 @@ impl BorrowedConnection for Pooled {
 impl Reader {
     /// Returns the `Tx` through which a query sends its statements.
     pub(crate) fn tx(&mut self) -> Tx<'_> {
-        self.surroundings.tx(self.lent.connection())
+        self.engine_context.tx(self.lent.connection())
     }
 
     /// Like `tx`, for a request whose context may come from the cache.

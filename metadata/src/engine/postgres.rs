@@ -48,7 +48,7 @@ use self::transaction::Work;
 use super::job::{Job, Pending};
 use super::requester::Requester;
 use super::sole_server::{self, Sharing, SoleServer};
-use super::{DEADLINE, Extent, QueryLimits, Reader, Snapshot, Surroundings};
+use super::{DEADLINE, EngineContext, Extent, QueryLimits, Reader, Snapshot};
 use crate::buckets::quota::Ledger;
 use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
@@ -105,7 +105,7 @@ struct Shared {
     /// When the condition of a write last failed.
     last_refusal: parking_lot::Mutex<Option<Instant>>,
     ledger: Arc<Ledger>,
-    surroundings: Surroundings,
+    engine_context: EngineContext,
 }
 
 /// How one attempt to run a command ended.
@@ -132,7 +132,7 @@ impl PostgresEngine {
     pub(super) async fn open(
         config: &MetadataConfig,
         region: &Region,
-        surroundings: Surroundings,
+        engine_context: EngineContext,
     ) -> Result<Self, OpenError> {
         let hosts = hosts_of(config)?;
         let mut found = hosts.wait_for_leader().await?;
@@ -143,7 +143,7 @@ impl PostgresEngine {
         let look = ServerSettings::at(&mut found.connection).await?;
         // This machine's clock may be wrong, so sample the database's clock before anything uses
         // the time.
-        if let Some(clock) = &surroundings.database_clock {
+        if let Some(clock) = &engine_context.database_clock {
             clock.note(asked, look.now_ms());
         }
         if let Some(trouble) = hosts.trouble(&look, &found.options) {
@@ -156,12 +156,12 @@ impl PostgresEngine {
         imported::adopt(&mut found.connection).await?;
         let has_thresholds = vacuum::set_thresholds(&mut found.connection).await;
         let (asks, asked) = mpsc::channel(1);
-        let mut engine = Self::new(config, Arc::clone(&hosts), asks, surroundings);
+        let mut engine = Self::new(config, Arc::clone(&hosts), asks, engine_context);
         let (shared, closed) = (&engine.shared, &engine.closed);
         let watch = Watch {
             hosts: Arc::clone(&hosts),
             seen: Arc::clone(&shared.seen),
-            surroundings: shared.surroundings.clone(),
+            engine_context: shared.engine_context.clone(),
             acknowledged: Arc::clone(&shared.acknowledged),
             asks: asked,
             closed: closed.clone(),
@@ -186,11 +186,16 @@ impl PostgresEngine {
     /// See [`crate::Metadata::open_without_leader`].
     pub(crate) fn open_without_leader(
         config: &MetadataConfig,
-        surroundings: Surroundings,
+        engine_context: EngineContext,
         saved: LogPosition,
     ) -> Result<Self, OpenError> {
-        let region = surroundings.region.clone();
-        let mut engine = Self::new(config, hosts_of(config)?, mpsc::channel(1).0, surroundings);
+        let region = engine_context.region.clone();
+        let mut engine = Self::new(
+            config,
+            hosts_of(config)?,
+            mpsc::channel(1).0,
+            engine_context,
+        );
         engine.shared.seen.refuse_all(NO_LEADER_YET);
         engine.start_local_reads(&region, Some(saved));
         Ok(engine)
@@ -200,7 +205,7 @@ impl PostgresEngine {
         config: &MetadataConfig,
         hosts: Arc<Hosts>,
         asks: mpsc::Sender<Ask>,
-        surroundings: Surroundings,
+        engine_context: EngineContext,
     ) -> Self {
         let seen = Seen::new(hosts.failover(), config.postgres_connections.max(1));
         let closed = CancellationToken::new();
@@ -215,7 +220,7 @@ impl PostgresEngine {
                 read_sets: ReadSets::default(),
                 last_refusal: parking_lot::Mutex::default(),
                 ledger: Arc::default(),
-                surroundings,
+                engine_context,
             }),
             tasks: TaskTracker::new(),
             asks,
@@ -313,7 +318,7 @@ impl PostgresEngine {
 
     /// See [`super::Engine::now_ms`].
     pub(super) fn now_ms(&self) -> u64 {
-        self.shared.surroundings.clock.now_ms()
+        self.shared.engine_context.clock.now_ms()
     }
 
     /// See [`super::Engine::serve`].
@@ -363,7 +368,7 @@ impl PostgresEngine {
 
     fn lend(&self, leader: Arc<Leader>, connection: Pooled) -> Reader {
         Reader {
-            surroundings: self.shared.surroundings.clone(),
+            engine_context: self.shared.engine_context.clone(),
             bounds: QueryLimits::Leader(leader, connection.silent()),
             lent: Box::new(connection),
         }
@@ -375,8 +380,8 @@ impl PostgresEngine {
         Ok(Snapshot::Postgres(connection))
     }
 
-    /// See [`super::Engine::asks_again`].
-    pub(super) async fn asks_again(&self, error: &MetadataError, tries: &mut Tries) -> bool {
+    /// See [`super::Engine::should_retry`].
+    pub(super) async fn should_retry(&self, error: &MetadataError, tries: &mut Tries) -> bool {
         let seen = &self.shared.seen;
         let is_away = matches!(error, MetadataError::Unavailable(_));
         let may_return = seen.waits_for_leader() && seen.refusal(Need::Reads).is_ok();
@@ -476,7 +481,7 @@ impl Shared {
             .connection(leader, need, requester, deadline)
             .await?;
         // A hook may pause a transaction between its statements.
-        if self.surroundings.hook.is_some() {
+        if self.engine_context.hook.is_some() {
             connection.allow_pauses();
         }
         Ok(connection)

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::job::Job;
-use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings};
+use super::{DEADLINE, EngineContext, Extent, Reader, Snapshot};
 use crate::error::{MetadataError, OpenError, Result};
 use crate::recovery::journal::{JournalConfig, JournalStatus, Position, SharedJournalState};
 use crate::schema;
@@ -46,7 +46,7 @@ const WRITER_CACHE_KIB: usize = 16 << 10;
 
 /// The engine that runs commands and queries on SQLite.
 pub(crate) struct SqliteEngine {
-    surroundings: Surroundings,
+    engine_context: EngineContext,
     queue: Mutex<Option<mpsc::Sender<Box<dyn Job>>>>,
     orders: mpsc::Sender<JournalRequest>,
     journal: Mutex<Option<Arc<Mutex<SharedJournalState>>>>,
@@ -75,7 +75,7 @@ impl SqliteEngine {
     pub(super) async fn open(
         path: &Path,
         reserve: Reserve,
-        surroundings: Surroundings,
+        engine_context: EngineContext,
     ) -> Result<Self, OpenError> {
         let opened = async {
             let files = Arc::new(Files::lock(path)?);
@@ -99,12 +99,12 @@ impl SqliteEngine {
             connection,
             position,
             Arc::clone(&files),
-            surroundings.clone(),
+            engine_context.clone(),
             Room { reserve, short },
         );
         let writer = on_own_thread(writer.run(jobs, ordered)).map_err(sqlx::Error::Io)?;
         Ok(Self {
-            surroundings,
+            engine_context,
             queue: Mutex::new(Some(queue)),
             orders,
             journal: Mutex::new(None),
@@ -115,7 +115,7 @@ impl SqliteEngine {
 
     /// See [`super::Engine::now_ms`].
     pub(super) fn now_ms(&self) -> u64 {
-        self.surroundings.clock.now_ms()
+        self.engine_context.clock.now_ms()
     }
 
     pub(super) fn settings_cache(&self) -> &SettingsCache {
@@ -192,7 +192,7 @@ impl SqliteEngine {
 
     fn lend(&self, connection: Embedded) -> Reader {
         Reader {
-            surroundings: self.surroundings.clone(),
+            engine_context: self.engine_context.clone(),
             lent: Box::new(connection),
             bounds: super::QueryLimits::None,
         }

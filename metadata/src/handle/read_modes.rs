@@ -156,9 +156,9 @@ impl<'a> QuerySource<'a> {
         }
     }
 
-    pub(crate) async fn asks_again(self, error: &MetadataError, tries: &mut Tries) -> bool {
+    pub(crate) async fn should_retry(self, error: &MetadataError, tries: &mut Tries) -> bool {
         match self {
-            Self::Leader(engine, _) => engine.asks_again(error, tries).await,
+            Self::Leader(engine, _) => engine.should_retry(error, tries).await,
             Self::Replica(_) => false,
         }
     }

@@ -51,7 +51,7 @@ async fn edit_settings(
                 continue;
             }
             // Read again under the bucket's lock, so that a concurrent change is neither lost nor undoes this one.
-            buckets::commands::lock_alone_by_id(tx, BucketId(after)).await?;
+            buckets::commands::lock_exclusive_by_id(tx, BucketId(after)).await?;
             let current =
                 crate::buckets::queries::bucket_setting(tx, BucketId(after), setting).await?;
             if let Some(edited) = current.and_then(|it| edit(&it, former)) {

@@ -84,7 +84,7 @@ pub async fn start_import(
     settings: SeenSettings,
     mirrors_back: bool,
 ) -> Result<()> {
-    let mut bucket = buckets::commands::lock_alone(tx, bucket).await?;
+    let mut bucket = buckets::commands::lock_exclusive(tx, bucket).await?;
     // This comes first, because it takes the lock that a new snapshot needs.
     safe_points::give_way(tx, bucket.id).await?;
     check_importable(tx, &bucket).await?;
@@ -168,7 +168,7 @@ async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
 pub async fn begin_import_phase(tx: &mut Tx<'_>, import: &Import) -> Result<()> {
     let phase = import.job.phase;
     if phase.is_detached()
-        && let Some(mut bucket) = buckets::commands::lock_alone_by_id(tx, import.bucket).await?
+        && let Some(mut bucket) = buckets::commands::lock_exclusive_by_id(tx, import.bucket).await?
     {
         if bucket.mode.is_importing() {
             let sql = "UPDATE lifecycle_rules SET walk = 'versions', after_key = NULL, after_sequence = NULL, \

@@ -12,14 +12,14 @@ use crate::objects::write_order::WriteOrder;
 
 /// The ids to which the names in a command must resolve. The default accepts anything.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Pin {
+pub(crate) struct AuthorizedTarget {
     pub(crate) bucket: Option<BucketId>,
     pub(crate) version: Option<Uuid>,
     /// Set for a client's write, which must not change a key that a later request has changed.
     pub(crate) place: Option<WriteOrder>,
 }
 
-impl Pin {
+impl AuthorizedTarget {
     /// Returns the write's arrival time, or 0 for a change that is not ordered among the clients'
     /// writes.
     pub(crate) fn arrived_ms(self) -> u64 {

@@ -7,7 +7,7 @@
 use crate::buckets;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, VersionId};
-use crate::objects::authorized_target::Pin;
+use crate::objects::authorized_target::AuthorizedTarget;
 use crate::objects::heads::first_sequence;
 use crate::objects::locks::{Lock, transaction_id};
 use crate::objects::versions::write::{
@@ -59,12 +59,12 @@ pub(crate) struct Opened {
 }
 
 /// The row of a bucket that a batch reads under the bucket's shared lock.
-pub(crate) struct BucketRead(RowsHandle, Pin);
+pub(crate) struct BucketRead(RowsHandle, AuthorizedTarget);
 
 impl BucketRead {
     /// Adds the bucket's lock, then `locks`, then the read of its row.
     pub(crate) fn add<'o>(
-        pin: Pin,
+        pin: AuthorizedTarget,
         reads: &mut Reads<'o>,
         bucket: &'o str,
         locks: impl IntoIterator<Item = Statement<'o>>,
@@ -87,7 +87,7 @@ impl BucketRead {
 pub(crate) struct KeyRead {
     head: RowsHandle,
     existing: RowsHandle,
-    pin: Pin,
+    pin: AuthorizedTarget,
 }
 
 impl KeyRead {

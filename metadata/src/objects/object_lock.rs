@@ -118,7 +118,7 @@ pub async fn set_object_lock(
     bucket: &str,
     default: Option<DefaultRetention>,
 ) -> Result<()> {
-    let bucket = buckets::commands::lock_alone(tx, bucket).await?;
+    let bucket = buckets::commands::lock_exclusive(tx, bucket).await?;
     match bucket.object_lock {
         BucketLock::Unreadable => return Err(unreadable(&bucket)),
         BucketLock::Off if bucket.versioning != Versioning::Enabled => {

@@ -39,7 +39,7 @@ impl Apply for SetReplicationRules {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let mut bucket = buckets::commands::lock_alone(tx, &self.document.bucket).await?;
+        let mut bucket = buckets::commands::lock_exclusive(tx, &self.document.bucket).await?;
         self.document.apply(tx).await?;
         routes::replace(tx, &bucket, &self.routes, |it| !it.is_mirror()).await?;
         let before = std::mem::replace(&mut bucket.replication.rules, self.rules.clone());
@@ -70,7 +70,7 @@ pub(crate) async fn set_outage(
     region: Region,
     outage: Outage,
 ) -> Result<()> {
-    let mut bucket = buckets::commands::lock_alone(tx, &bucket).await?;
+    let mut bucket = buckets::commands::lock_exclusive(tx, &bucket).await?;
     bucket.replication.waived.retain(|it| *it != region);
     if outage == Outage::Continue {
         let down = lock_down(tx, &region).await?;
@@ -86,7 +86,7 @@ pub(crate) async fn set_outage(
 /// `NoSuchBucket`.
 #[command]
 pub async fn set_safe_points(tx: &mut Tx<'_>, bucket: &str, are_on: bool) -> Result<()> {
-    let mut bucket = buckets::commands::lock_alone(tx, bucket).await?;
+    let mut bucket = buckets::commands::lock_exclusive(tx, bucket).await?;
     bucket.replication.has_no_safe_points = !are_on;
     if !are_on {
         safe_points::drop_all(tx, bucket.id).await?;

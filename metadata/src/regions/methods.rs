@@ -48,8 +48,11 @@ impl Metadata {
     /// `Lost` if a promise can never be fulfilled, because its bytes were lost with a
     /// region.
     #[boxed]
-    pub async fn unkept(&self, promises: Vec<CommitRequirement>) -> Result<Vec<CommitRequirement>> {
-        run_query!(self.reader, queries::unkept(&promises))
+    pub async fn unmet_requirements(
+        &self,
+        promises: Vec<CommitRequirement>,
+    ) -> Result<Vec<CommitRequirement>> {
+        run_query!(self.reader, queries::unmet_requirements(&promises))
     }
 
     /// Queues copies to other regions for bytes that do not belong to a version yet.

@@ -64,7 +64,7 @@ pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<Pack
 }
 
 /// Returns the `promises` that are not met yet, in one round trip.
-pub(crate) async fn unkept(
+pub(crate) async fn unmet_requirements(
     tx: &mut Tx<'_>,
     promises: &[CommitRequirement],
 ) -> Result<Vec<CommitRequirement>> {

@@ -302,7 +302,7 @@ async fn try_migrate_postgres(connection: &mut sqlx::PgConnection) -> Result<(),
 
 /// Replaces the existing tables, which must be empty, with empty tables of schema `version`. Runs
 /// in the current transaction of `connection`.
-pub(crate) async fn make_anew_postgres(
+pub(crate) async fn recreate_postgres(
     connection: &mut sqlx::PgConnection,
     version: u64,
 ) -> Result<(), OpenError> {

@@ -132,7 +132,7 @@ pub(crate) async fn set_base_denies(
     name: String,
     denies: BaseDenies,
 ) -> Result<()> {
-    let fork = buckets::commands::lock_alone(tx, &name).await?;
+    let fork = buckets::commands::lock_exclusive(tx, &name).await?;
     if !fork.mode.is_fork() {
         if bases(tx, fork.id).await?.is_empty() {
             return Err(MetadataError::conflict(format!(

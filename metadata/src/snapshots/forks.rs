@@ -235,7 +235,7 @@ async fn copy_in(
 
 /// Starts to detach or to delete a fork.
 pub(crate) async fn end_fork(tx: &mut Tx<'_>, name: String, state: ForkState) -> Result<()> {
-    let fork = buckets::commands::lock_alone(tx, &name).await?;
+    let fork = buckets::commands::lock_exclusive(tx, &name).await?;
     if fork.mode.is_deleting() && state == ForkState::Deleting {
         return Ok(());
     }
@@ -356,10 +356,14 @@ impl Apply for ForkStep {
                     .await
                     .map(drop)
             }
-            Self::Release(fork) => match buckets::commands::lock_alone_by_id(tx, *fork).await? {
-                Some(fork) if fork.mode.is_fork() => release_base(tx, &fork, BaseMode::None).await,
-                _ => Ok(()),
-            },
+            Self::Release(fork) => {
+                match buckets::commands::lock_exclusive_by_id(tx, *fork).await? {
+                    Some(fork) if fork.mode.is_fork() => {
+                        release_base(tx, &fork, BaseMode::None).await
+                    }
+                    _ => Ok(()),
+                }
+            }
             Self::Clean(fork, state) => clean(tx, *fork, *state).await,
         }
     }
@@ -380,7 +384,9 @@ async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
         return Ok(());
     }
     if let Some(fork) = fork
-        && buckets::commands::lock_alone_by_id(tx, id).await?.is_some()
+        && buckets::commands::lock_exclusive_by_id(tx, id)
+            .await?
+            .is_some()
     {
         delete_bucket(tx, fork.name).await?;
     }

@@ -163,7 +163,7 @@ pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
 
 /// Switches history on, and returns the bucket with its locked row.
 pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow)> {
-    let mut bucket = buckets::commands::lock_alone(tx, name).await?;
+    let mut bucket = buckets::commands::lock_exclusive(tx, name).await?;
     bucket.check_allows(Capability::History)?;
     let history = bucket.mode.history.max(HistoryMode::On);
     bucket.mode = bucket.set_mode(tx, |it| it.history = history).await?;

@@ -151,7 +151,7 @@ async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
 
 /// Updates the bucket's flags from the state of its history, and ends an unused history.
 pub(crate) async fn update_flags(tx: &mut Tx<'_>, id: BucketId) -> Result<()> {
-    let bucket = buckets::commands::lock_alone_by_id(tx, id).await?;
+    let bucket = buckets::commands::lock_exclusive_by_id(tx, id).await?;
     let Some(history) = HistoryRow::lock(tx, id).await? else {
         return Ok(());
     };

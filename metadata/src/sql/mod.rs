@@ -47,7 +47,7 @@ use crate::engine::database_clock;
 use crate::engine::hook::StatementHook;
 use crate::error::{MetadataError, Result};
 use crate::identity::context::cache::Assumption;
-use crate::objects::authorized_target::Pin;
+use crate::objects::authorized_target::AuthorizedTarget;
 use crate::placement::drive_numbers::DriveNumbers;
 use crate::repair::samples::SampleRule;
 
@@ -110,7 +110,7 @@ pub(crate) struct Tx<'c> {
     /// Only commands on PostgreSQL have these.
     pub(crate) reservations: Option<Arc<Reservations>>,
     /// The targets that the names in the running command must resolve to.
-    pub(crate) pin: Pin,
+    pub(crate) pin: AuthorizedTarget,
     /// The region of this process.
     pub(crate) region: Region,
 }
@@ -143,7 +143,7 @@ impl<'c> Tx<'c> {
             clock_is_set: false,
             rows_visited: 0,
             reservations: None,
-            pin: Pin {
+            pin: AuthorizedTarget {
                 bucket: None,
                 version: None,
                 place: None,

@@ -167,16 +167,16 @@ async fn a_clock_that_jumps_deletes_nothing_until_it_is_confirmed(world: World) 
     let (world, clock) = with_clock(world, START_MS).await;
     let metadata = &world.metadata;
     clock.say_synchronised(true);
-    metadata.tend_clock().await.unwrap();
+    metadata.maintain_clock().await.unwrap();
     let things = fill(&world).await;
     let before = metadata.totals().await.unwrap();
 
     clock.set_ms(START_MS + 400 * DAY_MS);
-    // A transaction detects the jump itself, even before `tend_clock` runs.
+    // A transaction detects the jump itself, even before `maintain_clock` runs.
     all(&decay(&world, &things).await, false);
     clock.pass_ms(60 * DAY_MS);
     all(&decay(&world, &things).await, false);
-    let status = metadata.tend_clock().await.unwrap();
+    let status = metadata.maintain_clock().await.unwrap();
     assert_eq!(status.doubt, Some(ClockDoubt::Jumped));
     assert_eq!(metadata.totals().await.unwrap(), before);
     let changes = metadata.changes(ChangeCursor::default(), 100).await;
@@ -189,7 +189,7 @@ async fn a_clock_that_jumps_deletes_nothing_until_it_is_confirmed(world: World) 
 
 async fn a_restart_at_another_time_deletes_nothing_until_the_system_vouches_for_it(world: World) {
     let (world, _) = with_clock(world, START_MS).await;
-    world.metadata.tend_clock().await.unwrap();
+    world.metadata.maintain_clock().await.unwrap();
     let things = fill(&world).await;
     // The data that a backup needs is kept until the backup expires.
     let backup = world
@@ -199,7 +199,7 @@ async fn a_restart_at_another_time_deletes_nothing_until_the_system_vouches_for_
 
     let (world, _) = with_clock(world, START_MS + 400 * DAY_MS).await;
     all(&decay(&world, &things).await, false);
-    let status = world.metadata.tend_clock().await.unwrap();
+    let status = world.metadata.maintain_clock().await.unwrap();
     assert_eq!(status.doubt, Some(ClockDoubt::Unsynchronised));
 
     // The clock was wrong, and is correct at the next start.
@@ -210,7 +210,7 @@ async fn a_restart_at_another_time_deletes_nothing_until_the_system_vouches_for_
     // With a synchronised clock, a long downtime does not count as a jump.
     let (world, clock) = with_clock(world, START_MS + 400 * DAY_MS).await;
     clock.say_synchronised(true);
-    let status = world.metadata.tend_clock().await.unwrap();
+    let status = world.metadata.maintain_clock().await.unwrap();
     assert_eq!(status.doubt, None);
     all(&decay(&world, &things).await, true);
 }

@@ -450,7 +450,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
 async fn a_bucket_has_one_job_at_a_time(world: World) {
     let bucket = world.bucket("b").await;
     let start = |kind| world.metadata.start_reencode("b", b"logs/", kind);
-    let tell = |state| world.metadata.tell_reencode("b", state);
+    let tell = |state| world.metadata.set_reencode_state("b", state);
     let none = tell(JobState::Paused).await;
     assert_matches!(none, Err(MetadataError::NotFound(_)));
     let first = start(JobKind::DryRun).await.unwrap();
@@ -548,7 +548,7 @@ async fn a_job_is_one_workers_until_its_lease_ends(world: World) {
     let late = save(one, &JobProgress::default(), true).await.unwrap();
     assert_eq!(late, None, "the first one's lease is over");
 
-    let tell = |state| world.metadata.tell_reencode("b", state);
+    let tell = |state| world.metadata.set_reencode_state("b", state);
     tell(JobState::Paused).await.unwrap();
     let state = save(two, &progress, false).await.unwrap();
     assert_eq!(state, Some(JobState::Paused));

@@ -42,7 +42,7 @@ impl MachineClock {
     fn timedatectl_says_so(&self) -> bool {
         let mut asked = self.asked.lock();
         if let Some((at, said)) = *asked
-            && at.elapsed() < ASK_EVERY
+            && at.elapsed() < POLL_INTERVAL
         {
             return said;
         }
@@ -82,7 +82,7 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Two readings that differ by less than this count as the same time.
 const SAME_MS: u64 = 60 * 1000;
 /// How long a `timedatectl` result is cached, because each call spawns a process.
-const ASK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

@@ -271,7 +271,7 @@ pub(crate) fn fragment_path(drive: DriveId, id: &FragmentId) -> String {
 }
 
 /// The maximum size of a backup manifest that a node accepts or returns.
-pub(crate) const MAX_SLIP_BYTES: usize = holdfast_storage_node::AsyncFileStore::MAX_BYTES;
+pub(crate) const MAX_MANIFEST_BYTES: usize = holdfast_storage_node::AsyncFileStore::MAX_BYTES;
 
 /// Journal file names per page. A shorter page is the last.
 pub(crate) const NAMES_PER_PAGE: usize = 50_000;

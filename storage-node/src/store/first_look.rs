@@ -13,14 +13,14 @@ use super::LocalStore;
 use crate::timeouts;
 
 /// How long the store waits for the scans before it opens without the unfinished drives.
-const SCAN_PATIENCE: Duration = Duration::from_secs(300);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often the store checks whether it must keep waiting.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LocalStore {
     /// Opens the drives, and returns when each is open or unresponsive, or the scans time out.
     pub(super) async fn first_look(&self) {
-        self.first_look_counting(LOOK_EVERY).await;
+        self.first_look_counting(POLL_INTERVAL).await;
     }
 
     /// Like `first_look`, but each check advances the disk timeouts by `time`.
@@ -36,8 +36,8 @@ impl LocalStore {
         }
         let mut waited = Duration::ZERO;
         let mut is_open = BTreeSet::new();
-        while !opening.is_empty() && waited < SCAN_PATIENCE {
-            match tokio::time::timeout(LOOK_EVERY, opening.join_next()).await {
+        while !opening.is_empty() && waited < SCAN_TIMEOUT {
+            match tokio::time::timeout(POLL_INTERVAL, opening.join_next()).await {
                 Ok(Some(Ok(drive))) => {
                     is_open.insert(drive);
                 }

@@ -81,7 +81,7 @@ impl Sweeper {
     /// Makes the worker keep the versions that are being read, and shorten the grace period while
     /// space is low.
     #[must_use]
-    pub fn with_haste(mut self, haste: SweepPolicy) -> Self {
+    pub fn with_sweep_policy(mut self, haste: SweepPolicy) -> Self {
         self.haste = Some(haste);
         self
     }

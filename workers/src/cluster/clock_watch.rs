@@ -52,7 +52,7 @@ impl ClockWatch {
 }
 
 async fn look(metadata: &Metadata, told: &mut Option<ClockDoubt>) {
-    let status = match metadata.tend_clock().await {
+    let status = match metadata.maintain_clock().await {
         Ok(status) => status,
         Err(error) => {
             tracing::debug!("can't record the trusted time, will retry: {error}");

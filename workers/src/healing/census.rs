@@ -257,11 +257,11 @@ impl Worker for Census {
     async fn wait(&mut self) {
         let pause = match self.was_exact {
             true => PAUSE,
-            false => (self.last_took * 100).clamp(LOOK_EVERY, PAUSE),
+            false => (self.last_took * 100).clamp(POLL_INTERVAL, PAUSE),
         };
         let until = self.last_ended + pause.max(self.last_took * 10);
         while tokio::time::Instant::now() < until {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let owes_else = self
                 .changes
                 .as_ref()
@@ -337,7 +337,7 @@ impl Drives {
 /// so that a big store is not counted all the time.
 const PAUSE: Duration = Duration::from_secs(30);
 /// Interval between checks of the drives' states.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests;

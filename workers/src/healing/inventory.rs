@@ -249,7 +249,7 @@ impl Worker for Inventory {
                 // Always pause between cycles, however short the period is.
                 return tokio::time::sleep(SHORTEST_PAUSE).await;
             }
-            tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            tokio::time::sleep(left.min(POLL_INTERVAL)).await;
             if self.has_missed_drive() {
                 return;
             }
@@ -301,7 +301,7 @@ impl Worker for Inventory {
 /// Blobs per page. That is a few thousand expected fragments and a few hundred kilobytes.
 const PAGE: usize = 500;
 /// Interval between checks for drives that are back online.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum pause between two cycles.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
 

@@ -285,7 +285,7 @@ impl Worker for LostDrives {
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     fn doing(&self) -> String {
@@ -318,7 +318,7 @@ impl Worker for LostDrives {
 /// Maximum debts per transaction. Each locks its blob.
 const DEBTS_AT_ONCE: usize = 256;
 /// Interval between checks for lost drives.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between walks while a drive is lost, or ten times the duration of a walk if that is
 /// longer.
 const AGAIN: Duration = Duration::from_secs(600);

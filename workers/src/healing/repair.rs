@@ -155,7 +155,7 @@ impl Repairer {
     /// Lets the worker delete old copies before their grace period ends, on drives that are low on
     /// space.
     #[must_use]
-    pub fn with_haste(mut self, haste: SweepPolicy) -> Self {
+    pub fn with_sweep_policy(mut self, haste: SweepPolicy) -> Self {
         self.pressure = Some(SpacePressure::new(haste));
         self
     }
@@ -460,7 +460,7 @@ impl Worker for Repairer {
         let until = tokio::time::Instant::now() + self.pause;
         while tokio::time::Instant::now() < until {
             for _ in 0..SPACE_CHECKS_PER_LOOK {
-                tokio::time::sleep(LOOK_EVERY / SPACE_CHECKS_PER_LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL / SPACE_CHECKS_PER_LOOK).await;
                 self.check_space();
             }
             if can_be_read(&self.states_now()) != can_be_read(&self.states) {
@@ -507,7 +507,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const MANY_BLOCKED: u64 = 2000;
 /// Interval between checks for drives that went offline or came back.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SPACE_CHECKS_PER_LOOK: u32 = 4;
 /// A step with a large blob may take seconds, and the rest after it must be proportional.
 const LONGEST_REST: Duration = Duration::from_secs(10);

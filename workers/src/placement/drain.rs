@@ -236,9 +236,9 @@ impl DrainPlanner {
     }
 
     /// Saves the progress in the metadata if it has changed. While there is work, saves at most
-    /// every `TELL_EVERY`.
+    /// every `REPORT_INTERVAL`.
     async fn tell(&mut self, metadata: &Metadata, progress: Progress) -> Result<(), WorkError> {
-        let is_recent = |(_, at): &(String, Instant)| at.elapsed() < TELL_EVERY;
+        let is_recent = |(_, at): &(String, Instant)| at.elapsed() < REPORT_INTERVAL;
         if progress == Progress::Busy && self.told.as_ref().is_some_and(is_recent) {
             return Ok(());
         }
@@ -441,11 +441,11 @@ impl Planner for DrainPlanner {
     /// timeout passes.
     async fn wait(&mut self, mover: &Mover) {
         if self.drives.is_empty() {
-            return tokio::time::sleep(LOOK_EVERY).await;
+            return tokio::time::sleep(POLL_INTERVAL).await;
         }
         // Only a count shows the repair's progress. Counting may take a tenth of the time.
         let pause = match self.awaits_repair {
-            true => (self.count_began.elapsed() * 10).clamp(LOOK_EVERY, AGAIN),
+            true => (self.count_began.elapsed() * 10).clamp(POLL_INTERVAL, AGAIN),
             false => AGAIN,
         };
         let until = tokio::time::Instant::now() + pause;
@@ -453,7 +453,7 @@ impl Planner for DrainPlanner {
             drives.iter().map(|drive| (drive.id, drive.state)).collect()
         };
         while tokio::time::Instant::now() < until {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let others = Self::wanted(&mover.metadata)
                 .await
                 .is_ok_and(|now| now != self.drives);
@@ -498,9 +498,9 @@ fn told_in(region: &Region) -> String {
 }
 
 /// Maximum age of the saved progress while there is work.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between checks for new draining drives and new target drives.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a pass that had nothing to do.
 const AGAIN: Duration = Duration::from_secs(30);
 /// Time without progress after which the repair is reported as stalled. It exceeds the duration of

@@ -287,7 +287,7 @@ impl Planner for RebalancePlanner {
         let until = tokio::time::Instant::now() + self.rest;
         let was_settled = self.is_settled();
         while tokio::time::Instant::now() < until {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if self.drives.look(&*mover.store) || (!was_settled && self.is_settled()) {
                 return;
             }
@@ -326,7 +326,7 @@ const FEW_BLOBS: u64 = 500;
 /// A pass is repeated at once only if it moved at least a tenth of the wanted bytes.
 const HELPS: u64 = 10;
 /// Interval between checks for new drives and finished repairs.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between two counts if nothing changes.
 const REST: Duration = Duration::from_secs(24 * 3600);
 /// The pause while the worker `spread` has fragments to move, because its moves may leave the

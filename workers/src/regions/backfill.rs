@@ -36,7 +36,7 @@ impl Search {
 
     /// Runs one step of the backfill, if any is pending.
     pub(super) async fn step(&mut self, metadata: &Metadata) -> Result<(), WorkError> {
-        if self.looked.is_none_or(|at| at.elapsed() >= LOOK_EVERY) {
+        if self.looked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
             self.looked = Some(Instant::now());
             if metadata.is_destination().await? {
                 metadata.note_searches().await?;
@@ -68,7 +68,7 @@ impl Search {
 }
 
 /// Interval between checks for changed policies.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Initial batch size. A transaction takes a second if the database is 100 ms away, so batches grow
 /// until one takes [`SLOW`].
 const FIRST: usize = 100;

@@ -102,7 +102,7 @@ impl DriveHost for LocalDrives {
         };
         let made = tokio::task::spawn_blocking(move || new.make());
         // If formatting finishes after the timeout, the next attempt reuses the folder.
-        let made = tokio::time::timeout(MAKE_PATIENCE, made).await;
+        let made = tokio::time::timeout(CREATE_TIMEOUT, made).await;
         let FoundDrive { id, path } = made
             .map_err(|_| CommandError::Failed(format!("{} is not responding", path.display())))?
             .map_err(|_| CommandError::Failed("can't inspect the folder".to_owned()))?
@@ -177,7 +177,7 @@ impl DriveHost for LocalDrives {
 }
 
 /// Timeout for formatting a folder as a drive.
-const MAKE_PATIENCE: Duration = Duration::from_secs(60);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for linking a new drive, because another drive may hang.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 

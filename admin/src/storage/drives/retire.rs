@@ -88,7 +88,7 @@ impl Worker for RetireDrives {
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     fn doing(&self) -> String {
@@ -99,4 +99,4 @@ impl Worker for RetireDrives {
     }
 }
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

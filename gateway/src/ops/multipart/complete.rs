@@ -105,7 +105,8 @@ impl Handler {
             let bytes = StoredBytes::Upload(upload.id);
             if let Some(mut promise) = plan.promise(bytes, self.metadata.region()) {
                 promise.unlisted_parts = unlisted;
-                self.await_promises(vec![promise], &bucket, target).await?;
+                self.await_requirements(vec![promise], &bucket, target)
+                    .await?;
             }
             match self.publish_parts(&input, &upload, &chosen, &object).await {
                 Ok(published) => {

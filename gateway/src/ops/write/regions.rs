@@ -40,13 +40,13 @@ impl Handler {
         target: Target<'_>,
     ) -> Result<(), S3Error> {
         match plan.promise(bytes, self.metadata.region()) {
-            Some(promise) => self.await_promises(vec![promise], bucket, target).await,
+            Some(promise) => self.await_requirements(vec![promise], bucket, target).await,
             None => Ok(()),
         }
     }
 
     /// Like `await_regions`, for many objects. They are copied concurrently and share one deadline.
-    pub(crate) async fn await_promises(
+    pub(crate) async fn await_requirements(
         &self,
         mut open: Vec<CommitRequirement>,
         bucket: &Bucket,
@@ -57,7 +57,7 @@ impl Handler {
         loop {
             open = self
                 .metadata
-                .unkept(open)
+                .unmet_requirements(open)
                 .await
                 .map_err(|e| target.error(e))?;
             let Some(CommitRequirement { regions, least, .. }) = open.first() else {

@@ -40,7 +40,7 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`. The next call then records the state.
     #[boxed]
-    pub async fn tend_clock(&self) -> Result<ClockStatus> {
+    pub async fn maintain_clock(&self) -> Result<ClockStatus> {
         let guard = &self.inner.guard;
         if let Some(clock) = guard.to_ask() {
             let asked = tokio::task::spawn_blocking(move || clock.is_synchronised());

@@ -202,7 +202,7 @@ impl LocalReads {
             &mut monitor,
             options,
             self.shared.seen.pool_size(),
-            &self.shared.surroundings,
+            &self.shared.engine_context,
         );
         let replica = Arc::new(in_time(opening).await?);
         self.known.lock().replica = Some(Arc::clone(&replica));

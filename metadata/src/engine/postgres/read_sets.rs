@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::leader::Lapse;
 use super::{CLOSED, Leader, Need, Pooled, Shared};
 use crate::engine::requester::Requester;
-use crate::engine::{BorrowedConnection, DEADLINE, QueryLimits, Reader, Surroundings};
+use crate::engine::{BorrowedConnection, DEADLINE, EngineContext, QueryLimits, Reader};
 use crate::error::{MetadataError, Result};
 use crate::sql::set::shared::{self, ReadSharing, SharedRead};
 use crate::sql::{Checkable, Connection};
@@ -81,9 +81,9 @@ impl Shared {
         if sets.running.load(Ordering::Relaxed) >= MAX_ALONE || !sets.open.lock().is_empty() {
             return Ok(Reader {
                 // The set has the hook and the deadlines.
-                surroundings: Surroundings {
+                engine_context: EngineContext {
                     hook: None,
-                    ..self.surroundings.clone()
+                    ..self.engine_context.clone()
                 },
                 bounds: QueryLimits::None,
                 lent: Box::new(InSets(Arc::clone(self))),
@@ -92,7 +92,7 @@ impl Shared {
         let running = Running::new(self);
         let (leader, connection) = self.connection(requester).await?;
         Ok(Reader {
-            surroundings: self.surroundings.clone(),
+            engine_context: self.engine_context.clone(),
             bounds: QueryLimits::Leader(leader, connection.silent()),
             lent: Box::new(Alone {
                 connection,
@@ -194,7 +194,7 @@ impl Running {
             );
             let mut tx = self
                 .0
-                .surroundings
+                .engine_context
                 .tx(Connection::Postgres(&mut connection));
             results = bounds
                 .keep(pin!(shared::fetch_all(&mut tx, &reads)))

@@ -20,14 +20,14 @@ use super::leader::hosts::PATIENCE;
 use super::leader::progress::Progress;
 use super::leader::watch::new_marker;
 use super::pool::{Pool, Pooled};
-use crate::engine::{QueryLimits, Reader, Surroundings};
+use crate::engine::{EngineContext, QueryLimits, Reader};
 use crate::error::{MetadataError, Result};
 use crate::placement::drive_numbers::DriveNumbers;
 
 /// The region's own server, between two of its restarts.
 pub(crate) struct Replica {
     pool: Arc<Pool>,
-    surroundings: Surroundings,
+    engine_context: EngineContext,
     state: Mutex<ReplicaState>,
     retired: CancellationToken,
 }
@@ -46,7 +46,7 @@ impl Replica {
         monitor: &mut PgConnection,
         options: &PgConnectOptions,
         max_connections: u32,
-        surroundings: &Surroundings,
+        engine_context: &EngineContext,
     ) -> Result<Self, sqlx::Error> {
         let marker = new_marker(monitor).await?;
         let state = ReplicaState {
@@ -66,9 +66,9 @@ impl Replica {
         );
         Ok(Self {
             pool,
-            surroundings: Surroundings {
+            engine_context: EngineContext {
                 drives: Arc::default(),
-                ..surroundings.clone()
+                ..engine_context.clone()
             },
             state: Mutex::new(state),
             retired: CancellationToken::new(),
@@ -78,7 +78,7 @@ impl Replica {
     /// Returns the replica's separate cache of drive numbers. A standby may show a number that is
     /// assigned to another drive after a failover, and no write may use such a number.
     pub(crate) fn drive_numbers(&self) -> &DriveNumbers {
-        &self.surroundings.drives
+        &self.engine_context.drives
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, ReplicaState> {
@@ -146,7 +146,7 @@ impl Replica {
 
     fn lend(self: &Arc<Self>, connection: Pooled) -> Reader {
         Reader {
-            surroundings: self.surroundings.clone(),
+            engine_context: self.engine_context.clone(),
             lent: Box::new(connection),
             bounds: QueryLimits::Replica(Arc::clone(self)),
         }

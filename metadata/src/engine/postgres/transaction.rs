@@ -58,7 +58,7 @@ impl Shared {
     /// statements are cheaper.
     pub(super) fn buffers_writes(&self) -> bool {
         let leader_region = self.seen.leader_region();
-        leader_region.is_some_and(|it| it != self.surroundings.region)
+        leader_region.is_some_and(|it| it != self.engine_context.region)
     }
 
     pub(super) async fn transact(
@@ -106,7 +106,7 @@ impl Shared {
     ) -> Option<Ended> {
         let silent = connection.silent();
         let (connection, prepared) = connection.with_prepared_writes();
-        let mut tx = self.surroundings.tx(Connection::Postgres(connection));
+        let mut tx = self.engine_context.tx(Connection::Postgres(connection));
         tx.reservations = Some(Arc::new(Reservations::new(&self.ledger)));
         if buffers {
             tx.buffer_writes(prepared);

@@ -69,7 +69,7 @@ impl Writer {
         files.settings.suspend();
         let keeper = JournalManager::begin(
             config,
-            Arc::clone(&self.surroundings.clock),
+            Arc::clone(&self.engine_context.clock),
             Arc::new(move || {
                 let files = Arc::clone(&files);
                 Box::pin(async move { files.image_snapshot().await })
@@ -101,12 +101,12 @@ impl Writer {
             }
         }
         self.make_ready().await.map_err(|error| error.to_string())?;
-        self.tend_journal().await;
+        self.maintain_journal().await;
         let keeper = self.keeper();
         keeper.map_or(Ok(true), |it| it.is_resized())
     }
 
-    pub(super) async fn tend_journal(&mut self) {
+    pub(super) async fn maintain_journal(&mut self) {
         if self.keeper().is_some_and(JournalManager::may_start)
             && let Ok(mut connection) = self.files.connect().await
         {

@@ -86,7 +86,7 @@ impl Writer {
         // connection removes files that cannot be recreated on a full disk.
         self.connection = None;
         if stop != Stop::Connection {
-            self.bring_in_log(&mut fresh).await?;
+            self.checkpoint_log(&mut fresh).await?;
         }
         if let Some(journal) = &mut self.journal {
             let settled = journal.settle(&self.files, &fresh).await;
@@ -126,11 +126,11 @@ impl Writer {
     }
 
     /// Checkpoints the write-ahead log and truncates it.
-    pub(super) async fn bring_in_log(&mut self, fresh: &mut Embedded) -> Result<()> {
+    pub(super) async fn checkpoint_log(&mut self, fresh: &mut Embedded) -> Result<()> {
         if let Some(journal) = &mut self.journal {
             journal.keeper.give_up_image();
         }
-        let mut tx = self.surroundings.tx(Connection::Sqlite(fresh));
+        let mut tx = self.engine_context.tx(Connection::Sqlite(fresh));
         let row = tx
             .fetch_one("PRAGMA wal_checkpoint(TRUNCATE)", values![])
             .await?;

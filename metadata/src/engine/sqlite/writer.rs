@@ -34,7 +34,7 @@ use super::resume::Stop;
 use super::settings_cache::SettingsCache;
 use super::{Files, free_space};
 use crate::cluster::clock_guard::ClockGuard;
-use crate::engine::Surroundings;
+use crate::engine::EngineContext;
 use crate::engine::job::Job;
 use crate::error::{MetadataError, Result};
 use crate::recovery::journal::{Capture, JournalManager, Position, Record, Savepoint};
@@ -53,7 +53,7 @@ const GROUP_TIME: Duration = Duration::from_millis(100);
 const RESOLVE_TRIES: u32 = 5;
 
 /// The interval of the journal's maintenance.
-const TEND: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the deliberately broken build delays COMMIT after it has acknowledged the commands.
 const MUTANT_DELAY: Duration = Duration::from_millis(100);
@@ -67,7 +67,7 @@ pub(crate) struct Writer {
     pub(crate) position: Position,
     pub(crate) journal: Option<Journal>,
     pub(super) files: Arc<Files>,
-    pub(crate) surroundings: Surroundings,
+    pub(crate) engine_context: EngineContext,
     pub(crate) room: Room,
 }
 
@@ -115,7 +115,7 @@ impl Writer {
         connection: Embedded,
         position: Position,
         files: Arc<Files>,
-        surroundings: Surroundings,
+        engine_context: EngineContext,
         room: Room,
     ) -> Self {
         Self {
@@ -124,7 +124,7 @@ impl Writer {
             position,
             journal: None,
             files,
-            surroundings,
+            engine_context,
             room,
         }
     }
@@ -138,7 +138,7 @@ impl Writer {
     ) {
         let mut group = Vec::with_capacity(GROUP_LEN);
         self.files.set_trouble(self.room.short.clone());
-        let mut tend = tokio::time::interval(TEND);
+        let mut tend = tokio::time::interval(MAINTENANCE_INTERVAL);
         tend.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut commit_delay = CommitDelay::default();
         loop {
@@ -167,15 +167,15 @@ impl Writer {
                         // Any remaining error is reported by the health check.
                         let _stopped = self.make_ready().await;
                     }
-                    self.look_for_room().await;
-                    self.tend_journal().await;
+                    self.check_free_space().await;
+                    self.maintain_journal().await;
                 }
             }
         }
         self.files.settings.suspend();
         if let Some(mut connection) = self.connection.take() {
             // SQLite checkpoints when the last connection closes, but a reader may close after us.
-            if let Err(error) = self.bring_in_log(&mut connection).await {
+            if let Err(error) = self.checkpoint_log(&mut connection).await {
                 tracing::warn!(%error, "the metadata file did not close cleanly");
             }
         }
@@ -183,7 +183,7 @@ impl Writer {
 
     /// Restricts writes to deletes while free space is low, and accepts all writes again once there
     /// is enough.
-    async fn look_for_room(&mut self) {
+    async fn check_free_space(&mut self) {
         let Some(connection) = self.connection.as_mut().filter(|_| self.stopped.is_none()) else {
             return;
         };
@@ -216,7 +216,7 @@ impl Writer {
         let Some(mut connection) = self.connection.take() else {
             return Ok(());
         };
-        let checkpoint = self.bring_in_log(&mut connection).await;
+        let checkpoint = self.checkpoint_log(&mut connection).await;
         self.connection = Some(connection);
         checkpoint.map_err(|error| {
             tracing::warn!(%error, "can't checkpoint the metadata on its full disk");
@@ -259,9 +259,9 @@ impl Writer {
                 ..self.position
             },
         };
-        let mut tx = self.surroundings.tx(Connection::Sqlite(connection));
+        let mut tx = self.engine_context.tx(Connection::Sqlite(connection));
         let context = GroupContext {
-            guard: &self.surroundings.guard,
+            guard: &self.engine_context.guard,
             settings: &self.files.settings,
             short: self.room.short.as_deref(),
         };

@@ -250,7 +250,7 @@ impl ChangeBucketAccess {
     async fn lock(&self, tx: &mut Tx<'_>) -> Result<Bucket> {
         let found = crate::buckets::queries::of_id(tx, self.bucket).await?;
         let name = found.ok_or(MetadataError::NoSuchBucket)?.name;
-        let locked = buckets::commands::lock_alone(tx, &name).await?;
+        let locked = buckets::commands::lock_exclusive(tx, &name).await?;
         (locked.id == self.bucket)
             .then_some(locked)
             .ok_or(MetadataError::NoSuchBucket)

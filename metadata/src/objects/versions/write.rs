@@ -11,7 +11,7 @@ use crate::model::{
     Attributes, Bucket, BucketId, ChangeEvent, LockState, Logged, Origin, Version, VersionId,
     VersionLock, Versioning,
 };
-use crate::objects::authorized_target::Pin;
+use crate::objects::authorized_target::AuthorizedTarget;
 use crate::objects::heads::first_sequence;
 use crate::objects::locks::transaction_id;
 use crate::objects::lookup::row_check::{self, Columns};
@@ -135,7 +135,7 @@ pub(crate) async fn lock_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) -> R
 }
 
 /// Parses a row from [`locked_head!`].
-pub(crate) fn read_head(row: &Row, pin: Pin) -> Result<Head> {
+pub(crate) fn read_head(row: &Row, pin: AuthorizedTarget) -> Result<Head> {
     Ok(Head {
         sequence: row.number(0)?,
         last_modified_ms: row.number(1)?,

@@ -69,7 +69,11 @@ pub async fn start_reencode(
 /// # Errors
 /// `NoSuchBucket`; `NotFound` if none is open.
 #[command]
-pub async fn tell_reencode(tx: &mut Tx<'_>, bucket: &str, state: JobState) -> Result<ReencodeJob> {
+pub async fn set_reencode_state(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    state: JobState,
+) -> Result<ReencodeJob> {
     let bucket = crate::buckets::commands::lock_for_publish(tx, bucket).await?;
     let ended_ms = (!state.is_open()).then_some(tx.now_ms());
     let row = tx

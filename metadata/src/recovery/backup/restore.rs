@@ -275,7 +275,7 @@ async fn into_postgres(
     let mut transaction = connection
         .begin_with("BEGIN ISOLATION LEVEL READ COMMITTED")
         .await?;
-    schema::make_anew_postgres(&mut transaction, version).await?;
+    schema::recreate_postgres(&mut transaction, version).await?;
     let info = load(image, Target::Postgres(&mut transaction)).await?;
     schema::migrate_within_postgres(&mut transaction, schema::NEWEST).await?;
     revocations

@@ -118,7 +118,7 @@ impl Apply for Align {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let id = self.bucket;
         let bucket = match self.starts_history {
-            true => buckets::commands::lock_alone_by_id(tx, id).await?,
+            true => buckets::commands::lock_exclusive_by_id(tx, id).await?,
             false => buckets::commands::lock_by_id(tx, id).await?,
         };
         let Some(bucket) = bucket.filter(|it| self.starts_history || it.mode.has_history()) else {

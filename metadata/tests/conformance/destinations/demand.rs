@@ -81,7 +81,14 @@ fn a_copy_on_demand_counts_nowhere_until_it_is_promoted() {
             policy: bucket.policy,
             destinations: Vec::new(),
         };
-        let unkept = async || copies.0.unkept(vec![promise.clone()]).await.unwrap().len();
+        let unkept = async || {
+            copies
+                .0
+                .unmet_requirements(vec![promise.clone()])
+                .await
+                .unwrap()
+                .len()
+        };
         let is_at_risk = async || {
             copies
                 .plan(&region())

@@ -219,7 +219,14 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
             policy: bucket.policy,
             destinations: Vec::new(),
         };
-        let unkept = async || copies.0.unkept(vec![promise.clone()]).await.unwrap().len();
+        let unkept = async || {
+            copies
+                .0
+                .unmet_requirements(vec![promise.clone()])
+                .await
+                .unwrap()
+                .len()
+        };
         assert_eq!((unkept().await, copies.lag().await), (0, None));
         assert_eq!(copies.plan(&region()).await, []);
         assert!(copies.pending().await.is_empty());
@@ -239,7 +246,7 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
         );
         let read = copies.0.find("b", b"k", &VersionSelector::Current, Some(0));
         assert_matches!(read.await, Err(MetadataError::Lost));
-        let awaited = copies.0.unkept(vec![promise.clone()]).await;
+        let awaited = copies.0.unmet_requirements(vec![promise.clone()]).await;
         assert_matches!(awaited, Err(MetadataError::Lost));
 
         // One of the fragments is found again.

@@ -15,7 +15,9 @@ use tokio::runtime::Handle;
 use super::sent::Sent;
 use super::{RemoteStore, RequestError};
 use crate::frame::checksum;
-use crate::message::{Failure, MAX_SLIP_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path};
+use crate::message::{
+    Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path,
+};
 
 /// The backup manifests on one drive. Its calls block like disk calls, so they must run on blocking
 /// threads.
@@ -140,7 +142,7 @@ async fn ask(
 const BODY_DEADLINE: Duration = Duration::from_secs(150);
 
 async fn whole(body: Incoming) -> io::Result<Bytes> {
-    let body = Limited::new(body, MAX_SLIP_BYTES + 8).collect().await;
+    let body = Limited::new(body, MAX_MANIFEST_BYTES + 8).collect().await;
     Ok(body.map_err(io::Error::other)?.to_bytes())
 }
 

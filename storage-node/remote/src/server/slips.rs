@@ -13,7 +13,7 @@ use http_body_util::{BodyExt as _, Limited};
 
 use super::answer::Answer;
 use crate::frame::checksum;
-use crate::message::{Failure, MAX_SLIP_BYTES, NAMES_PER_PAGE, is_slip, open_slip};
+use crate::message::{Failure, MAX_MANIFEST_BYTES, NAMES_PER_PAGE, is_slip, open_slip};
 
 /// Answers a request for the `slips` or the `journal` of a drive, or for one of their files.
 pub(super) async fn answer<B>(
@@ -63,7 +63,7 @@ where
             Ok(Response::new(pieces.into_iter().collect::<Answer>()))
         }
         &Method::PUT => {
-            let body = Limited::new(body, MAX_SLIP_BYTES + 8).collect().await;
+            let body = Limited::new(body, MAX_MANIFEST_BYTES + 8).collect().await;
             let body = body.map_err(Failure::invalid)?.to_bytes();
             let slip = open_slip(body).map_err(Failure::invalid)?;
             files.write(drive, name, slip).await.map_err(failed)?;

@@ -58,7 +58,8 @@ async fn removed_bytes_stay_for_the_grace_and_then_go() {
 async fn while_room_is_short_removed_bytes_go_before_their_grace_is_over() {
     let world = World::new().await;
     let grace = Duration::from_millis(HOUR_MS);
-    let mut sweeper = sweeper(&world).with_haste(SweepPolicy::new(world.blobs.clone(), grace));
+    let mut sweeper =
+        sweeper(&world).with_sweep_policy(SweepPolicy::new(world.blobs.clone(), grace));
     let blob = world.put("removed").await;
     let reader = world.blobs.readers().begin();
     reader.set_version(world.version("removed").await.uid.as_u128());
@@ -84,7 +85,8 @@ async fn while_room_is_short_removed_bytes_go_before_their_grace_is_over() {
 async fn early_sweeping_continues_for_some_minutes_after_space_was_short() {
     let world = World::new().await;
     let grace = Duration::from_millis(HOUR_MS);
-    let mut sweeper = sweeper(&world).with_haste(SweepPolicy::new(world.blobs.clone(), grace));
+    let mut sweeper =
+        sweeper(&world).with_sweep_policy(SweepPolicy::new(world.blobs.clone(), grace));
     let free_bytes = world.blobs.drives()[1].free_bytes;
     world.store.set_free_bytes(world.drive(1), 1);
     round(&mut sweeper).await;
@@ -105,7 +107,8 @@ async fn what_an_older_read_needs_stays_after_its_grace() {
     let world = World::new().await;
     // Reads are timed by the real clock, which a test can't advance by an hour.
     let grace = Duration::from_millis(10);
-    let mut sweeper = sweeper(&world).with_haste(SweepPolicy::new(world.blobs.clone(), grace));
+    let mut sweeper =
+        sweeper(&world).with_sweep_policy(SweepPolicy::new(world.blobs.clone(), grace));
     let blob = world.put("removed").await;
     let reader = world.blobs.readers().begin();
     tokio::time::sleep(grace * 5).await;
@@ -122,7 +125,7 @@ async fn what_an_older_read_needs_stays_after_its_grace() {
 
 fn hasty_sweeper(world: &World) -> Sweeper {
     let haste = SweepPolicy::new(world.blobs.clone(), Duration::from_millis(HOUR_MS));
-    sweeper(world).with_haste(haste)
+    sweeper(world).with_sweep_policy(haste)
 }
 
 /// Announces the only gateway.

@@ -67,7 +67,7 @@ async fn follow(store: &Arc<LocalStore>, whereabouts: &DriveLocator) {
     let whereabouts = whereabouts.clone();
     let looking = tokio::task::spawn_blocking(move || whereabouts.moved(&drives));
     // A hanging disk blocks only the search.
-    let Ok(Ok(moved)) = tokio::time::timeout(SEARCH_PATIENCE, looking).await else {
+    let Ok(Ok(moved)) = tokio::time::timeout(SEARCH_TIMEOUT, looking).await else {
         return;
     };
     for (drive, path) in moved {
@@ -192,7 +192,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Free space is saved in the metadata when it changes by more than the capacity divided by this.
 const FREE_SPACE_PARTS: u64 = 100;
 /// How long one search through the folders may take.
-const SEARCH_PATIENCE: Duration = Duration::from_secs(2);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `stop` waits, because a check may hang on a drive.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 

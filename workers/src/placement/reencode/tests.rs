@@ -57,7 +57,7 @@ async fn start(world: &World, prefix: &str, kind: JobKind) {
 }
 
 /// Runs the worker until no job is left.
-async fn to_its_end(worker: &mut Reencoder) {
+async fn run_to_completion(worker: &mut Reencoder) {
     while worker.work().await.unwrap() == Progress::Busy {}
 }
 
@@ -134,13 +134,13 @@ async fn round_trip_through_every_kind_of_layout() {
     for layout in ["copies:3", "2+1", "5+0", "copies:1", "3+3/8192", "4+2"] {
         keep(&world, layout, &[]).await;
         start(&world, "", JobKind::DryRun).await;
-        to_its_end(&mut worker).await;
+        run_to_completion(&mut worker).await;
         let counted = job(&world).await;
         assert_eq!(counted.state, JobState::Done);
         assert_eq!(counted.progress.planned_in_all().blobs, 3);
         assert_eq!(counted.progress.moved.blobs, 0, "a dry run moves nothing");
         start(&world, "", JobKind::Reencode).await;
-        to_its_end(&mut worker).await;
+        run_to_completion(&mut worker).await;
         let ended = job(&world).await;
         assert_eq!(ended.state, JobState::Done);
         assert_eq!(ended.progress.moved.blobs, 3);
@@ -158,7 +158,7 @@ async fn round_trip_through_every_kind_of_layout() {
         "the version is as it was"
     );
     start(&world, "", JobKind::Reencode).await;
-    to_its_end(&mut worker).await;
+    run_to_completion(&mut worker).await;
     assert_eq!(job(&world).await.progress.moved.blobs, 0, "all is well");
 }
 
@@ -172,7 +172,7 @@ async fn what_two_keys_share_is_moved_once_a_job() {
     keep(&world, "4+2", &[("a/", "3+2"), ("b/", "copies:3")]).await;
     let mut worker = reencoder(&world);
     start(&world, "", JobKind::Reencode).await;
-    to_its_end(&mut worker).await;
+    run_to_completion(&mut worker).await;
     let ended = job(&world).await.progress;
     assert_eq!(ended.moved.blobs, 2, "the first that is met decides");
     assert_eq!(
@@ -186,7 +186,7 @@ async fn what_two_keys_share_is_moved_once_a_job() {
     assert_eq!(layout_of(&world, own).await, "copies:3");
     // The most recent job decides the layout.
     start(&world, "b/", JobKind::Reencode).await;
-    to_its_end(&mut worker).await;
+    run_to_completion(&mut worker).await;
     assert_eq!(job(&world).await.progress.moved.blobs, 1);
     assert_eq!(layout_of(&world, shared).await, "copies:3");
     assert_clean(&world, &[shared, own]).await;
@@ -217,7 +217,7 @@ async fn too_few_drives_make_a_job_wait() {
         ..world.store.drives().remove(0)
     };
     world.store.add_drive(seventh);
-    to_its_end(&mut worker).await;
+    run_to_completion(&mut worker).await;
     let ended = job(&world).await;
     assert_eq!(ended.state, JobState::Done);
     assert_eq!(
@@ -283,7 +283,7 @@ async fn a_drive_that_fails_meanwhile_is_owed_its_fragment() {
     start(&world, "", JobKind::Reencode).await;
     // The drive stores its fragment durably, but the response is lost.
     world.store.fault(world.drive(2), MemoryFault::LostReply);
-    to_its_end(&mut worker).await;
+    run_to_completion(&mut worker).await;
     assert_eq!(
         job(&world).await.progress.moved.blobs,
         1,
@@ -405,7 +405,7 @@ async fn the_old_generation_repairs_a_damaged_new_one() {
     let blob = world.put("a").await;
     keep(&world, "5+1", &[]).await;
     start(&world, "", JobKind::Reencode).await;
-    to_its_end(&mut reencoder(&world)).await;
+    run_to_completion(&mut reencoder(&world)).await;
     for (drive, id) in placed(&world, blob).await.fragments() {
         assert!(world.store.corrupt_block(drive, &id, 0));
     }
@@ -421,7 +421,7 @@ async fn one_read_back_serves_all_old_fragments() {
     let blob = world.put("a").await;
     keep(&world, "5+1", &[]).await;
     start(&world, "", JobKind::Reencode).await;
-    to_its_end(&mut reencoder(&world)).await;
+    run_to_completion(&mut reencoder(&world)).await;
     world.store.take_reads();
     assert_clean(&world, &[blob]).await;
     assert_eq!(world.store.take_reads().len(), 6);

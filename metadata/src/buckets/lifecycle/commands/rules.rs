@@ -29,7 +29,7 @@ impl Apply for SetLifecycle {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let bucket = buckets::commands::lock_alone(tx, &self.bucket).await?;
+        let bucket = buckets::commands::lock_exclusive(tx, &self.bucket).await?;
         if self.change.is_some() {
             bucket.check_allows(Capability::Lifecycle)?;
         }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::asynchronous;
 use crate::cluster::marks;
 use crate::config::Failover;
-use crate::engine::Surroundings;
+use crate::engine::EngineContext;
 use crate::error::Result;
 use crate::model::OpId;
 use crate::sql::Connection;
@@ -57,7 +57,7 @@ impl Acknowledged {
         &self,
         connection: &mut PgConnection,
         failover: Option<Failover>,
-        surroundings: &Surroundings,
+        engine_context: &EngineContext,
     ) -> Result<()> {
         let ops = self.recent();
         if ops.is_empty() {
@@ -72,7 +72,7 @@ impl Acknowledged {
             "PostgreSQL's new leader lacks at least {missing} writes that this process has acknowledged: a standby that \
              missed commits was promoted. Nothing is deleted: `holdfast admin status` shows the next step"
         );
-        let mut tx = surroundings.tx(Connection::Postgres(connection));
+        let mut tx = engine_context.tx(Connection::Postgres(connection));
         tx.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
         marks::commands::note_lost_commits(&mut tx).await?;
         if failover.is_none() {

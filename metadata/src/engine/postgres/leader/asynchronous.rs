@@ -9,7 +9,7 @@ use sqlx::PgConnection;
 use super::hosts::LeaderIdentity;
 use crate::cluster::marks;
 use crate::config::Failover;
-use crate::engine::Surroundings;
+use crate::engine::EngineContext;
 use crate::engine::postgres::checks::warnings::{self, Checked};
 use crate::error::{OpenError, Result};
 use crate::recovery::restore_points::rows::{ASYNCHRONOUS_ROW, PROMOTED};
@@ -81,7 +81,7 @@ impl Recorder {
 pub(crate) async fn check(
     connection: &mut PgConnection,
     leads: LeaderIdentity,
-    surroundings: &Surroundings,
+    engine_context: &EngineContext,
 ) -> Result<bool> {
     let read = sqlx::query_scalar(READ).bind(ASYNCHRONOUS_ROW);
     let value: Option<String> = read.fetch_optional(&mut *connection).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn check(
         "PostgreSQL's new leader was an asynchronous standby, and may lack acknowledged writes. S3 requests are refused: \
          `holdfast admin status` shows the next step"
     );
-    let mut tx = surroundings.tx(Connection::Postgres(connection));
+    let mut tx = engine_context.tx(Connection::Postgres(connection));
     tx.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED");
     marks::commands::note_lost_commits(&mut tx).await?;
     hold(&mut tx).await?;

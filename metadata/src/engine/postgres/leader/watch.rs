@@ -32,7 +32,7 @@ use super::no_leader::NoLeader;
 use super::progress::RECORD_TIMELINE;
 use super::{AWAY, SHARE, Seen, barrier, pin, read_lease};
 use crate::config::postgres_url;
-use crate::engine::Surroundings;
+use crate::engine::EngineContext;
 use crate::engine::postgres::checks::settings::ServerSettings;
 use crate::engine::postgres::checks::warnings;
 use crate::engine::postgres::imported;
@@ -64,7 +64,7 @@ pub(crate) struct Ask {
 pub(crate) struct Watch {
     pub(crate) hosts: Arc<Hosts>,
     pub(crate) seen: Arc<Seen>,
-    pub(crate) surroundings: Surroundings,
+    pub(crate) engine_context: EngineContext,
     pub(crate) acknowledged: Arc<Acknowledged>,
     pub(crate) asks: mpsc::Receiver<Ask>,
     pub(crate) closed: CancellationToken,
@@ -260,7 +260,7 @@ impl Watch {
         let Ok(Ok(look)) = timeout(PATIENCE, ServerSettings::at(connection)).await else {
             return false;
         };
-        if let Some(clock) = &self.surroundings.database_clock {
+        if let Some(clock) = &self.engine_context.database_clock {
             clock.note(asked, look.now_ms());
         }
         let mut trouble = self.hosts.trouble(&look, options);
@@ -283,13 +283,13 @@ impl Watch {
     fn barrier(&self, options: &PgConnectOptions, marker: i64, leads: LeaderIdentity) -> Barrier {
         let (options, hosts) = (options.clone(), Arc::clone(&self.hosts));
         let (seen, acknowledged) = (Arc::clone(&self.seen), Arc::clone(&self.acknowledged));
-        let surroundings = self.surroundings.clone();
+        let engine_context = self.engine_context.clone();
         let is_new = !seen.is_confirmed();
         Barrier {
             // The barrier waits on a single connection for as long as no standby confirms it,
             // without reconnecting.
             under_way: Box::pin(async move {
-                let memory = is_new.then_some((&*acknowledged, &surroundings));
+                let memory = is_new.then_some((&*acknowledged, &engine_context));
                 let confirmed = confirm(&options, marker, leads, &hosts, memory).await;
                 match &confirmed {
                     Ok(is_held) => {
@@ -399,7 +399,7 @@ async fn confirm(
     marker: i64,
     leads: LeaderIdentity,
     hosts: &Hosts,
-    memory: Option<(&Acknowledged, &Surroundings)>,
+    memory: Option<(&Acknowledged, &EngineContext)>,
 ) -> Result<bool, String> {
     let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
     let mut connection = connecting
@@ -418,10 +418,10 @@ async fn confirm(
         },
     )?;
     let mut is_held = false;
-    if let Some((acknowledged, surroundings)) = memory {
-        let checked = acknowledged.check(&mut connection, hosts.failover(), surroundings);
+    if let Some((acknowledged, engine_context)) = memory {
+        let checked = acknowledged.check(&mut connection, hosts.failover(), engine_context);
         checked.await.map_err(|error| error.to_string())?;
-        let checked = asynchronous::check(&mut connection, leads, surroundings);
+        let checked = asynchronous::check(&mut connection, leads, engine_context);
         is_held = checked.await.map_err(|error| error.to_string())?;
     }
     if !mutant::active(Mutant::SkipBarrier) {
@@ -435,7 +435,7 @@ async fn confirm(
         let warning = barrier::commit(&mut connection).await.map_err(said)?;
         warning.map_or(Ok(()), Err)?;
     }
-    if let Some((_, Surroundings { drives, .. })) = memory {
+    if let Some((_, EngineContext { drives, .. })) = memory {
         let rows: Vec<(i64, Vec<u8>)> = sqlx::query_as(NUMBERS)
             .fetch_all(&mut connection)
             .await

@@ -64,7 +64,7 @@ async fn an_old_copy_goes_early_only_from_a_drive_that_is_low_on_space() {
     let (strays, new) = moved(&world, 1).await;
     let stays = async || {
         let haste = SweepPolicy::new(world.blobs.clone(), grace);
-        rounds(&mut repairer(&world).0.with_haste(haste)).await;
+        rounds(&mut repairer(&world).0.with_sweep_policy(haste)).await;
         is_there(&world, &strays[0])
     };
     world.store.set_free_bytes(strays[0].drive, 1);
