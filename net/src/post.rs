@@ -4,6 +4,10 @@
 //! discarded up to a limit, beyond which the connection is closed. Connections are kept for a while
 //! for the next POST. If a reused connection turns out to be closed, the request is retried once on
 //! a new one.
+//!
+//! hyper-util's pool is not used. It has no maximum age, so a busy target's name would never be
+//! resolved and checked again. Nor does it repeat a request that it has written to a connection
+//! which the server was closing.
 
 use std::fmt;
 use std::sync::Arc;

@@ -13,6 +13,10 @@
 //! - [`delivery`] is one webhook's loop, with its retries.
 //! - [`target`] posts an event and classifies the response.
 //! - [`status`] is the status that an operator sees.
+//!
+//! A post can't be fenced. It therefore starts only while the worker's lease is valid by this
+//! process's own clock. A post that was running when the process froze may arrive twice, as after a
+//! crash. The cursor is a row, and is fenced.
 
 mod delivery;
 mod event;

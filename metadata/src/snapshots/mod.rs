@@ -7,6 +7,10 @@
 //! state there. A key's state at cut C is therefore its first row at or after C, or else its
 //! current version. No object bytes are copied. See
 //! `docs/internals/adr/0024-history-is-an-undo-log.md` for the ordering rules.
+//!
+//! Repair, scrub, re-encoding and key rotation cover the objects that only history holds, and
+//! lifecycle transitions skip them. The transition of a live object also shows in the past states
+//! and forks that have it, and does not lower their redundancy.
 
 pub(crate) mod base_denies;
 pub(crate) mod copies;

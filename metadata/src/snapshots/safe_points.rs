@@ -11,6 +11,8 @@
 //!   forward, and [`recover`] uses them after a loss.
 //! - Points never block a command. A command that history would block calls [`give_way`] to drop
 //!   them.
+//!
+//! While a region is offline, the database keeps up to two rows for each changed key.
 
 pub(crate) mod advance;
 pub(crate) mod align;

@@ -19,6 +19,9 @@
 //! A cycle begins by having each drive compare its index with its folders (`file_check`), and
 //! continues after a restart (`checkpoint`). A fragment that its placement lacks is adopted
 //! (`adopt`). Drives that were rolled back are compared first (`behind`).
+//!
+//! The inventory leaves truncated files to the scrub, and skips a drive that is read-only after a
+//! failed write.
 
 mod adopt;
 mod behind;

@@ -2,6 +2,10 @@
 //!
 //! A stop is refused only if the other servers would be enough once they are healthy. If they would
 //! never be enough, waiting does not help, and the operator gets a warning instead.
+//!
+//! A stop is also refused if the machine's server can't be checked, as after a changed password. If
+//! a member of etcd is down while all servers run, the monitors can't name it, and the stop of
+//! every database machine is refused.
 
 use std::collections::BTreeSet;
 

@@ -11,6 +11,9 @@
 //!
 //! A gateway that no balancer checks publishes no rank. Neither does a gateway older than 0.12.0,
 //! which ignores the parameter and always passes.
+//!
+//! A gateway also fails the check while its clock is ten minutes from that of most gateways and
+//! workers. Without such a majority, none does.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

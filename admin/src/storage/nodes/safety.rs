@@ -6,6 +6,10 @@
 //!   layout allows that.
 //!
 //! Both checks ignore blobs that are already lost, and copies in other regions.
+//!
+//! A node counts for the others only once all gateways of the region reach it, some ten seconds
+//! after its start. An offline node may stop. No node may stop while a gateway reaches one that
+//! this worker does not. A missing drive counts against its node until it is replaced or removed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

@@ -13,6 +13,8 @@
 //! - A dead or lost blob has no pending copies. An overwritten blob stays queued while its fallback
 //!   is pending (`fallbacks.rs`), so neither the copy worker nor the sweep can advance the
 //!   watermark by dropping it.
+//! - An upload's parts go early only to the regions that the upload began with, and only if the
+//!   object would pass the filters at every possible final size.
 
 use std::collections::BTreeSet;
 

@@ -14,6 +14,8 @@
 //!   layout can't provide that.
 //! - The drive class comes from the owner whose layout is chosen. A blob on another class is moved
 //!   even if its layout is correct.
+//! - A blob with more than 100 owners is re-encoded only for an owner of class `STANDARD`, and
+//!   never loses parity.
 
 use std::collections::BTreeMap;
 
