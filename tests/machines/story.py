@@ -66,7 +66,7 @@ class BaseStory:
         return self.wait_for(self.page(runbook).section("It is over when"))
 
     def install(self, *names):
-        return self.lab.do(self.page("cluster-folder.md").section("Install by hand").replace("m1 m2 m3", " ".join(names)))
+        return self.lab.do(self.page("three-machines.md").section("Install by hand").replace("m1 m2 m3", " ".join(names)))
 
     def update(self, *names, option=""):
         """Installs the current folders, without the package."""

@@ -65,7 +65,7 @@ class Story(BaseStory):
         lab.debian = "trixie"
         lab.install_system("m3")
         lab.boot("m3")
-        install = self.page("cluster-folder.md").section("Install by hand").replace("m1 m2 m3", "m3")
+        install = self.page("three-machines.md").section("Install by hand").replace("m1 m2 m3", "m3")
         lab.refuses(install, "the database runs PostgreSQL 15, and m3 has 17")
 
     def major_upgrade(self):

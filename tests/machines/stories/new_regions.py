@@ -95,7 +95,7 @@ class Story(BaseStory):
         request = f"curl -sSgk --cert {files}/gateway-cert.pem --key {files}/gateway-key.pem https://{lab.host('w2')}:9100/v1/node"
         before = lab.do(request)
         with self.load("e3", "w2") as load:
-            recover, apply = self.page("cluster-folder.md").section("Recover a lost folder").splitlines()
+            recover, apply = self.page("three-machines.md").section("Recover a lost folder").splitlines()
             lab.do(recover.replace("m2", "w3"))
             lab.refuses("scp -r holdfast-cluster/machines/w2 w2:; ssh w2 sudo w2/install.sh", "don't trust its authority yet")
             lab.do(f"ssh w2 rm -r w2; {apply}")

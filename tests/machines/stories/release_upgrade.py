@@ -59,7 +59,7 @@ class Story(BaseStory):
         lab, processes = self.lab, self.database_processes()
         lab.use("current")
         with self.load(*THREE, pause=3) as load:
-            assert self.follow("cluster-folder.md", "Apply it").count("upgrade from 0.23.0") == 6
+            assert self.follow("three-machines.md", "Apply it").count("upgrade from 0.23.0") == 6
             assert self.follow(PAGE, "3. Upgrade the machines").count("without a restart") == 3
         load.report("the upgrade")
         assert not [it for it in load.failures if ": 503 " in it]
