@@ -25,9 +25,11 @@ pub(super) fn runbook(code: Code) -> &'static str {
             "docs/drives.md#add-empty-replace-remove"
         }
         Code::DriveConflict => "docs/cluster.md#cloned-nodes-and-moved-disks",
-        Code::DatabaseSpaceLow => "docs/failover.md#a-full-disk",
-        Code::DatabaseStandbyBehind => "docs/failover.md#a-standby-that-fell-behind",
-        Code::NoDatabaseStandby | Code::NoFailover | Code::FailoverAtRisk => "docs/failover.md",
+        Code::DatabaseSpaceLow => "docs/database.md#a-full-disk",
+        Code::DatabaseStandbyBehind => "docs/database.md#a-standby-that-fell-behind",
+        Code::NoDatabaseStandby | Code::NoFailover | Code::FailoverAtRisk => {
+            "docs/database.md#failover"
+        }
         Code::DatabaseWraparound | Code::DatabaseVacuumBlocked | Code::DatabaseTransactionOld => {
             "docs/database.md#vacuum"
         }

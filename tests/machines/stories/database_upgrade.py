@@ -1,9 +1,9 @@
-"""Follows docs/upgrading.md from Debian 12 with PostgreSQL 15 to Debian 13 with PostgreSQL 17."""
+"""Follows docs/database.md from Debian 12 with PostgreSQL 15 to Debian 13 with PostgreSQL 17."""
 
 from lab import wait_until
 from story import THREE, BaseStory
 
-PAGE = "upgrading.md"
+PAGE = "database.md"
 UPGRADE = "sudo holdfast-database upgrade 17"
 APT = "sudo DEBIAN_FRONTEND=noninteractive apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-confold"
 

@@ -31,7 +31,7 @@ class Story(SitesStory):
         self.lab.refuses("sudo holdfast-database take-over --stopped east", "without a witness", "w1")
         self.lab.refuses("sudo holdfast-database move-leader witness", "east (e1), west (w1)", "w1")
         with self.load("e1", "w1") as load:
-            self.follow("failover.md", "Move the leader")
+            self.follow("database.md", "Move the leader")
             assert self.wait_for_database("e1") == "w1"
             load.wait_for_write(self.lab.host("e1"))
         print(f"no writes for {load.seconds_without_writes():.0f} s; {len(load.failures)} requests failed")

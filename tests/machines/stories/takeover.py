@@ -118,7 +118,7 @@ class Story(SitesStory):
         self.wait_for("sudo test -e /var/lib/holdfast-database/has-led", "e1")
         assert self.wait_for_database("e1", servers=2) == "w1"
         self.lab.do("sudo holdfast-database move-leader east", "e1")
-        self.follow("failover.md", "Move the leader")
+        self.follow("database.md", "Move the leader")
         assert self.wait_for_database("e1", servers=2) == "w1"
         self.serves("e1")
         self.serves("w1")
