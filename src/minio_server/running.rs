@@ -170,7 +170,7 @@ fn findings_of_older_store(
         true => "`holdfast serve` has created this store: use its settings, which configuration.md lists.".to_owned(),
         false => format!(
             "Stop the server, and replace the dot in the name of {hidden} by an underscore, as in {DATA}. All of MinIO's \
-             settings then apply: see upgrading.md."
+             settings then apply: see migrate.md."
         ),
     };
     let mut findings = variables.missing_protections(&next_step);
