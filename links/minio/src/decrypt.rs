@@ -124,6 +124,8 @@ fn decoded(json: &Value) -> Option<Vec<u8>> {
 impl StaticKey {
     /// Reads `NAME:BASE64`.
     pub fn parse(text: &str) -> Result<Self, Error> {
+        // A variable that was set by `$(cat FILE)` has the file's byte order mark.
+        let text = text.trim_start_matches('\u{feff}');
         let parsed = text.trim().split_once(':').and_then(|(name, key)| {
             Some(Self {
                 name: name.to_owned(),

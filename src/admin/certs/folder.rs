@@ -425,8 +425,18 @@ pub(crate) fn make_folder(folder: &Path) -> anyhow::Result<()> {
     made.with_context(|| format!("can't create {}", folder.display()))
 }
 
+/// Whether a file has exactly the bytes of `text`. A copy with a byte order mark does not, because
+/// shells and systemd would read the mark.
+pub(crate) fn has_content(file: &Path, text: &str) -> anyhow::Result<bool> {
+    match fs::read(file) {
+        Ok(bytes) => Ok(bytes == text.as_bytes()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error).with_context(|| format!("can't read {}", file.display())),
+    }
+}
+
 pub(crate) fn write_changed(file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    if read(file)?.as_deref() == Some(text) {
+    if has_content(file, text)? {
         return Ok(());
     }
     write(file, text, mode)
@@ -454,3 +464,15 @@ const TRUSTED: &str = "authority.pem";
 
 const REVOKED_HEAD: &str =
     "# Revoked processes (node/n1) and certificate serial numbers, one per line.\n";
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_generated_file_that_gained_a_byte_order_mark_is_rewritten() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("install.sh");
+        std::fs::write(&file, "\u{feff}#!/bin/sh\n").unwrap();
+        super::write_changed(&file, "#!/bin/sh\n", 0o700).unwrap();
+        assert_eq!(std::fs::read(&file).unwrap(), b"#!/bin/sh\n");
+    }
+}

@@ -15,7 +15,7 @@ use super::machine::Machine;
 use super::plan::Plan;
 use super::plan_copy::{self, PlanCopy};
 use super::secrets::Secrets;
-use crate::admin::certs::folder::{PRIVATE, make_folder, read, write_changed};
+use crate::admin::certs::folder::{PRIVATE, has_content, make_folder, write_changed};
 
 const INSTALL: &str = "install.sh";
 const CLUSTER_FILE: &str = "etc/holdfast/cluster.toml";
@@ -38,7 +38,7 @@ impl Files {
             let file = folder.join(path);
             is_changed |= ![CLUSTER_FILE, MEMBERSHIP, plan_copy::ON_MACHINE]
                 .contains(&path.as_str())
-                && read(&file)?.as_ref() != Some(text);
+                && !has_content(&file, text)?;
             make_folder(file.parent().unwrap_or(folder))?;
             write_changed(&file, text, if path == INSTALL { 0o700 } else { PRIVATE })?;
         }
