@@ -19,7 +19,7 @@ use syn::{Error, FnArg, Ident, ItemFn, Pat, Token, Type, parse_quote};
 
 /// Adds a method that runs the function as a query, and retries it after a failover.
 ///
-/// By default the function must send one statement, and may read whole tables. Options:
+/// By default each statement sees its own state, and may read whole tables. Options:
 ///
 /// - `snapshot`: its statements all see one state.
 /// - `lookup`, `key`: it reads little. See `engine::Extent`.

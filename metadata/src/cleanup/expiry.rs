@@ -117,10 +117,8 @@ fn ids(rows: &[Row]) -> Result<Vec<Uuid>> {
     rows.iter().map(|row| row.uuid(0)).collect()
 }
 
-/// Deletes old outcome rows and old blob ids. Returns their number.
-///
 /// Deletes the rows of operations and blob ids that were decided so long ago that no COMMIT can
-/// still be in flight.
+/// still be in flight. Returns their number.
 #[command]
 pub async fn expire_outcomes(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let before = tx

@@ -1,7 +1,7 @@
 //! Finishes an upgrade: raises `oldest_binary` to this release once the last older process has
 //! stopped.
 //!
-//! Features that the previous release would mishandle wait for [`is_finished`]. From then on, that
+//! Features that the previous release would mishandle wait for [`is_upgraded`]. From then on, that
 //! release refuses to open the store.
 
 use holdfast_metadata_macros::query;

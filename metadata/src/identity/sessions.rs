@@ -288,9 +288,6 @@ async fn remove_expired(tx: &mut Tx<'_>) -> Result<()> {
 }
 
 /// Ends the selected sessions and those that were obtained with them, and returns their number.
-///
-/// # Errors
-/// See the module.
 #[command]
 pub async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u64> {
     writes::replace_version(tx, None).await?;
@@ -339,9 +336,6 @@ async fn end(tx: &mut Tx<'_>, delete: &'static str, values: &[Value<'_>]) -> Res
 }
 
 /// The session with this access key, even if it has expired.
-///
-/// # Errors
-/// See the module.
 #[query(lookup)]
 pub async fn session(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<SessionRecord>> {
     let sql = "SELECT detail FROM iam_sessions WHERE session_key = $1";
@@ -350,9 +344,6 @@ pub async fn session(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<Session
 }
 
 /// A page of the selected sessions that have not expired, by access key.
-///
-/// # Errors
-/// See the module.
 #[query]
 pub async fn sessions(
     tx: &mut Tx<'_>,

@@ -68,7 +68,8 @@ pub async fn detach_imported_key(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8]) 
     tx.execute_all(&writes).await
 }
 
-/// Lets the import bring back a version of the source that a client has deleted.
+/// Lets the import bring back a version of the source that a client has deleted. Fails with
+/// `SourceChanged` if another version has its id by now.
 #[command(keeps_settings)]
 pub async fn readmit_imported(tx: &mut Tx<'_>, version: &Version) -> Result<()> {
     let (bucket, key, id) = (version.bucket, &version.key, &version.version_id);
@@ -98,7 +99,7 @@ pub(super) async fn require_attached(tx: &mut Tx<'_>, bucket: BucketId) -> Resul
         .ok_or(MetadataError::SourceChanged)
 }
 
-/// Returns the import state of those `keys` that have one.
+/// Returns the import state of those `keys` that have one. The transaction must see one snapshot.
 #[query(snapshot)]
 pub async fn import_states(
     tx: &mut Tx<'_>,

@@ -186,7 +186,8 @@ pub(crate) async fn prune(tx: &mut Tx<'_>, pair: Pair) -> Result<bool> {
         > 0)
 }
 
-/// Stores a difference. Returns the operator's choice for its fingerprint.
+/// Stores a difference. Returns the operator's choice for its fingerprint. Records nothing if its
+/// route or import has ended.
 #[command(keeps_settings)]
 pub async fn record_difference(
     tx: &mut Tx<'_>,

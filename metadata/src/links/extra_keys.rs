@@ -20,7 +20,8 @@ pub async fn destination_cursor(tx: &mut Tx<'_>, route: Uuid) -> Result<Option<V
         .transpose()
 }
 
-/// Queues those `keys` of the destination's page at `cursor` that are unknown here. Without `next` the comparison ends.
+/// Queues those `keys` of the destination's page at `cursor` that are unknown here. Without `next`
+/// the comparison ends. Does nothing if the comparison has restarted.
 #[command(keeps_settings)]
 pub async fn queue_extra_keys(
     tx: &mut Tx<'_>,

@@ -250,7 +250,8 @@ pub async fn due_keys(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<Ve
     rows.iter().map(read).collect()
 }
 
-/// A key's versions, the oldest first, and the route's receipts by uid.
+/// A key's versions, the oldest first, and the route's receipts by uid. Fails with `SourceChanged`
+/// if the route was removed.
 #[query]
 pub async fn queued_key_state(
     tx: &mut Tx<'_>,

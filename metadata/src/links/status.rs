@@ -11,7 +11,7 @@ use crate::objects::lookup::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
 
-/// Like `routes`, with each route's backlog.
+/// Like `routes`, with each route's backlog. The transaction must see one snapshot.
 #[query(snapshot)]
 pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
     let mut routes = routes::routes(tx, only).await?;

@@ -194,7 +194,7 @@ pub async fn release_pin(tx: &mut Tx<'_>, key: PinKey) -> Result<bool> {
     Ok(tx.execute(sql, values![&id, now_ms]).await? > 0)
 }
 
-/// The pins of one bucket or of all, in all regions.
+/// The pins of one bucket or of all, in all regions. The transaction must see one snapshot.
 ///
 /// # Errors
 /// If the database fails.

@@ -120,9 +120,6 @@ pub(crate) async fn page(
 }
 
 /// Up to `limit` earlier objects of a key that history holds, newest first.
-///
-/// # Errors
-/// See the module.
 #[query]
 pub async fn past_objects(
     tx: &mut Tx<'_>,

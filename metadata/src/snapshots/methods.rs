@@ -96,9 +96,6 @@ impl Metadata {
 
     /// Runs one step of the worker: takes the cuts that windows and schedules need, and confirms
     /// abandoned cuts. Returns their number, or `None` if no bucket has a window or a schedule.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn take_due_cuts(&self) -> Result<Option<usize>> {
         let (buckets, is_any_timed) = run_query!(self.reader, take::due())?;
@@ -111,9 +108,6 @@ impl Metadata {
     }
 
     /// Up to `limit` snapshots with a `cut` below `before`, the newest first.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn snapshots(
         &self,
@@ -224,9 +218,6 @@ impl Metadata {
     }
 
     /// The state of a bucket's history, which is the default if it has none.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn history(&self, bucket: &Bucket) -> Result<History> {
         let found = run_query!(
@@ -241,9 +232,6 @@ impl Metadata {
     }
 
     /// The buckets with history whose names follow `after`.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn histories(&self, after: &str, limit: usize) -> Result<Vec<History>> {
         run_query!(

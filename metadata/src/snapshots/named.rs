@@ -306,9 +306,6 @@ pub async fn snapshot(tx: &mut Tx<'_>, bucket: &Bucket, name: &SnapshotName) -> 
 /// The newest snapshot of which a region has all bytes.
 ///
 /// Later damage does not exclude it, because older snapshots usually share the damaged object.
-///
-/// # Errors
-/// See the module.
 #[query(snapshot)]
 pub async fn newest_snapshot_in(
     tx: &mut Tx<'_>,

@@ -111,9 +111,6 @@ const READ: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id
 const LOCK: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 FOR UPDATE";
 
 /// The newest restore of a bucket.
-///
-/// # Errors
-/// See the module.
 #[query(lookup)]
 pub async fn newest_restore(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Restore>> {
     Ok(Job::read(tx, bucket, READ)

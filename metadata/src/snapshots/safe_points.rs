@@ -269,8 +269,6 @@ pub(super) async fn end_with_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result
     Ok(())
 }
 
-/// Gives up a point for lack of space, or lets a new one be taken.
-///
 /// Drops the current and the next point for lack of space or, if `is_dropped` is false, allows a
 /// new point.
 ///

@@ -8,6 +8,7 @@
 //!
 //! All state is in the metadata. After a crash at any point, the same debts are found again, and
 //! every fragment that was written is committed, found intact, or recorded as a stray.
+//! This module chooses the blobs, and `placement/moves.rs` writes their fragments.
 
 mod count;
 mod idle_clients;

@@ -25,8 +25,8 @@ macro_rules! select_limits {
     };
 }
 
-/// Returns the limit of a bucket or an access key. The limit is empty if none is set, or if the
-/// bucket or key does not exist.
+/// Returns the limit of an account, a bucket or an access key. The limit is empty if none is set,
+/// or if its subject does not exist.
 #[query]
 pub async fn rate_limit(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<RateLimit> {
     let row = tx

@@ -6,9 +6,10 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Accuracy, Totals, Usage};
 use crate::sql::{Tx, values};
 
-/// Like `totals`, with each queue counted up to `most`.
+/// Like `totals`, with each queue counted up to `most`. One statement reads all counts, so they are
+/// consistent.
 ///
-/// Reads at most `most + 1` entries of each queue.  A blob that a copy still uses can be in the
+/// Reads at most `most + 1` entries of each queue. A blob that a copy still uses can be in the
 /// garbage queue. It adds no bytes, because the sweep will keep it.
 #[query]
 pub async fn totals_up_to(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {

@@ -16,7 +16,7 @@ use crate::model::ChangeCursor;
 use crate::sql::{Tx, values};
 
 /// Stores an event that its webhook refuses. The oldest letters beyond `MAX_DEAD_LETTERS` are
-/// deleted.
+/// deleted. This is idempotent.
 #[command]
 pub async fn put_dead_letter(tx: &mut Tx<'_>, letter: DeadLetter) -> Result<()> {
     tx.execute(

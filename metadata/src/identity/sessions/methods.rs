@@ -27,9 +27,6 @@ impl Metadata {
     }
 
     /// The rights of the role with this id, as a session without session policies would have them.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn role_identity(&self, role_id: &str) -> Result<Option<Identity>> {
         let parsed = &self.inner.parsed_policies;

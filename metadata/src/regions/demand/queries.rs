@@ -42,10 +42,8 @@ macro_rules! is_queued {
     };
 }
 
-/// The budgets of all regions and their use, by region and policy.
-///
-/// Returns the usage of each region and policy that has a rule or copies. Counting the pending
-/// copies is cheap, because the copy worker limits their number.
+/// Returns the budget and its use for each region and policy that has a rule or copies. Counting
+/// the pending copies is cheap, because the copy worker limits their number.
 #[query]
 pub async fn demand_usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     let mut reads = Reads::new();

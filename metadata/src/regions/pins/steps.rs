@@ -216,7 +216,8 @@ impl PinWindow {
     }
 }
 
-/// The next blobs of a listed pin that are not known to be here.
+/// The next blobs of a listed pin that are not known to be here. The transaction must see one
+/// snapshot.
 ///
 /// # Errors
 /// If the database fails.

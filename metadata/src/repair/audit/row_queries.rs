@@ -192,7 +192,8 @@ pub async fn audit_usage(
         .collect()
 }
 
-/// Sums about `limit` versions of a bucket, starting at the key that follows `after`.
+/// Sums about `limit` versions of a bucket, starting at the key that follows `after`. The page
+/// includes all versions of its last key.
 #[query]
 pub async fn audit_usage_page(
     tx: &mut Tx<'_>,

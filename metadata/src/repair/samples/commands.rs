@@ -34,7 +34,8 @@ fn insertion(blob: &BlobId, due_ms: u64, stage: u32, written_ms: u64) -> Stateme
     )
 }
 
-/// Records that a sample was checked, and schedules the next check of the same blob.
+/// Records that a sample was checked, and schedules the next check of the same blob. There is none
+/// after the blob's last stage, or if it is no longer live.
 #[command]
 pub async fn settle_sample(tx: &mut Tx<'_>, sample: Sample) -> Result<()> {
     let settled = tx

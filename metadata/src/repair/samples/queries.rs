@@ -41,7 +41,7 @@ pub(crate) async fn due(
         .collect()
 }
 
-/// Returns the number of scheduled read-backs, due or not.
+/// Returns the number of scheduled read-backs, due or not. The count stops at `MOST_COUNTED`.
 #[query]
 pub async fn pending_samples(tx: &mut Tx<'_>) -> Result<u64> {
     let row = tx

@@ -84,18 +84,12 @@ impl Metadata {
     }
 
     /// The fork of this name; `None` if there is no such bucket, or it is an ordinary one.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn fork(&self, name: &str) -> Result<Option<Fork>> {
         Ok(run_query!(self.reader, forks::page(Some(name), "", 1))?.pop())
     }
 
     /// The forks whose names follow `after`.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn forks(&self, after: &str, limit: usize) -> Result<Vec<Fork>> {
         run_query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
@@ -103,9 +97,6 @@ impl Metadata {
 
     /// Makes the objects that a fork inherits under these keys its own. This must come before every command that
     /// changes a key of a fork, and before the lookups for it. It does nothing in other buckets.
-    ///
-    /// # Errors
-    /// See the module.
     #[boxed]
     pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
         for keys in keys

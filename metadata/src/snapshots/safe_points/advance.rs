@@ -82,9 +82,8 @@ macro_rules! needs_cut {
     };
 }
 
-/// The pending work of the worker `safe-points`.
-///
-/// Returns the pending work in one round trip, with one index probe for each idle point.
+/// Returns the pending work of the worker `safe-points` in one round trip, with one index probe for
+/// each idle point.
 ///
 /// # Errors
 /// If the database fails.
