@@ -14,12 +14,13 @@ const TOP: &str = "policy";
 
 /// Returns the JSON of a policy. A policy is stored as it was sent, perhaps with a byte order mark.
 pub fn policy_json(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}')
+    text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
 pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, PolicyError> {
     check_size(text, kind)?;
-    let json = Json::parse(policy_json(text))?;
+    let text = policy_json(text);
+    let json = Json::parse(text)?;
     let [version, id, statements] = json.fields(TOP, ["Version", "Id", "Statement"])?;
     id.map(|id| id.text("Id")).transpose()?;
     let parser = Parser {
