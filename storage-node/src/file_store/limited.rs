@@ -1,7 +1,7 @@
 //! Reads from a drive's file store with a timeout.
 //!
 //! One thread reads the metadata journal from all drives in turn, so one hung disk would block the
-//! whole startup. Each access therefore has a timeout (see [`patience`](crate::timeouts)).
+//! whole startup. Each access therefore has a timeout (see [`crate::timeouts`]).
 
 use std::io;
 use std::sync::Arc;
