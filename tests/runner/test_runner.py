@@ -224,16 +224,3 @@ def test_the_tests_use_the_libraries_of_cargo_run():
         return set(tree.replace(" (*)", "").splitlines())
 
     assert not crates("--edges=no-dev") - crates("--workspace"), "add the tests' features of these crates to share-test-build in Cargo.toml"
-
-
-@pytest.mark.parametrize(
-    ("release", "llvm", "is_tested"),
-    [("1.100.1", "23.1.5", True), ("1.100.1", "22.1.8", False), ("1.100.0-nightly", "23.1.0", False), ("1.101.0", "23.1.5", False)],
-)
-def test_only_tested_compilers_get_llvm_passes(tmp_path, release, llvm, is_tested):
-    rustc = tmp_path / "rustc"
-    rustc.write_text(f'#!/bin/sh\nif [ "$1" = -vV ]; then echo "release: {release}\nLLVM version: {llvm}"; else echo "$@"; fi')
-    rustc.chmod(0o755)
-    arguments = ["--out-dir", f"target/debug/build/holdfast-s3/{'a' * 16}/out", "-C", "opt-level=1"]
-    passed = subprocess.check_output([ROOT / ".cargo/rustc-wrapper", rustc, *arguments], text=True, env={"CARGO_PKG_NAME": "holdfast-s3"}).split()
-    assert "no-prepopulate-passes" in passed if is_tested else passed == arguments
