@@ -11,6 +11,7 @@
 mod cached_contexts;
 mod clients;
 mod pinning;
+pub(crate) mod query;
 mod read_modes;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_model::session::LogPosition;
 use holdfast_types::{BlobLocation, Clock, Region};
+use tokio::sync::oneshot;
 
 use crate::buckets::lifecycle::rule_cache::RuleCache;
 use crate::cluster::SlowDatabase;
@@ -33,6 +35,7 @@ use crate::engine::apply::Apply;
 use crate::engine::commits::may_have_committed;
 use crate::engine::database_clock::DatabaseClock;
 use crate::engine::hook::StatementHook;
+use crate::engine::job::Job;
 use crate::engine::postgres::{PostgresEngine, Replica};
 use crate::engine::requester::Requester;
 use crate::engine::servers::DatabaseProbe;
@@ -52,6 +55,7 @@ use crate::placement::placements::PackedBlob;
 use crate::recovery::restore_points::Hold;
 use crate::sql::Tx;
 
+pub(crate) use self::query::run_query;
 pub use self::read_modes::LocalView;
 pub use crate::recovery::journal::methods::ImageStream;
 
@@ -279,15 +283,24 @@ impl Metadata {
         })
     }
 
-    pub(crate) async fn run<C: Apply>(&self, command: C) -> Result<C::Outcome> {
-        let term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
-        let (engine, assumption) = (&self.inner.engine, self.assumption.clone());
+    /// Runs a command until it is durable or has failed.
+    pub(crate) fn run<C: Apply>(&self, command: C) -> impl Future<Output = Result<C::Outcome>> {
+        self.run_job(Job::new(command), C::SHAPES_NEW_BYTES)
+    }
+
+    /// Commands with the same type of result share this code.
+    async fn run_job<T>(
+        &self,
+        (mut job, receiver): (Box<Job>, oneshot::Receiver<Result<T>>),
+        shapes_new_bytes: bool,
+    ) -> Result<T> {
+        job.term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
+        job.assumption.clone_from(&self.assumption);
         let place = self.timer.as_ref().map(|it| it.place(self.now_ms()));
-        let pin = AuthorizedTarget { place, ..self.pin };
-        let outcome = engine
-            .run(command, &self.requester, pin, assumption, term)
-            .await;
-        if C::SHAPES_NEW_BYTES && may_have_committed(&outcome) {
+        job.pin = AuthorizedTarget { place, ..self.pin };
+        let engine = &self.inner.engine;
+        let outcome = engine.run((job, receiver), &self.requester).await;
+        if shapes_new_bytes && may_have_committed(&outcome) {
             self.outlast_cached_contexts().await;
         }
         outcome
@@ -303,11 +316,10 @@ impl Metadata {
         F: for<'a> FnOnce(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>>,
         F: Clone + Send + Sync + 'static,
     {
-        Box::pin(
-            self.run(FnCommand::<MAY_CHANGE_SETTINGS, SHAPES_NEW_BYTES, F>(
-                command,
-            )),
-        )
+        let command = FnCommand::<MAY_CHANGE_SETTINGS, SHAPES_NEW_BYTES, T>(Box::new(move |tx| {
+            command.clone()(tx)
+        }));
+        Box::pin(self.run(command))
     }
 
     /// Returns the row called `name` from the engine's cache, or runs `query` on a miss.
@@ -353,15 +365,15 @@ fn engine_context(
     }
 }
 
-/// A function with its arguments, which are cloned for each attempt.
-struct FnCommand<const SETTINGS: bool, const NEW_BYTES: bool, F>(F);
+/// A function with its arguments, which are cloned for each attempt. It is boxed so that the
+/// functions with one type of result share the code that runs them.
+struct FnCommand<const SETTINGS: bool, const NEW_BYTES: bool, T>(Box<Transaction<T>>);
+
+type Transaction<T> = dyn for<'a> Fn(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>> + Send + Sync;
 
 #[async_trait]
-impl<const SETTINGS: bool, const NEW_BYTES: bool, T, F> Apply for FnCommand<SETTINGS, NEW_BYTES, F>
-where
-    T: Send + 'static,
-    F: for<'a> FnOnce(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>>,
-    F: Clone + Send + Sync + 'static,
+impl<const SETTINGS: bool, const NEW_BYTES: bool, T: Send + 'static> Apply
+    for FnCommand<SETTINGS, NEW_BYTES, T>
 {
     type Outcome = T;
 
@@ -369,39 +381,8 @@ where
     const SHAPES_NEW_BYTES: bool = NEW_BYTES;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<T> {
-        self.0.clone()(tx).await
+        self.0(tx).await
     }
-}
-
-/// Runs a query of one statement (`reader`), or of several that see one state (`snapshot`). The
-/// query is retried if another server has become the leader meanwhile. The argument in
-/// `reader(Lookup)` is the [`engine::Extent`].
-///
-/// A query is a `BoxFuture`. With a plain `Box::pin` the compiler would prove it `Send` again for
-/// each caller's future, all the way up to the gateway.
-macro_rules! run_query {
-    ($self:ident . $how:ident, $($query:tt)+) => {
-        run_query!($self.$how(Any), $($query)+)
-    };
-    ($self:ident . $how:ident ($extent:ident), $($query:ident)::+ ( $($argument:expr),* )) => {{
-        let query: futures::future::BoxFuture<'_, crate::error::Result<_>> = Box::pin(async {
-            let engine = $self.query_source();
-            let mut tries = crate::engine::postgres::Tries::default();
-            loop {
-                let mut reader = engine.$how(crate::engine::Extent::$extent).await?;
-                let bounds = reader.bounds();
-                let answer = bounds
-                    .keep(std::pin::pin!($($query)::+(&mut reader.tx_assuming($self.assumption.as_ref()), $($argument),*)))
-                    .await;
-                reader.finish(answer.as_ref().err());
-                match answer {
-                    Err(error) if engine.should_retry(&error, &mut tries).await => {}
-                    answer => break answer,
-                }
-            }
-        });
-        query.await
-    }};
 }
 
 /// Runs an `async fn(&mut Tx, ..)` as one transaction, with the defaults of [`Apply`]. A command
@@ -414,7 +395,7 @@ macro_rules! run_command {
     }};
 }
 
-pub(crate) use {run_command, run_query};
+pub(crate) use run_command;
 
 pub(crate) fn unpack_blob(
     numbers: &DriveNumbers,

@@ -1,4 +1,7 @@
 //! A submitted command and the channel on which its caller waits for the result.
+//!
+//! The engines see only [`Job`], which hides the command's type, so they are compiled once for all
+//! commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,150 +18,81 @@ use crate::model::{BucketId, OpId};
 use crate::objects::authorized_target::AuthorizedTarget;
 use crate::sql::{Purpose, Tx};
 
-/// A type-erased command that an engine runs.
-#[async_trait]
-pub(super) trait Job: Send {
-    /// Applies the command and stores its result.
-    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()>;
-
-    /// Sends the stored result to the caller, after the group has committed.
-    fn committed(&mut self);
-
-    /// Reports that the command was not committed, and never will be. The engine must have proof of that.
-    fn failed(&mut self, error: MetadataError);
-
-    /// Reports that the outcome is [unknown](super::commits). Dropping the job does the same.
-    fn unknown(&mut self);
-
-    /// Stores an error instead of applying the command. The caller receives it once the group has
-    /// committed.
-    fn refuse(&mut self, error: MetadataError);
-
-    fn requester(&self) -> &Requester;
-
-    /// Returns the keys in whose queues the command waits. See [`Apply::locked_keys`].
-    fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])>;
-
-    /// See [`crate::objects::write_order::WriteOrder::exclude_queue_time`].
-    fn exclude_queue_time(&mut self, time: Duration);
-
-    /// See [`Apply::set_key`].
-    fn set_key(&self) -> Option<SetKey>;
-
-    /// See [`Apply::op`].
-    fn op(&self) -> Option<OpId>;
-
-    /// See [`Apply::stores`].
-    fn stores(&self) -> bool;
-
-    /// See [`Apply::MAY_CHANGE_SETTINGS`].
-    fn may_change_settings(&self) -> bool;
-
-    /// See [`Apply::BUFFERS_WRITES`]. Applies only to client commands, whose lock waits are
-    /// bounded. A long lock wait would be mistaken for a commit that no standby confirms.
-    fn buffers_writes(&self) -> bool;
-}
-
-/// See [`Job`].
-pub(super) struct Pending<C: Apply> {
+/// A command that an engine runs, with the conditions under which it may commit.
+pub(crate) struct Job<C: ?Sized = dyn AnyCommand> {
+    pub(crate) requester: Requester,
+    /// The ids to which the bucket and version names in the command must resolve.
+    pub(crate) pin: AuthorizedTarget,
+    /// The cached rights and settings on which the request relies.
+    pub(crate) assumption: Option<Arc<Assumption>>,
+    /// If set, the command runs only while this lease is held.
+    pub(crate) term: Option<LeaseTerm>,
     command: C,
-    requester: Requester,
-    pin: AuthorizedTarget,
-    assumption: Option<Arc<Assumption>>,
-    term: Option<LeaseTerm>,
-    outcome: Option<Result<C::Outcome>>,
-    waiting: Option<oneshot::Sender<Result<C::Outcome>>>,
 }
 
-impl<C: Apply> Pending<C> {
-    /// Returns the job and the receiver for its result.
-    pub(super) fn new(
-        command: C,
-        term: Option<LeaseTerm>,
-    ) -> (Self, oneshot::Receiver<Result<C::Outcome>>) {
+impl Job {
+    /// Returns a job of the process itself, and the receiver for its result.
+    pub(crate) fn new<C: Apply>(command: C) -> (Box<Self>, oneshot::Receiver<Result<C::Outcome>>) {
         let (sender, receiver) = oneshot::channel();
-        let pending = Self {
-            command,
+        let job = Job {
             requester: Requester::Process,
             pin: AuthorizedTarget::default(),
             assumption: None,
-            term,
-            outcome: None,
-            waiting: Some(sender),
+            term: None,
+            command: Pending {
+                command,
+                outcome: None,
+                caller: Some(sender),
+            },
         };
-        (pending, receiver)
+        (Box::new(job), receiver)
     }
 
-    pub(super) fn requested_by(mut self, requester: Requester) -> Self {
-        self.requester = requester;
-        self
-    }
-
-    pub(super) const fn pinned(mut self, pin: AuthorizedTarget) -> Self {
-        self.pin = pin;
-        self
-    }
-
-    pub(super) fn assuming(mut self, assumption: Option<Arc<Assumption>>) -> Self {
-        self.assumption = assumption;
-        self
-    }
-
-    fn answer(&mut self, outcome: Result<C::Outcome>) {
-        if let Some(waiting) = self.waiting.take() {
-            // The caller may be gone. The outcome can still be read from the metadata.
-            let _ = waiting.send(outcome);
-        }
-    }
-}
-
-#[async_trait]
-impl<C: Apply> Job for Pending<C> {
-    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()> {
+    /// Applies the command and stores its result.
+    pub(super) async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()> {
         tx.assume(self.assumption.as_ref(), Purpose::Command);
-        let held = match &self.term {
-            Some(term) => term.hold(tx).await,
+        let allowed = match &self.term {
+            Some(term) => Box::pin(term.hold(tx)).await,
             None => self.requester.check_present(),
         };
         tx.pin = self.pin;
-        let outcome = match held {
+        let result = match allowed {
             Ok(()) => self.command.apply(tx).await,
             Err(error) => Err(error),
         };
         // A client that has disconnected may have retried the write elsewhere, and written newer
         // data since. A client that disconnects after this check cannot overtake the command, which
         // already holds its locks.
-        let outcome = outcome.and_then(|it| self.requester.check_present().map(|()| it));
+        let result = result.and_then(|()| self.requester.check_present());
         // Other commands may share the transaction.
         tx.pin = AuthorizedTarget::default();
-        let done = outcome.as_ref().map(|_| ()).map_err(Clone::clone);
-        self.outcome = Some(outcome);
-        done
+        result.inspect_err(|error| self.refuse(error.clone()))
     }
 
-    fn committed(&mut self) {
-        if let Some(outcome) = self.outcome.take() {
-            self.answer(outcome);
-        }
+    /// Sends the stored result to the caller, after the transaction has committed.
+    pub(super) fn committed(&mut self) {
+        self.command.send_result();
     }
 
-    fn failed(&mut self, error: MetadataError) {
-        self.answer(Err(error));
+    /// Reports that the command was not committed, and never will be. The engine must have proof of that.
+    pub(super) fn failed(&mut self, error: MetadataError) {
+        self.command.store_error(error);
+        self.command.send_result();
     }
 
-    fn unknown(&mut self) {
-        self.waiting = None;
+    /// Reports that the outcome is [unknown](super::commits). Dropping the job does the same.
+    pub(super) fn unknown(&mut self) {
+        self.command.close_channel();
     }
 
-    fn refuse(&mut self, error: MetadataError) {
-        self.outcome = Some(Err(error));
+    /// Stores an error instead of applying the command. The caller receives it once the transaction
+    /// has committed.
+    pub(super) fn refuse(&mut self, error: MetadataError) {
+        self.command.store_error(error);
     }
 
-    fn requester(&self) -> &Requester {
-        &self.requester
-    }
-
-    fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])> {
+    /// Returns the keys in whose queues the command waits. See [`Apply::locked_keys`].
+    pub(super) fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])> {
         if matches!(self.requester, Requester::Process) {
             return Vec::new();
         }
@@ -166,10 +100,88 @@ impl<C: Apply> Job for Pending<C> {
         keys.map(|key| (self.pin.bucket, key)).collect()
     }
 
-    fn exclude_queue_time(&mut self, time: Duration) {
+    /// See [`crate::objects::write_order::WriteOrder::exclude_queue_time`].
+    pub(super) fn exclude_queue_time(&mut self, time: Duration) {
         if let Some(place) = &mut self.pin.place {
             place.exclude_queue_time(time);
         }
+    }
+
+    /// See [`Apply::set_key`].
+    pub(super) fn set_key(&self) -> Option<SetKey> {
+        self.command.set_key()
+    }
+
+    /// See [`Apply::op`].
+    pub(super) fn op(&self) -> Option<OpId> {
+        self.command.op()
+    }
+
+    /// See [`Apply::stores`].
+    pub(super) fn stores(&self) -> bool {
+        self.command.stores()
+    }
+
+    /// See [`Apply::MAY_CHANGE_SETTINGS`].
+    pub(super) fn may_change_settings(&self) -> bool {
+        self.command.may_change_settings()
+    }
+
+    /// See [`Apply::BUFFERS_WRITES`]. Applies only to client commands, whose lock waits are
+    /// bounded. A long lock wait would be mistaken for a commit that no standby confirms.
+    pub(super) fn buffers_writes(&self) -> bool {
+        self.command.buffers_writes() && !matches!(self.requester, Requester::Process)
+    }
+}
+
+/// [`Apply`] without the type of its result, which the command keeps until it is sent.
+#[async_trait]
+pub(crate) trait AnyCommand: Send {
+    /// Sends the statements, and stores the result if they succeed.
+    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()>;
+    fn store_error(&mut self, error: MetadataError);
+    fn send_result(&mut self);
+    fn close_channel(&mut self);
+    fn locked_keys(&self) -> Vec<&[u8]>;
+    fn set_key(&self) -> Option<SetKey>;
+    fn op(&self) -> Option<OpId>;
+    fn stores(&self) -> bool;
+    fn may_change_settings(&self) -> bool;
+    fn buffers_writes(&self) -> bool;
+}
+
+struct Pending<C: Apply> {
+    command: C,
+    outcome: Option<Result<C::Outcome>>,
+    caller: Option<oneshot::Sender<Result<C::Outcome>>>,
+}
+
+#[async_trait]
+impl<C: Apply> AnyCommand for Pending<C> {
+    async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()> {
+        self.outcome = Some(Ok(self.command.apply(tx).await?));
+        Ok(())
+    }
+
+    fn store_error(&mut self, error: MetadataError) {
+        self.outcome = Some(Err(error));
+    }
+
+    fn send_result(&mut self) {
+        if let Some(outcome) = self.outcome.take()
+            && let Some(caller) = self.caller.take()
+        {
+            // The caller may have been cancelled. The outcome can still be read from the metadata.
+            let _ = caller.send(outcome);
+        }
+    }
+
+    fn close_channel(&mut self) {
+        self.caller = None;
+    }
+
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        self.command.locked_keys()
     }
 
     fn set_key(&self) -> Option<SetKey> {
@@ -189,6 +201,6 @@ impl<C: Apply> Job for Pending<C> {
     }
 
     fn buffers_writes(&self) -> bool {
-        C::BUFFERS_WRITES && !matches!(self.requester, Requester::Process)
+        C::BUFFERS_WRITES
     }
 }

@@ -11,7 +11,7 @@ pub(crate) mod apply;
 pub(crate) mod commits;
 pub(crate) mod database_clock;
 pub(crate) mod hook;
-mod job;
+pub(crate) mod job;
 pub(crate) mod postgres;
 pub(crate) mod requester;
 pub(crate) mod servers;
@@ -26,11 +26,12 @@ use futures::future::{BoxFuture, Either, pending, select};
 use holdfast_types::caller::Caller;
 use holdfast_types::{Clock, DriveId, Region};
 use sqlx::{Sqlite, Transaction};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::database_clock::DatabaseClock;
-use self::job::{Job, Pending};
+use self::job::Job;
 use self::postgres::{Leader, Pooled, PostgresEngine, Replica, Silence, Tries};
 use self::requester::Requester;
 use self::sole_server::{Sharing, SoleServer};
@@ -39,13 +40,10 @@ use self::sqlite::reserve::Reserve;
 use self::sqlite::settings_cache::SettingsCache;
 use crate::buckets::lifecycle::rule_cache::RuleCache;
 use crate::cluster::clock_guard::{ClockGuard, Moment};
-use crate::cluster::lease::commands::LeaseTerm;
 use crate::config::MetadataConfig;
-use crate::engine::apply::Apply;
 use crate::engine::hook::StatementHook;
 use crate::error::{MetadataError, OpenError, Result};
 use crate::identity::context::cache::Assumption;
-use crate::objects::authorized_target::AuthorizedTarget;
 use crate::placement::drive_numbers::DriveNumbers;
 use crate::recovery::journal::{JournalConfig, JournalStatus};
 use crate::repair::samples::SampleRule;
@@ -133,47 +131,32 @@ impl Engine {
         Err(OpenError::Address(config.url.clone()))
     }
 
-    /// Runs a command until it is durable or has failed. With a `term`, the command runs only while
-    /// that lease is held.
-    pub(crate) async fn run<C: Apply>(
+    /// Runs a command until it is durable or has failed.
+    pub(crate) async fn run<T>(
         &self,
-        command: C,
+        (mut job, receiver): (Box<Job>, oneshot::Receiver<Result<T>>),
         requester: &Requester,
-        pin: AuthorizedTarget,
-        assumption: Option<Arc<Assumption>>,
-        term: Option<LeaseTerm>,
-    ) -> Result<C::Outcome> {
-        let op = command.op();
-        let (job, answer) = Pending::new(command, term);
-        let left = matches!(requester, Requester::Clients).then(CancellationToken::new);
-        let _waiting = left.clone().map(CancellationToken::drop_guard);
-        let job = job.requested_by(left.map_or_else(
+    ) -> Result<T> {
+        let op = job.op();
+        let disconnected = matches!(requester, Requester::Clients).then(CancellationToken::new);
+        let _waiting = disconnected.clone().map(CancellationToken::drop_guard);
+        job.requester = disconnected.map_or_else(
             || requester.clone(),
-            |left| requester.for_request(left, Caller::UNNAMED),
-        ));
-        self.submit(Box::new(job.pinned(pin).assuming(assumption)))?;
-        commits::outcome(answer, op).await
-    }
-
-    fn submit(&self, job: Box<dyn Job>) -> Result<()> {
+            |disconnected| requester.for_request(disconnected, Caller::UNNAMED),
+        );
         match self {
-            Self::Sqlite(engine) => engine.submit(job),
-            Self::Postgres(engine) => engine.submit(job),
+            Self::Sqlite(engine) => engine.submit(job)?,
+            Self::Postgres(engine) => engine.submit(job)?,
         }
+        commits::outcome(receiver, op).await
     }
 
     /// A reader for a single statement, which is a snapshot of its own.
-    pub(crate) fn reader<'a>(
-        &'a self,
-        extent: Extent,
-        requester: &'a Requester,
-    ) -> BoxFuture<'a, Result<Reader>> {
-        Box::pin(async move {
-            match self {
-                Self::Sqlite(engine) => engine.reader(extent).await,
-                Self::Postgres(engine) => Box::pin(engine.reader(extent, requester)).await,
-            }
-        })
+    pub(crate) async fn reader(&self, extent: Extent, requester: &Requester) -> Result<Reader> {
+        match self {
+            Self::Sqlite(engine) => engine.reader(extent).await,
+            Self::Postgres(engine) => Box::pin(engine.reader(extent, requester)).await,
+        }
     }
 
     /// A reader whose statements all see one state.

@@ -45,7 +45,7 @@ use self::leader::watch::{Ask, Watch};
 use self::read_sets::ReadSets;
 use self::sets::Sets;
 use self::transaction::Work;
-use super::job::{Job, Pending};
+use super::job::Job;
 use super::requester::Requester;
 use super::sole_server::{self, Sharing, SoleServer};
 use super::{DEADLINE, EngineContext, Extent, QueryLimits, Reader, Snapshot};
@@ -306,7 +306,7 @@ impl PostgresEngine {
     }
 
     /// Runs a command in a task of its own.
-    pub(super) fn submit(&self, job: Box<dyn Job>) -> Result<()> {
+    pub(super) fn submit(&self, job: Box<Job>) -> Result<()> {
         if self.tasks.is_closed() {
             return Err(MetadataError::Unavailable(CLOSED.to_owned()));
         }
@@ -508,11 +508,11 @@ impl Shared {
         }
     }
 
-    async fn run(self: Arc<Self>, mut job: Box<dyn Job>) {
+    async fn run(self: Arc<Self>, mut job: Box<Job>) {
         let deadline = Instant::now() + DEADLINE;
         let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));
         let turns = async { turns.await.unwrap_or_else(|_| Err(late())) };
-        let turns = match job.requester().while_present(turns).await {
+        let turns = match job.requester.while_present(turns).await {
             Ok(turns) => turns,
             Err(error) => return job.failed(error),
         };
@@ -538,7 +538,7 @@ impl Shared {
     /// `first` is the result of an attempt that was already made, if any.
     async fn finish(
         &self,
-        job: &mut dyn Job,
+        job: &mut Job,
         mut first: Option<Attempt>,
         deadline: Instant,
     ) -> Option<Result<()>> {
@@ -564,14 +564,14 @@ impl Shared {
                     return Some(Err(MetadataError::Unavailable(error.to_string())));
                 }
                 Attempt::Unknown => {
-                    return self.settle(job.op()?, job.requester().detached()).await;
+                    return self.settle(job.op()?, job.requester.detached()).await;
                 }
             }
         }
     }
 
-    async fn attempt(&self, job: &mut dyn Job, deadline: Instant) -> Attempt {
-        match self.connect(job.requester(), deadline).await {
+    async fn attempt(&self, job: &mut Job, deadline: Instant) -> Attempt {
+        match self.connect(&job.requester, deadline).await {
             Ok(loan) => self.transact(loan, Work::One(job), deadline).await,
             Err(attempt) => attempt,
         }
@@ -598,8 +598,8 @@ impl Shared {
         tracing::warn!(?op, "the outcome of a COMMIT is unknown: resolving it");
         let deadline = Instant::now() + RESOLVE_DEADLINE;
         while Instant::now() < deadline && !self.seen.is_cut_off() {
-            let (resolving, mut answer) = Pending::new(outcomes::Resolve { op }, None);
-            let mut resolving = resolving.requested_by(requester.clone());
+            let (mut resolving, mut answer) = Job::new(outcomes::Resolve { op });
+            resolving.requester = requester.clone();
             if matches!(self.attempt(&mut resolving, deadline).await, Attempt::Done) {
                 resolving.committed();
             }

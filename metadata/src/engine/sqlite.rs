@@ -47,7 +47,7 @@ const WRITER_CACHE_KIB: usize = 16 << 10;
 /// The engine that runs commands and queries on SQLite.
 pub(crate) struct SqliteEngine {
     engine_context: EngineContext,
-    queue: Mutex<Option<mpsc::Sender<Box<dyn Job>>>>,
+    queue: Mutex<Option<mpsc::Sender<Box<Job>>>>,
     orders: mpsc::Sender<JournalRequest>,
     journal: Mutex<Option<Arc<Mutex<SharedJournalState>>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
@@ -166,7 +166,7 @@ impl SqliteEngine {
     }
 
     /// Queues a command for the next group.
-    pub(super) fn submit(&self, job: Box<dyn Job>) -> Result<()> {
+    pub(super) fn submit(&self, job: Box<Job>) -> Result<()> {
         let queue = self.queue.lock().clone();
         let queue = queue.ok_or_else(closed)?;
         queue.try_send(job).map_err(|error| match error {

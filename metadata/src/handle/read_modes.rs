@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use holdfast_model::read_mode::{ReadMode, SETTING};
 use holdfast_model::session::{LogPosition, SessionToken};
 
+use super::query::Isolation;
 use super::{Metadata, run_query};
 use crate::buckets;
 use crate::engine::postgres::{LocalReads, Replica, Tries};
@@ -141,18 +142,13 @@ pub(crate) enum QuerySource<'a> {
     Replica(&'a Arc<Replica>),
 }
 
-impl<'a> QuerySource<'a> {
-    pub(crate) fn reader(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
-        match self {
-            Self::Leader(engine, requester) => engine.reader(extent, requester),
-            Self::Replica(replica) => replica.reader(),
-        }
-    }
-
-    pub(crate) fn snapshot(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
-        match self {
-            Self::Leader(engine, requester) => engine.snapshot(extent, requester),
-            Self::Replica(replica) => replica.snapshot(),
+impl QuerySource<'_> {
+    pub(crate) async fn reader(self, isolation: Isolation, extent: Extent) -> Result<Reader> {
+        match (self, isolation) {
+            (Self::Leader(engine, by), Isolation::Statement) => engine.reader(extent, by).await,
+            (Self::Leader(engine, by), Isolation::Snapshot) => engine.snapshot(extent, by).await,
+            (Self::Replica(replica), Isolation::Statement) => replica.reader().await,
+            (Self::Replica(replica), Isolation::Snapshot) => replica.snapshot().await,
         }
     }
 

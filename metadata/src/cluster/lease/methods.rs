@@ -6,6 +6,8 @@ use uuid::Uuid;
 
 use crate::cluster::lease::commands::{EndLeases, RenewLeases};
 use crate::cluster::lease::{Fence, LeaseAnswer, TakeLease};
+use crate::engine::apply::Apply;
+use crate::engine::job::Job;
 use crate::engine::sole_server::{Sharing, SoleServer};
 use crate::error::{MetadataError, OpenError, Result};
 use crate::handle::Metadata;
@@ -83,6 +85,12 @@ impl Metadata {
         Box::pin(self.inner.engine.serve(Sharing::Together))
     }
 
+    /// Runs a command that does not depend on this handle's lease or cached context.
+    async fn run_unfenced<C: Apply>(&self, command: C) -> Result<C::Outcome> {
+        let engine = &self.inner.engine;
+        engine.run(Job::new(command), &self.requester).await
+    }
+
     /// Takes a free lease, or keeps one that this process holds. On PostgreSQL it waits for the
     /// previous holder's running commands.
     ///
@@ -90,26 +98,14 @@ impl Metadata {
     /// `Unavailable`, `Database`. After `OutcomeUnknown` the lease can be requested again.
     #[boxed]
     pub async fn take_lease(&self, take: TakeLease) -> Result<LeaseAnswer> {
-        self.inner
-            .engine
-            .run(take, &self.requester, self.pin, None, None)
-            .await
+        self.run_unfenced(take).await
     }
 
     /// Renews all leases of a holder, and returns their names and generations. The holder has lost
     /// any lease that is not in the result.
     #[boxed]
     pub async fn renew_leases(&self, holder: Uuid, term_ms: u64) -> Result<Vec<(String, u64)>> {
-        self.inner
-            .engine
-            .run(
-                RenewLeases { holder, term_ms },
-                &self.requester,
-                self.pin,
-                None,
-                None,
-            )
-            .await
+        self.run_unfenced(RenewLeases { holder, term_ms }).await
     }
 
     /// Releases all leases of a holder, so that other processes need not wait for them to expire.
@@ -123,10 +119,7 @@ impl Metadata {
 
     /// Ends the leases of `holder`, or of all processes if it is `None`.
     async fn end_leases_of(&self, holder: Option<Uuid>) -> Result<()> {
-        self.inner
-            .engine
-            .run(EndLeases { holder }, &self.requester, self.pin, None, None)
-            .await
+        self.run_unfenced(EndLeases { holder }).await
     }
 
     /// Ends the leases of the processes that used the embedded database before this one. This

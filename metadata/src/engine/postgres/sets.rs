@@ -60,11 +60,11 @@ struct OpenSet {
 
 /// A job and the result of its first attempt. `None` means that the job has had no effect and must
 /// run individually.
-type Returned = (Box<dyn Job>, Option<Attempt>);
+type Returned = (Box<Job>, Option<Attempt>);
 
 /// A member of a set.
 pub(super) struct Entry {
-    job: Box<dyn Job>,
+    job: Box<Job>,
     key: SetKey,
     deadline: Instant,
     dropout: Option<MemberFailure>,
@@ -131,13 +131,13 @@ impl Shared {
     /// Makes a job's first attempt, if it can join a set. `None` if the set's task has panicked.
     pub(super) async fn attempt_in_set(
         self: &Arc<Self>,
-        job: Box<dyn Job>,
+        job: Box<Job>,
         deadline: Instant,
     ) -> Option<Returned> {
         let Some(key) = job.set_key() else {
             return Some((job, None));
         };
-        let requester = job.requester().clone();
+        let requester = job.requester.clone();
         let queue = self.sets.queue(key.kind, &requester);
         let (owner, mut returned) = oneshot::channel();
         let (set, is_new) = queue.join(Entry {
@@ -235,7 +235,7 @@ fn outcome_for_each(attempt: Attempt, members: usize) -> Option<Attempt> {
 /// Applies all members. Fails if some drop out, and marks those.
 pub(super) async fn apply(members: &mut [Entry], tx: &mut Tx<'_>) -> Result<()> {
     let mut result = Ok(());
-    for (index, dropout) in set::run(tx, members, |it, tx| it.job.apply(tx)).await? {
+    for (index, dropout) in set::run(tx, members, |it, tx| Box::pin(it.job.apply(tx))).await? {
         // With unverified counts, the whole set runs again.
         members[index].dropout = (!tx.has_unverified_counts()).then_some(dropout);
         result = Err(MetadataError::conflict("a write of the set failed"));

@@ -40,7 +40,7 @@ const MIN_TIME_TO_BUFFER: Duration = Duration::from_secs(20);
 
 /// The content of a transaction.
 pub(super) enum Work<'w> {
-    One(&'w mut dyn Job),
+    One(&'w mut Job),
     Set(&'w mut [sets::Entry]),
 }
 
@@ -113,11 +113,11 @@ impl Shared {
         }
         let applying = match work {
             Work::One(job) => {
-                tx.begin_with(match job.requester() {
+                tx.begin_with(match job.requester {
                     Requester::Process => BEGIN,
                     _ => BEGIN_FOR_CLIENT,
                 });
-                job.apply(&mut tx)
+                Box::pin(job.apply(&mut tx))
             }
             Work::Set(members) => {
                 tx.begin_with(sets::BEGIN);

@@ -17,15 +17,15 @@ const MAX_PER_CALLER: usize = 1024;
 pub(super) const MAX_ARRIVALS: usize = 8 * MAX_PER_CALLER;
 
 pub(crate) struct FairQueue {
-    arrivals: mpsc::Receiver<Box<dyn Job>>,
+    arrivals: mpsc::Receiver<Box<Job>>,
     /// None of the queues is empty.
-    waiting: HashMap<Caller, VecDeque<Box<dyn Job>>>,
+    waiting: HashMap<Caller, VecDeque<Box<Job>>>,
     /// The keys of `waiting`, in the order in which they will be served.
     turns: VecDeque<Caller>,
 }
 
 impl FairQueue {
-    pub(crate) fn new() -> (mpsc::Sender<Box<dyn Job>>, Self) {
+    pub(crate) fn new() -> (mpsc::Sender<Box<Job>>, Self) {
         let (sender, arrivals) = mpsc::channel(MAX_ARRIVALS);
         let queue = Self {
             arrivals,
@@ -36,14 +36,14 @@ impl FairQueue {
     }
 
     /// Waits for a command. `None` once all senders are gone and no command is left. Can be cancelled.
-    pub(crate) async fn next(&mut self) -> Option<Box<dyn Job>> {
+    pub(crate) async fn next(&mut self) -> Option<Box<Job>> {
         match self.try_next() {
             None => self.arrivals.recv().await,
             job => job,
         }
     }
 
-    pub(super) fn try_next(&mut self) -> Option<Box<dyn Job>> {
+    pub(super) fn try_next(&mut self) -> Option<Box<Job>> {
         if self.turns.is_empty() && self.arrivals.len() <= 1 {
             return self.arrivals.try_recv().ok();
         }
@@ -65,8 +65,8 @@ impl FairQueue {
         self.arrivals.len() + self.waiting.values().map(VecDeque::len).sum::<usize>()
     }
 
-    fn add(&mut self, mut job: Box<dyn Job>) {
-        let caller = job.requester().caller();
+    fn add(&mut self, mut job: Box<Job>) {
+        let caller = job.requester.caller();
         let jobs = self.waiting.entry(caller).or_default();
         if jobs.len() >= MAX_PER_CALLER {
             let reason = format!("{MAX_PER_CALLER} commands of this caller are waiting");
@@ -86,7 +86,6 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::engine::job::Pending;
     use crate::engine::requester::Requester;
     use crate::objects::protection::Strengthen;
 
@@ -98,12 +97,9 @@ mod tests {
                 blobs: Vec::new(),
                 are_owners_stored: false,
             };
-            let (job, outcome) = Pending::new(command, None);
-            assert!(
-                sender
-                    .try_send(Box::new(job.requested_by(requester)))
-                    .is_ok()
-            );
+            let (mut job, outcome) = Job::new(command);
+            job.requester = requester;
+            assert!(sender.try_send(job).is_ok());
             outcome
         };
         let (busy, quiet) = (Caller(7), Caller(8));
@@ -115,9 +111,8 @@ mod tests {
             send(client(quiet)),
         ];
 
-        let order = Vec::from_iter(
-            std::iter::from_fn(|| queue.try_next()).map(|it| it.requester().caller()),
-        );
+        let order =
+            Vec::from_iter(std::iter::from_fn(|| queue.try_next()).map(|it| it.requester.caller()));
         assert_eq!(
             order[..6],
             [busy, quiet, Caller::PROCESS, busy, quiet, busy]

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::fair_queue::FairQueue;
 use super::writer::{Journal, Writer};
-use crate::engine::job::{Job, Pending};
+use crate::engine::job::Job;
 use crate::recovery::image::schema_of_sqlite;
 use crate::recovery::journal::{
     Capture, JournalConfig, JournalManager, JournalSize, SharedJournalState,
@@ -128,9 +128,8 @@ impl Writer {
     /// next tick.
     async fn change_quorums(&mut self) {
         while let Some(next) = self.keeper().and_then(|it| it.next_quorums()) {
-            let (job, outcome) = Pending::new(next.clone(), None);
-            let (mut group, (_, mut no_others)) =
-                (vec![Box::new(job) as Box<dyn Job>], FairQueue::new());
+            let (job, outcome) = Job::new(next.clone());
+            let (mut group, (_, mut no_others)) = (vec![job], FairQueue::new());
             self.commit_group(&mut group, &mut no_others).await;
             drop(group);
             match (outcome.await, self.keeper()) {

@@ -224,16 +224,12 @@ impl Writer {
         })
     }
 
-    pub(super) async fn commit_group(
-        &mut self,
-        group: &mut Vec<Box<dyn Job>>,
-        jobs: &mut FairQueue,
-    ) {
+    pub(super) async fn commit_group(&mut self, group: &mut Vec<Box<Job>>, jobs: &mut FairQueue) {
         while !self.try_to_commit(group, jobs).await {}
     }
 
     /// Returns whether the group's callers have their results. If not, the group must be retried.
-    async fn try_to_commit(&mut self, group: &mut Vec<Box<dyn Job>>, jobs: &mut FairQueue) -> bool {
+    async fn try_to_commit(&mut self, group: &mut Vec<Box<Job>>, jobs: &mut FairQueue) -> bool {
         if let Err(error) = self.make_ready().await {
             fail(group, &error);
             return true;
@@ -333,7 +329,7 @@ impl Writer {
     }
 
     /// Determines whether the group with this mark committed, and notifies its callers.
-    async fn resolve_group(&mut self, group: &mut [Box<dyn Job>], asked: &Position) {
+    async fn resolve_group(&mut self, group: &mut [Box<Job>], asked: &Position) {
         self.stop(
             Stop::Doubt,
             "a COMMIT failed: the file is being reopened".to_owned(),
@@ -404,7 +400,7 @@ struct GroupContext<'w> {
 /// Runs the commands of a group, including those that arrive meanwhile, and commits them.
 async fn apply_group(
     tx: &mut Tx<'_>,
-    group: &mut Vec<Box<dyn Job>>,
+    group: &mut Vec<Box<Job>>,
     jobs: &mut FairQueue,
     steps: &GroupPositions,
     journal: Option<&mut Journal>,
@@ -502,7 +498,7 @@ fn total_changes(tx: &mut Tx<'_>) -> Result<u64> {
 
 /// Runs one command in its own savepoint. A returned error fails the whole group. The command's own
 /// error stays in its job.
-async fn apply_one(tx: &mut Tx<'_>, job: &mut dyn Job, capture: Option<&Capture>) -> Result<()> {
+async fn apply_one(tx: &mut Tx<'_>, job: &mut Job, capture: Option<&Capture>) -> Result<()> {
     tx.control("SAVEPOINT command").await?;
     let savepoint = capture.map(Capture::savepoint);
     if let Err(error) = job.apply(tx).await {
@@ -561,10 +557,10 @@ fn is_busy(error: &sqlx::Error) -> bool {
         .is_some_and(|code| code & 0xff == 5)
 }
 
-fn fail_unknown(group: &mut [Box<dyn Job>]) {
+fn fail_unknown(group: &mut [Box<Job>]) {
     group.iter_mut().for_each(|job| job.unknown());
 }
 
-fn fail(group: &mut [Box<dyn Job>], error: &MetadataError) {
+fn fail(group: &mut [Box<Job>], error: &MetadataError) {
     group.iter_mut().for_each(|job| job.failed(error.clone()));
 }

@@ -1,0 +1,82 @@
+//! Runs a query: borrows a connection, applies the time limit, and retries after a failover.
+//!
+//! The runner is not generic, so it is compiled once for all queries.
+
+use async_recursion::async_recursion as boxed;
+use futures::future::BoxFuture;
+
+use super::Metadata;
+use crate::engine::Extent;
+use crate::engine::postgres::Tries;
+use crate::error::Result;
+use crate::sql::Tx;
+
+/// What the statements of a query see.
+#[derive(Clone, Copy)]
+pub(crate) enum Isolation {
+    /// Each statement sees its own state.
+    Statement,
+    /// All statements see one state.
+    Snapshot,
+}
+
+/// One attempt at a query, which stores its own result. The second argument has no value: its type
+/// tells the compiler that the caller's arguments (`'a`) outlive the attempt (`'t`).
+type Attempt<'a> =
+    dyn for<'t> Fn(&'t mut Tx<'_>, &'t &'a ()) -> BoxFuture<'t, Result<()>> + Sync + 'a;
+
+impl Metadata {
+    /// Calls `attempt` until it succeeds, or until no other server could have become the leader.
+    #[boxed]
+    pub(crate) async fn retry_query(
+        &self,
+        isolation: Isolation,
+        extent: Extent,
+        attempt: &Attempt<'_>,
+    ) -> Result<()> {
+        let source = self.query_source();
+        let mut tries = Tries::default();
+        loop {
+            let mut reader = source.reader(isolation, extent).await?;
+            let bounds = reader.bounds();
+            let result = {
+                let mut tx = reader.tx_assuming(self.assumption.as_ref());
+                bounds.keep(attempt(&mut tx, &&()).as_mut()).await
+            };
+            reader.finish(result.as_ref().err());
+            match result {
+                Err(error) if source.should_retry(&error, &mut tries).await => {}
+                result => return result,
+            }
+        }
+    }
+}
+
+/// Runs an `async fn(&mut Tx, ..)` as a query of one statement (`reader`), or of several that see
+/// one state (`snapshot`). The argument in `reader(Lookup)` is the [`Extent`].
+macro_rules! run_query {
+    ($self:ident . reader $(($extent:ident))?, $($query:tt)+) => {
+        run_query!(@ $self, Statement, ($($extent)?), $($query)+)
+    };
+    ($self:ident . snapshot $(($extent:ident))?, $($query:tt)+) => {
+        run_query!(@ $self, Snapshot, ($($extent)?), $($query)+)
+    };
+    (@ $self:ident, $isolation:ident, (), $($query:tt)+) => {
+        run_query!(@ $self, $isolation, (Any), $($query)+)
+    };
+    (@ $self:ident, $isolation:ident, ($extent:ident), $($query:ident)::+ ( $($argument:expr),* )) => {{
+        let mut rows = parking_lot::Mutex::new(None);
+        let result = $self.retry_query(
+            crate::handle::query::Isolation::$isolation,
+            crate::engine::Extent::$extent,
+            &|tx, _| Box::pin(async {
+                let value = $($query)::+(tx, $($argument),*).await?;
+                *rows.lock() = Some(value);
+                Ok(())
+            }),
+        ).await;
+        result.map(|()| rows.get_mut().take().expect("a successful attempt stores its result"))
+    }};
+}
+
+pub(crate) use run_query;
