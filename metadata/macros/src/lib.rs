@@ -38,8 +38,7 @@ pub fn query(options: TokenStream, function: TokenStream) -> TokenStream {
         // Each attempt needs its own copy of the arguments.
         let names = arguments.iter().map(|it| &it.name);
         Ok(quote!(
-            use crate::handle::run_query;
-            run_query!(self.#reader(#extent), #name(#(Clone::clone(&#names)),*))
+            crate::handle::run_query!(self.#reader(#extent), #name(#(Clone::clone(&#names)),*))
         ))
     })
 }

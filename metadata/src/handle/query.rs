@@ -6,10 +6,9 @@ use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 
 use super::Metadata;
-use crate::engine::Extent;
 use crate::engine::postgres::Tries;
+use crate::engine::{Extent, Reader};
 use crate::error::Result;
-use crate::sql::Tx;
 
 /// What the statements of a query see.
 #[derive(Clone, Copy)]
@@ -20,10 +19,8 @@ pub(crate) enum Isolation {
     Snapshot,
 }
 
-/// One attempt at a query, which stores its own result. The second argument has no value: its type
-/// tells the compiler that the caller's arguments (`'a`) outlive the attempt (`'t`).
-type Attempt<'a> =
-    dyn for<'t> Fn(&'t mut Tx<'_>, &'t &'a ()) -> BoxFuture<'t, Result<()>> + Sync + 'a;
+/// One attempt at a query, which stores its own result.
+type Attempt<'a> = dyn Fn(Reader) -> BoxFuture<'a, Result<()>> + Sync + 'a;
 
 impl Metadata {
     /// Calls `attempt` until it succeeds, or until no other server could have become the leader.
@@ -37,13 +34,9 @@ impl Metadata {
         let source = self.query_source();
         let mut tries = Tries::default();
         loop {
-            let mut reader = source.reader(isolation, extent).await?;
+            let reader = source.reader(isolation, extent).await?;
             let bounds = reader.bounds();
-            let result = {
-                let mut tx = reader.tx_assuming(self.assumption.as_ref());
-                bounds.keep(attempt(&mut tx, &&()).as_mut()).await
-            };
-            reader.finish(result.as_ref().err());
+            let result = bounds.keep(attempt(reader).as_mut()).await;
             match result {
                 Err(error) if source.should_retry(&error, &mut tries).await => {}
                 result => return result,
@@ -56,22 +49,25 @@ impl Metadata {
 /// one state (`snapshot`). The argument in `reader(Lookup)` is the [`Extent`].
 macro_rules! run_query {
     ($self:ident . reader $(($extent:ident))?, $($query:tt)+) => {
-        run_query!(@ $self, Statement, ($($extent)?), $($query)+)
+        crate::handle::run_query!(@ $self, Statement, ($($extent)?), $($query)+)
     };
     ($self:ident . snapshot $(($extent:ident))?, $($query:tt)+) => {
-        run_query!(@ $self, Snapshot, ($($extent)?), $($query)+)
+        crate::handle::run_query!(@ $self, Snapshot, ($($extent)?), $($query)+)
     };
     (@ $self:ident, $isolation:ident, (), $($query:tt)+) => {
-        run_query!(@ $self, $isolation, (Any), $($query)+)
+        crate::handle::run_query!(@ $self, $isolation, (Any), $($query)+)
     };
     (@ $self:ident, $isolation:ident, ($extent:ident), $($query:ident)::+ ( $($argument:expr),* )) => {{
         let mut rows = parking_lot::Mutex::new(None);
         let result = $self.retry_query(
             crate::handle::query::Isolation::$isolation,
             crate::engine::Extent::$extent,
-            &|tx, _| Box::pin(async {
-                let value = $($query)::+(tx, $($argument),*).await?;
-                *rows.lock() = Some(value);
+            &|reader| Box::pin(async {
+                let mut reader = reader;
+                let assumption = $self.assumption.as_ref();
+                let result = $($query)::+(&mut reader.tx_assuming(assumption), $($argument),*).await;
+                reader.finish(result.as_ref().err());
+                *rows.lock() = Some(result?);
                 Ok(())
             }),
         ).await;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use holdfast_types::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep};
 
@@ -111,7 +112,7 @@ impl Shared {
         if buffers {
             tx.buffer_writes(prepared);
         }
-        let applying = match work {
+        let applying: BoxFuture<'_, _> = match work {
             Work::One(job) => {
                 tx.begin_with(match job.requester {
                     Requester::Process => BEGIN,
