@@ -39,7 +39,10 @@ impl FromStr for ReadMode {
             ("session", _) => Ok(Self::Session),
             ("local", _) => Ok(Self::Local),
             (_, Some((name, bound))) if name.trim() == "bounded" => {
-                duration(bound).map(Self::Bounded).ok_or(InvalidReadMode)
+                let bound = humantime::parse_duration(bound).map_err(|_| InvalidReadMode)?;
+                // The mode is stored as text, in whole milliseconds.
+                let ms = u64::try_from(bound.as_millis()).map_err(|_| InvalidReadMode)?;
+                Ok(Self::Bounded(Duration::from_millis(ms)))
             }
             _ => Err(InvalidReadMode),
         }
@@ -63,14 +66,6 @@ impl fmt::Display for ReadMode {
             }
         }
     }
-}
-
-/// Parses a number with a unit, rounded to milliseconds.
-fn duration(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
-    let (_, unit_ms) = UNITS_MS.into_iter().find(|(name, _)| *name == unit)?;
-    let ms = number.trim().parse::<f64>().ok()? * f64::from(unit_ms);
-    (ms >= 0.0).then(|| Duration::from_millis(ms.round() as u64))
 }
 
 const UNITS_MS: [(&str, u32); 5] = [
