@@ -22,6 +22,7 @@ use async_recursion::async_recursion as boxed;
 
 use self::objects::{ACLS, Outcome};
 pub use self::rows::Revocations;
+pub(super) use self::rows::each_row;
 use self::source::Source;
 use self::state::State;
 use super::RestoreError;

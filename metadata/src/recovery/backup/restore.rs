@@ -12,10 +12,11 @@ use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection};
 use uuid::Uuid;
 
 use super::Revocations;
+use super::access::each_row;
 use crate::cluster::marks::{Claim, EPOCH_ROW};
 use crate::engine::postgres::Hosts;
 use crate::error::OpenError;
-use crate::recovery::image::{ImageError, ImageInfo, ImageReader, Target, load};
+use crate::recovery::image::{Cell, ImageError, ImageInfo, ImageReader, Target, load};
 use crate::recovery::journal::{
     FileStore, Position, create_unsynced, newest_epoch, put_in_place, remove_database,
 };
@@ -159,11 +160,6 @@ const SET: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
 /// location is the path that it was just read from.
 const WHOLE: &str = "UPDATE backups SET bytes = $2, place = $3 WHERE backup_id = $1";
 
-/// Converts a length to the databases' integer type.
-fn stored(bytes: u64) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
-}
-
 /// Resets the transaction ids in the change log. PostgreSQL's ids are meaningless in another
 /// database, which might never reach the old values. Setting them to 0 orders the existing rows
 /// before all future ones, and a key's rows stay ordered by their numbers. Readers restart from the
@@ -185,6 +181,31 @@ const NEW_LOG: [&str; 5] = [
 const NEW_LEASES: &str = "UPDATE worker_leases SET until_ms = 0, \
                           generation = $1 * 4294967296 + generation % 4294967296";
 
+/// Stores the `marks` of a restored database, and restarts its change log and its leases.
+async fn begin_epoch(
+    mut database: Target<'_>,
+    info: &ImageInfo,
+    marks: [(&'static str, String); 5],
+    place: &str,
+    above: u64,
+) -> sqlx::Result<()> {
+    let text = |text: &str| Cell::Text(text.to_owned());
+    let mut statements = Vec::new();
+    statements.extend(marks.map(|(name, value)| (SET, vec![text(name), Cell::Text(value)])));
+    if let Some(backup) = info.backup {
+        let id = Cell::Bytes(backup.as_bytes().to_vec());
+        let bytes = Cell::Integer(i64::try_from(info.bytes).unwrap_or(i64::MAX));
+        statements.push((WHOLE, vec![id, bytes, text(place)]));
+    }
+    statements.extend(NEW_LOG.map(|sql| (sql, Vec::new())));
+    let epoch = Cell::Integer(new_epoch(info, above).cast_signed());
+    statements.push((NEW_LEASES, vec![epoch]));
+    for (sql, values) in statements {
+        each_row(&mut database, sql.to_owned(), &values, &mut drop).await?;
+    }
+    Ok(())
+}
+
 async fn into_sqlite(
     image: ImageReader,
     database: PathBuf,
@@ -204,28 +225,7 @@ async fn into_sqlite(
     schema::migrate_within_sqlite(&mut transaction, schema::NEWEST).await?;
     revocations.apply(Target::Sqlite(&mut transaction)).await?;
     let marks = marks(&info, group, above, now_ms);
-    for (name, value) in &marks {
-        sqlx::query(SET)
-            .bind(*name)
-            .bind(value)
-            .execute(&mut *transaction)
-            .await?;
-    }
-    if let Some(backup) = info.backup {
-        sqlx::query(WHOLE)
-            .bind(backup.as_bytes().as_slice())
-            .bind(stored(info.bytes))
-            .bind(place)
-            .execute(&mut *transaction)
-            .await?;
-    }
-    for sql in NEW_LOG {
-        sqlx::query(sql).execute(&mut *transaction).await?;
-    }
-    sqlx::query(NEW_LEASES)
-        .bind(new_epoch(&info, above).cast_signed())
-        .execute(&mut *transaction)
-        .await?;
+    begin_epoch(Target::Sqlite(&mut transaction), &info, marks, place, above).await?;
     transaction.commit().await?;
     let epoch = Position::of_sqlite(&mut connection).await?.epoch;
     connection.close().await?;
@@ -286,28 +286,15 @@ async fn into_postgres(
         .bind(ASYNCHRONOUS_ROW)
         .execute(&mut *transaction)
         .await?;
-    for (name, value) in &marks(&info, group, above, now_ms) {
-        sqlx::query(SET)
-            .bind(*name)
-            .bind(value)
-            .execute(&mut *transaction)
-            .await?;
-    }
-    if let Some(backup) = info.backup {
-        sqlx::query(WHOLE)
-            .bind(backup.as_bytes().as_slice())
-            .bind(stored(info.bytes))
-            .bind(place)
-            .execute(&mut *transaction)
-            .await?;
-    }
-    for sql in NEW_LOG {
-        sqlx::query(sql).execute(&mut *transaction).await?;
-    }
-    sqlx::query(NEW_LEASES)
-        .bind(new_epoch(&info, above).cast_signed())
-        .execute(&mut *transaction)
-        .await?;
+    let marks = marks(&info, group, above, now_ms);
+    begin_epoch(
+        Target::Postgres(&mut transaction),
+        &info,
+        marks,
+        place,
+        above,
+    )
+    .await?;
     transaction.commit().await?;
     let epoch = Position::of_postgres(&mut connection).await?.epoch;
     connection.close().await?;

@@ -138,7 +138,7 @@ fn with_protection(row: &Row, protection: &Protection) -> Option<String> {
 }
 
 /// Runs a statement, and passes each row to `take` as it arrives.
-pub(super) async fn each_row(
+pub(in crate::recovery::backup) async fn each_row(
     database: &mut Target<'_>,
     sql: String,
     values: &[Cell],
