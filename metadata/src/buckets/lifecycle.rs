@@ -401,11 +401,6 @@ impl LifecycleRules {
         self.0.iter().any(LifecycleRule::looks_at_versions)
     }
 
-    /// Whether any rule has a transition.
-    pub fn have_transitions(&self) -> bool {
-        self.0.iter().any(|rule| !rule.transitions.is_empty())
-    }
-
     /// Whether any rule aborts uploads.
     pub fn abort_uploads(&self) -> bool {
         self.0.iter().any(|rule| rule.abort_upload_days.is_some())

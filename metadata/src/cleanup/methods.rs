@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::queries;
 use crate::buckets::quota::fold::fold_usage;
 use crate::cleanup::expiry::ExpireUploads;
-use crate::cleanup::sweep::{BeginSweeps, BegunSweep, FinishSweeps};
+use crate::cleanup::sweep::{BeginSweeps, BegunSweep};
 use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
@@ -142,13 +142,6 @@ impl Metadata {
     #[boxed]
     pub async fn finish_sweep(&self, garbage: Garbage) -> Result<()> {
         self.finish_sweeps([garbage.blob].into()).await
-    }
-
-    /// Like `finish_sweep`, for many blobs in one transaction.
-    #[boxed]
-    pub async fn finish_sweeps(&self, blobs: BTreeSet<BlobId>) -> Result<()> {
-        let region = self.inner.region.clone();
-        self.run(FinishSweeps { blobs, region }).await
     }
 
     /// Makes an id unpublishable, unless it is published.

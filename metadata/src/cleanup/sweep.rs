@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
@@ -187,35 +188,24 @@ fn read_garbage(rows: &[Row]) -> Result<Vec<GarbageRow>> {
 }
 
 /// Removes the placements of dead blobs whose fragments were deleted. The ids stay dead.
-pub(crate) struct FinishSweeps {
-    pub(crate) blobs: BTreeSet<BlobId>,
-    pub(crate) region: Region,
-}
-
-#[async_trait]
-impl Apply for FinishSweeps {
-    type Outcome = ();
-
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (blobs, region) = (listed(&self.blobs)?, &self.region);
-        let mut reads = Reads::new();
-        let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&blobs]));
-        let indebted = reads.add(INDEBTED.with(tx, values![&blobs, region.as_str()]));
-        let mut rows = tx.fetch_batch(&reads).await?;
-        let (states, indebted) = (rows.take(states), read_blobs(&rows.take(indebted))?);
-        // Garbage rows of an id that has no blob row are removed too.
-        let unknown = &self.blobs - &read_blobs(&states)?;
-        let finished = &in_state(&states, "dead")? | &unknown;
-        let (blobs, mut writes) = (listed(&finished)?, Vec::new());
-        for blob in indebted.intersection(&finished) {
-            writes.extend(debts::stale_removal(tx, blob, region));
-        }
-        writes.push(placements::DELETE_ALL.with(tx, values![&blobs, region.as_str()]));
-        writes.push(FORGET_GARBAGE.with(tx, values![&blobs]));
-        tx.fetch_in_turn(&writes).await
+#[command(keeps_settings)]
+pub async fn finish_sweeps(tx: &mut Tx<'_>, blobs: BTreeSet<BlobId>) -> Result<()> {
+    let (ids, region) = (listed(&blobs)?, &tx.region.clone());
+    let mut reads = Reads::new();
+    let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&ids]));
+    let indebted = reads.add(INDEBTED.with(tx, values![&ids, region.as_str()]));
+    let mut rows = tx.fetch_batch(&reads).await?;
+    let (states, indebted) = (rows.take(states), read_blobs(&rows.take(indebted))?);
+    // Garbage rows of an id that has no blob row are removed too.
+    let unknown = &blobs - &read_blobs(&states)?;
+    let finished = &in_state(&states, "dead")? | &unknown;
+    let (blobs, mut writes) = (listed(&finished)?, Vec::new());
+    for blob in indebted.intersection(&finished) {
+        writes.extend(debts::stale_removal(tx, blob, region));
     }
+    writes.push(placements::DELETE_ALL.with(tx, values![&blobs, region.as_str()]));
+    writes.push(FORGET_GARBAGE.with(tx, values![&blobs]));
+    tx.fetch_in_turn(&writes).await
 }
 
 fn listed(blobs: &Blobs) -> Result<String> {

@@ -7,8 +7,8 @@ use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_query};
 use crate::imports::jobs;
 use crate::imports::place::Retract;
-use crate::imports::seen::{self, Relabel};
-use crate::imports::{ImportPhase, Pass, Seen, VersionState};
+use crate::imports::seen::Relabel;
+use crate::imports::{ImportPhase, Pass, Seen};
 use crate::links::routes;
 use crate::model::{Bucket, BucketId, Version};
 use crate::objects::foreign::insert::InsertForeign;
@@ -35,20 +35,6 @@ impl Metadata {
             routes::refuse_if_confined(bucket)?;
         }
         run_query!(self.reader, jobs::check_importable(bucket))
-    }
-
-    /// Returns the import state of the version with `id`, or of the current version.
-    #[boxed]
-    pub async fn import_version(
-        &self,
-        bucket: BucketId,
-        key: &str,
-        id: Option<&str>,
-    ) -> Result<VersionState> {
-        run_query!(
-            self.snapshot,
-            seen::version_state(bucket, key.as_bytes(), id)
-        )
     }
 
     /// All versions of a key. Unlike [`Self::import_states`], it also works after the import has finished.

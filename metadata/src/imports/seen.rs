@@ -96,13 +96,15 @@ impl VersionState {
     }
 }
 
-/// The version of an id, or the current one. The transaction must see one snapshot.
-pub(crate) async fn version_state(
+/// Returns the import state of the version with `id`, or of the current version.
+#[query(snapshot)]
+pub async fn import_version(
     tx: &mut Tx<'_>,
     bucket: BucketId,
-    key: &[u8],
+    key: &str,
     id: Option<&str>,
 ) -> Result<VersionState> {
+    let key = key.as_bytes();
     overrides::require_attached(tx, bucket).await?;
     let selector = id.map_or(VersionSelector::Current, |id| {
         VersionSelector::Exact(VersionId(id.to_owned()))

@@ -1,10 +1,9 @@
 //! Records for an import's mirror which objects of the source this store has seen.
 
-use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
 use super::{Receipt, queue, routes};
-use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::{Bucket, BucketId, LockState};
 use crate::objects::foreign::Foreign;
@@ -61,32 +60,24 @@ pub(crate) async fn note_imported(
     store(tx, bucket, key, &Receipt::SEEN, &seen).await
 }
 
-/// A change to a mirror's state. It has no effect on a bucket without a mirror.
-pub(crate) enum MirrorChange {
-    /// A client has read the source's object with this ETag.
-    Read(BucketId, Vec<u8>, String),
-    Compare(BucketId, Vec<u8>),
+/// Lets the bucket's mirror replace the source's object with this ETag, because a client has read it.
+#[command(keeps_settings)]
+pub async fn note_seen(tx: &mut Tx<'_>, bucket: BucketId, key: &str, etag: &str) -> Result<()> {
+    let Some(route) = route_of(tx, bucket).await? else {
+        return Ok(());
+    };
+    let read = Receipt {
+        etag: etag.to_owned(),
+        ..Receipt::default()
+    };
+    queue::store_receipt(tx, &route, key.as_bytes(), &Receipt::READ, &read).await
 }
 
-#[async_trait]
-impl Apply for MirrorChange {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (Self::Read(bucket, key, _) | Self::Compare(bucket, key)) = self;
-        let Some(route) = route_of(tx, *bucket).await? else {
-            return Ok(());
-        };
-        match self {
-            Self::Read(.., etag) => {
-                let read = Receipt {
-                    etag: etag.clone(),
-                    ..Receipt::default()
-                };
-                queue::store_receipt(tx, &route, key, &Receipt::READ, &read).await
-            }
-            Self::Compare(..) => queue::compare_keys(tx, &route, vec![key.clone()]).await,
-        }
+/// Queues a key for a comparison by the bucket's mirror, if it has one.
+#[command(keeps_settings)]
+pub async fn compare_mirrored_key(tx: &mut Tx<'_>, bucket: BucketId, key: &str) -> Result<()> {
+    match route_of(tx, bucket).await? {
+        Some(route) => queue::compare_keys(tx, &route, vec![key.into()]).await,
+        None => Ok(()),
     }
 }

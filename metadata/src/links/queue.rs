@@ -12,7 +12,7 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::extra_keys::LISTING;
-use super::routes::{self, RouteChange};
+use super::routes;
 use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
 use crate::cleanup;
 use crate::engine::apply::{Apply, json};
@@ -135,9 +135,7 @@ async fn resynchronize(tx: &mut Tx<'_>) -> Result<()> {
     .await?;
     for route in routes::routes(tx, None).await? {
         if !mutant::active(Mutant::LinkIgnoresGap) {
-            RouteChange::Compare(route.id, Comparison::Own)
-                .apply(tx)
-                .await?;
+            routes::compare_route(tx, route.id, Comparison::Own).await?;
         }
     }
     Ok(())
@@ -295,80 +293,64 @@ async fn next_recheck_ms(tx: &mut Tx<'_>, route: &Uuid) -> Result<u64> {
     Ok((last_ms + RECHECK_SPACING_MS).max(tx.now_ms() + LONGEST_PAUSE_MS))
 }
 
-/// Records a step of the visit to a key.
-pub(crate) enum Visit {
-    /// Stores or removes receipts.
-    Receipts(QueuedKey, Vec<(Uuid, Option<Receipt>)>),
-    /// The destination has the key's state as of this time.
-    Done(QueuedKey, u64),
-    /// The key has a recorded difference, with this reason. It is set aside without counting an attempt.
-    Differs(QueuedKey, String),
-    Failed(QueuedKey, String),
+/// Stores or removes receipts by uid, in one transaction.
+#[command(keeps_settings)]
+pub async fn set_receipts(
+    tx: &mut Tx<'_>,
+    queued: &QueuedKey,
+    receipts: Vec<(Uuid, Option<Receipt>)>,
+) -> Result<()> {
+    let (route, key) = (&queued.route, &queued.key);
+    let remove = "DELETE FROM link_receipts WHERE route_id = $1 AND key = $2 AND uid = $3";
+    for (uid, receipt) in &receipts {
+        match receipt {
+            Some(receipt) => store_receipt(tx, route, key, uid, receipt).await?,
+            None => drop(tx.execute(remove, values![route, key, uid]).await?),
+        }
+    }
+    Ok(())
 }
 
-#[async_trait]
-impl Apply for Visit {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
+/// Sets a key with a recorded difference aside without counting an attempt, unless it was queued again.
+#[command(keeps_settings)]
+pub async fn set_key_aside(tx: &mut Tx<'_>, queued: &QueuedKey, reason: String) -> Result<()> {
+    let (route, key, stamp) = (&queued.route, &queued.key, queued.stamp);
+    let sql = "UPDATE link_queue SET attempts = 0, error = CASE WHEN stamp = $3 THEN $4 END, \
+               due_ms = CASE WHEN stamp = $3 THEN $5 ELSE $6 END, \
+               comparison = CASE WHEN stamp < $7 THEN 0 ELSE comparison END WHERE route_id = $1 AND key = $2";
+    let (later_ms, now_ms) = (next_recheck_ms(tx, route).await?, tx.now_ms());
+    let compared_again = stamp + COMPARISON_STEP;
+    let values = values![route, key, stamp, &reason, later_ms, now_ms, compared_again];
+    tx.execute(sql, values).await?;
+    Ok(())
+}
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (Self::Receipts(queued, _)
-        | Self::Differs(queued, _)
-        | Self::Done(queued, _)
-        | Self::Failed(queued, _)) = self;
-        let (route, key, now_ms) = (&queued.route, &queued.key, tx.now_ms());
+/// Takes a key off the queue, unless it was queued again. It was read at `as_of_ms`.
+#[command(keeps_settings)]
+pub async fn finish_key(tx: &mut Tx<'_>, queued: &QueuedKey, as_of_ms: u64) -> Result<()> {
+    let (route, key, now_ms) = (&queued.route, &queued.key, tx.now_ms());
+    let stamp = queued.stamp + u64::from(mutant::active(Mutant::LinkDropsChange));
+    let sql = "DELETE FROM link_queue WHERE route_id = $1 AND key = $2 AND stamp <= $3";
+    if tx.execute(sql, values![route, key, stamp]).await? == 0 {
+        // The key changed while it was being sent, and goes to the end of the queue.
+        let sql = "UPDATE link_queue SET due_ms = $3, attempts = 0, error = NULL, \
+                   comparison = CASE WHEN stamp < $5 THEN 0 ELSE comparison END, \
+                   changed_ms = CASE WHEN changed_ms < $4 THEN $4 ELSE changed_ms END WHERE route_id = $1 AND key = $2";
         let compared_again = queued.stamp + COMPARISON_STEP;
-        match self {
-            Self::Receipts(_, receipts) => {
-                let remove =
-                    "DELETE FROM link_receipts WHERE route_id = $1 AND key = $2 AND uid = $3";
-                for (uid, receipt) in receipts {
-                    match receipt {
-                        Some(receipt) => store_receipt(tx, route, key, uid, receipt).await?,
-                        None => drop(tx.execute(remove, values![route, key, uid]).await?),
-                    }
-                }
-            }
-            Self::Differs(_, reason) => {
-                let sql = "UPDATE link_queue SET attempts = 0, error = CASE WHEN stamp = $3 THEN $4 END, \
-                           due_ms = CASE WHEN stamp = $3 THEN $5 ELSE $6 END, \
-                           comparison = CASE WHEN stamp < $7 THEN 0 ELSE comparison END WHERE route_id = $1 AND key = $2";
-                let later_ms = next_recheck_ms(tx, route).await?;
-                tx.execute(
-                    sql,
-                    values![
-                        route,
-                        key,
-                        queued.stamp,
-                        reason,
-                        later_ms,
-                        now_ms,
-                        compared_again
-                    ],
-                )
-                .await?;
-            }
-            Self::Done(_, as_of_ms) => {
-                let stamp = queued.stamp + u64::from(mutant::active(Mutant::LinkDropsChange));
-                let sql = "DELETE FROM link_queue WHERE route_id = $1 AND key = $2 AND stamp <= $3";
-                if tx.execute(sql, values![route, key, stamp]).await? == 0 {
-                    // The key changed during the visit, and goes to the end of the queue.
-                    let sql = "UPDATE link_queue SET due_ms = $3, attempts = 0, error = NULL, \
-                               comparison = CASE WHEN stamp < $5 THEN 0 ELSE comparison END, \
-                               changed_ms = CASE WHEN changed_ms < $4 THEN $4 ELSE changed_ms END WHERE route_id = $1 AND key = $2";
-                    tx.execute(sql, values![route, key, now_ms, *as_of_ms, compared_again])
-                        .await?;
-                }
-            }
-            Self::Failed(_, error) => {
-                let attempts = queued.attempts + 1;
-                let due_ms = now_ms + RETRY.pause(attempts).as_millis() as u64;
-                let error = (attempts >= ATTEMPTS).then_some(error.as_str());
-                let sql = "UPDATE link_queue SET attempts = $3, due_ms = $4, error = $5 WHERE route_id = $1 AND key = $2";
-                tx.execute(sql, values![route, key, attempts, due_ms, error])
-                    .await?;
-            }
-        }
-        Ok(())
+        tx.execute(sql, values![route, key, now_ms, as_of_ms, compared_again])
+            .await?;
     }
+    Ok(())
+}
+
+/// Postpones a key, and sets it aside if it keeps failing.
+#[command(keeps_settings)]
+pub async fn fail_key(tx: &mut Tx<'_>, queued: &QueuedKey, error: String) -> Result<()> {
+    let (route, key, attempts) = (&queued.route, &queued.key, queued.attempts + 1);
+    let due_ms = tx.now_ms() + RETRY.pause(attempts).as_millis() as u64;
+    let error = (attempts >= ATTEMPTS).then_some(error.as_str());
+    let sql = "UPDATE link_queue SET attempts = $3, due_ms = $4, error = $5 WHERE route_id = $1 AND key = $2";
+    tx.execute(sql, values![route, key, attempts, due_ms, error])
+        .await?;
+    Ok(())
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use holdfast_metadata_macros::{command, query};
 use holdfast_sealing::MasterKey;
 
-use super::routes::{self, RouteChange};
+use super::routes;
 use super::{Comparison, Link, LinkSettings};
 use crate::cluster::master_keys;
-use crate::engine::apply::{Apply, json};
+use crate::engine::apply::json;
 use crate::error::{MetadataError, Result};
 use crate::identity::PlainReason;
 use crate::identity::secrets::Secrets;
@@ -111,9 +111,7 @@ pub(crate) async fn put_link(
         hold(tx, &name).await?;
         for route in routes::routes(tx, None).await? {
             if route.plan.destination.link.as_ref() == Some(&name) && !route.plan.is_mirror() {
-                RouteChange::Compare(route.id, Comparison::Own)
-                    .apply(tx)
-                    .await?;
+                routes::compare_route(tx, route.id, Comparison::Own).await?;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The table `link_routes`. A bucket's routes change under its exclusive lock.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
@@ -152,7 +153,7 @@ async fn store(
     events::commands::register(tx, CONSUMER).await?;
     // Finds the versions that the rules cover and that are older than the route.
     if !plan.is_mirror() && before.is_none_or(|it| it.plan.rules != plan.rules) {
-        RouteChange::Compare(id, Comparison::Own).apply(tx).await?;
+        compare_route(tx, id, Comparison::Own).await?;
     }
     Ok(())
 }
@@ -178,44 +179,31 @@ pub(crate) async fn refuse_if_any(
     Ok(())
 }
 
-/// A change to the state of one route.
-pub(crate) enum RouteChange {
-    /// Starts a comparison from the first key.
-    Compare(Uuid, Comparison),
-    /// Schedules an immediate retry for the keys that were set aside.
-    Retry(Uuid),
-    SetError(Uuid, Option<String>),
+/// Starts to compare all keys with the destination.
+#[command(keeps_settings)]
+pub async fn compare_route(tx: &mut Tx<'_>, route: Uuid, kind: Comparison) -> Result<()> {
+    let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3, comparison = comparison | $4, \
+               first_compared_ms = COALESCE(first_compared_ms, $3) WHERE route_id = $1";
+    tx.execute(sql, values![&route, &b""[..], tx.now_ms(), kind as u64])
+        .await?;
+    Ok(())
 }
 
-#[async_trait]
-impl Apply for RouteChange {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
+/// Schedules an immediate retry for up to 10,000 keys that were set aside.
+#[command(keeps_settings)]
+pub async fn retry_route(tx: &mut Tx<'_>, route: Uuid) -> Result<()> {
+    let sql = "UPDATE link_queue SET due_ms = $2, error = CASE WHEN attempts > 0 THEN error END WHERE route_id = $1 AND key IN \
+               (SELECT key FROM link_queue WHERE route_id = $1 AND due_ms > $2 LIMIT 10000)";
+    tx.execute(sql, values![&route, tx.now_ms()]).await?;
+    Ok(())
+}
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let now_ms = tx.now_ms();
-        match self {
-            Self::Compare(id, kind) => {
-                let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3, comparison = comparison | $4, \
-                           first_compared_ms = COALESCE(first_compared_ms, $3) WHERE route_id = $1";
-                tx.execute(sql, values![id, &b""[..], now_ms, *kind as u64])
-                    .await?
-            }
-            Self::Retry(id) => {
-                let sql = "UPDATE link_queue SET due_ms = $2, error = CASE WHEN attempts > 0 THEN error END WHERE route_id = $1 AND key IN \
-                           (SELECT key FROM link_queue WHERE route_id = $1 AND due_ms > $2 LIMIT 10000)";
-                tx.execute(sql, values![id, now_ms]).await?
-            }
-            Self::SetError(id, error) => {
-                tx.execute(
-                    "UPDATE link_routes SET error = $2 WHERE route_id = $1",
-                    values![id, error.as_deref()],
-                )
-                .await?
-            }
-        };
-        Ok(())
-    }
+/// Records the error with which a destination refuses all writes. `None` clears it.
+#[command(keeps_settings)]
+pub async fn set_route_error(tx: &mut Tx<'_>, route: Uuid, error: Option<String>) -> Result<()> {
+    let sql = "UPDATE link_routes SET error = $2 WHERE route_id = $1";
+    tx.execute(sql, values![&route, error.as_deref()]).await?;
+    Ok(())
 }
 
 pub(crate) async fn needs_pruning(tx: &mut Tx<'_>) -> Result<bool> {

@@ -11,9 +11,11 @@
 //! - A row that is not `live` is deleted once no COMMIT that could publish its id can still be in
 //!   flight, and no placement is left.
 
+use holdfast_metadata_macros::query;
 use holdfast_types::BlobId;
 
 use crate::error::Result;
+use crate::handle::MAX_ROWS;
 use crate::model::{Rewrapped, Seal, WrappedRow};
 use crate::placement::BLOB;
 use crate::sql::{ListSql, Statement, Tx, values};
@@ -129,13 +131,17 @@ pub(crate) async fn is_any_wrapped_by(tx: &mut Tx<'_>, master_key: &str) -> Resu
     .await
 }
 
-/// Returns the blobs after `after` whose data keys are wrapped by `master_key`, ordered by id.
-pub(crate) async fn wrapped_by(
+/// Returns a page of the data keys that a master key wraps, in blob order, starting after
+/// `after`.
+#[query]
+pub async fn wrapped_by(
     tx: &mut Tx<'_>,
     master_key: &str,
-    after: Option<&BlobId>,
+    after: Option<BlobId>,
     limit: usize,
 ) -> Result<Vec<WrappedRow>> {
+    let limit = limit.min(MAX_ROWS);
+    let after = after.as_ref();
     let first = BlobId::from_bytes([0; 16]);
     let rows = tx
         .fetch(

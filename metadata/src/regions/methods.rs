@@ -205,18 +205,6 @@ impl Metadata {
         self.put_setting(FIRST_REGION_ADDED, &mark).await
     }
 
-    /// Returns the versions after `after` that have lost bytes with a region. Each version is
-    /// returned once.
-    #[boxed]
-    pub async fn lost_versions(
-        &self,
-        after: Option<&PendingCursor>,
-        limit: usize,
-    ) -> Result<Vec<PendingVersion>> {
-        let limit = limit.min(MAX_ROWS);
-        run_query!(self.snapshot, queries::lost(after, limit))
-    }
-
     /// Confines a bucket's bytes to `regions`. An empty list allows any region.
     ///
     /// # Errors

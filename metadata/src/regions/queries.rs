@@ -5,6 +5,7 @@ use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
 use crate::error::{MetadataError, Result};
+use crate::handle::MAX_ROWS;
 use crate::model::BucketId;
 use crate::objects::lookup::versions::stored_after;
 use crate::placement::blob_list;
@@ -245,13 +246,15 @@ pub async fn count_lost_blobs(tx: &mut Tx<'_>, region: &Region) -> Result<u64> {
     tx.number_or_zero(sql, values![region.as_str()]).await
 }
 
-/// Returns a page of the versions that lost bytes with a region. Each appears once, ordered by its
-/// first lost blob. Must run in a database snapshot.
-pub(crate) async fn lost(
+/// Returns the versions after `after` that have lost bytes with a region. Each version is
+/// returned once.
+#[query(snapshot)]
+pub async fn lost_versions(
     tx: &mut Tx<'_>,
     after: Option<&PendingCursor>,
     limit: usize,
 ) -> Result<Vec<PendingVersion>> {
+    let limit = limit.min(MAX_ROWS);
     let (blob, uid): (&[u8], &[u8]) =
         after.map_or((&[], &[]), |(blob, uid)| (blob.as_bytes(), uid.as_bytes()));
     let rows = tx

@@ -5,6 +5,8 @@
 //! restore or move of the metadata renumbers the log, so it deletes these consumers. The review
 //! then starts new ones, and old cursors are rejected.
 
+use holdfast_metadata_macros::query;
+
 use super::histories::HistoryRow;
 use super::{FeedCursor, FeedPage, HistoryError};
 use crate::cleanup;
@@ -13,6 +15,7 @@ use crate::error::{MetadataError, Result};
 use crate::events::change_log::AdvanceConsumer;
 use crate::events::commands::register;
 use crate::model::{Bucket, BucketId, ChangeCursor};
+use crate::objects::listing::scan::MAX_PAGE;
 use crate::sql::{Tx, values};
 
 /// The name prefix of the feeds' consumers.
@@ -106,13 +109,18 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
     Ok(expired == ROWS_AT_ONCE)
 }
 
-/// Returns the changes after a cursor, or from the feed's start. Must run in a database snapshot.
-pub(crate) async fn page(
+/// Up to `limit` changes of a bucket after a cursor, or from the oldest that its feed has; 1,000 at most.
+///
+/// # Errors
+/// `History`.
+#[query(snapshot)]
+pub async fn feed(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     after: Option<FeedCursor>,
     limit: usize,
 ) -> Result<FeedPage> {
+    let limit = limit.clamp(1, MAX_PAGE);
     let Some(start) = start(tx, bucket.id).await? else {
         let history = HistoryRow::read(tx, bucket.id).await?;
         let name = &bucket.name;

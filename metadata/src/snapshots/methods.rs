@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_runtime::Backoff;
-use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::error::{MetadataError, Result};
@@ -15,7 +14,7 @@ use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::cuts::{self, Confirm, Cut};
 use crate::snapshots::histories::{self, SetHistory, SwitchOn};
-use crate::snapshots::named::{self, DeleteSnapshots, ProtectSnapshot};
+use crate::snapshots::named::{self, DeleteSnapshots};
 use crate::snapshots::{
     DiffCursor, History, HistoryError, HistorySettings, Kept, NewSnapshot, Snapshot, SnapshotName,
     prune, take,
@@ -123,29 +122,6 @@ impl Metadata {
             self.snapshot,
             named::page(bucket, newest, limit.min(MAX_ROWS))
         )
-    }
-
-    /// Extends a snapshot's lock if `locked_until_ms` is given, and requests copies in `regions`,
-    /// which must exist.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `History`.
-    #[boxed]
-    pub async fn protect_snapshot(
-        &self,
-        bucket: &str,
-        name: SnapshotName,
-        locked_until_ms: Option<u64>,
-        regions: Vec<Region>,
-    ) -> Result<()> {
-        let bucket = bucket.to_owned();
-        self.run(ProtectSnapshot {
-            bucket,
-            name,
-            locked_until_ms,
-            regions,
-        })
-        .await
     }
 
     /// Deletes up to 1,000 snapshots atomically. The worker frees their space. A fork keeps the

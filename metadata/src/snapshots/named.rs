@@ -1,6 +1,7 @@
 //! The table `snapshots`: cuts with names and locks.
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_metadata_macros::query;
 use holdfast_model::history::settings::check_lock_end;
 use holdfast_types::Region;
@@ -175,38 +176,35 @@ pub(super) async fn find_unlocked(
     }
 }
 
-/// Extends a snapshot's lock, or adds regions to it.
-pub(crate) struct ProtectSnapshot {
-    pub(crate) bucket: String,
-    pub(crate) name: SnapshotName,
-    pub(crate) locked_until_ms: Option<u64>,
-    pub(crate) regions: Vec<Region>,
-}
-
-#[async_trait]
-impl Apply for ProtectSnapshot {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (bucket, _) = lock_bucket(tx, &self.bucket).await?;
-        let (cut, lock) = find(tx, &bucket, &self.name).await?;
-        if let Some(until_ms) = self.locked_until_ms {
-            if let Some(longer) = lock.filter(|it| *it > until_ms) {
-                return Err(locked(&self.name, longer));
-            }
-            check_lock_end(until_ms, tx.now_ms())?;
-            let sql =
-                "UPDATE snapshots SET locked_until_ms = $3 WHERE bucket_id = $1 AND name = $2";
-            tx.execute(sql, values![bucket.id.0, self.name.as_str(), until_ms])
-                .await?;
+/// Extends a snapshot's lock if `locked_until_ms` is given, and requests copies in `regions`,
+/// which must exist.
+///
+/// # Errors
+/// `NoSuchBucket`, `History`.
+#[command(keeps_settings)]
+pub async fn protect_snapshot(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    name: SnapshotName,
+    locked_until_ms: Option<u64>,
+    regions: Vec<Region>,
+) -> Result<()> {
+    let (bucket, _) = lock_bucket(tx, bucket).await?;
+    let (cut, lock) = find(tx, &bucket, &name).await?;
+    if let Some(until_ms) = locked_until_ms {
+        if let Some(longer) = lock.filter(|it| *it > until_ms) {
+            return Err(locked(&name, longer));
         }
-        check_regions(tx, &bucket, &self.regions)?;
-        for region in &self.regions {
-            copies::request(tx, cut, region).await?;
-        }
-        Ok(())
+        check_lock_end(until_ms, tx.now_ms())?;
+        let sql = "UPDATE snapshots SET locked_until_ms = $3 WHERE bucket_id = $1 AND name = $2";
+        tx.execute(sql, values![bucket.id.0, name.as_str(), until_ms])
+            .await?;
     }
+    check_regions(tx, &bucket, &regions)?;
+    for region in &regions {
+        copies::request(tx, cut, region).await?;
+    }
+    Ok(())
 }
 
 /// Returns the snapshots of the newest `limit` confirmed, named cuts up to `newest`, newest first.

@@ -23,7 +23,6 @@ pub(crate) mod survivors;
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
@@ -33,7 +32,6 @@ use super::cuts::{Cut, is_point};
 use super::histories::{self, HistoryRow, request_review};
 use super::named::{self, Named};
 use super::{HistoryError, Kept, SnapshotName};
-use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
 use crate::regions::queries::region;
@@ -193,32 +191,29 @@ pub(super) async fn recount(tx: &mut Tx<'_>, cut: Cut) -> Result<()> {
 }
 
 /// Makes a snapshot of a bucket's current point in a region.
-pub(crate) struct NamePoint {
-    pub(crate) bucket: String,
-    pub(crate) region: Region,
-    pub(crate) name: SnapshotName,
-}
-
-#[async_trait]
-impl Apply for NamePoint {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        named::check_name(&self.name)?;
-        let (bucket, _) = named::lock_bucket(tx, &self.bucket).await?;
-        named::check_count(tx, &bucket).await?;
-        let number = cut_in(tx, &bucket, &self.region).await?;
-        let cut = Cut {
-            bucket: bucket.id,
-            number,
-        };
-        if !give_name(tx, cut, &self.name).await? {
-            let (bucket, name) = (bucket.name, self.name.to_string());
-            return Err(HistoryError::SnapshotExists { bucket, name }.into());
-        }
-        Ok(())
+///
+/// # Errors
+/// `NoSuchBucket`, `History`; `Conflict` if there is no point.
+#[command(keeps_settings)]
+pub async fn name_safe_point(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    region: Region,
+    name: SnapshotName,
+) -> Result<()> {
+    named::check_name(&name)?;
+    let (bucket, _) = named::lock_bucket(tx, bucket).await?;
+    named::check_count(tx, &bucket).await?;
+    let number = cut_in(tx, &bucket, &region).await?;
+    let cut = Cut {
+        bucket: bucket.id,
+        number,
+    };
+    if !give_name(tx, cut, &name).await? {
+        let (bucket, name) = (bucket.name, name.to_string());
+        return Err(HistoryError::SnapshotExists { bucket, name }.into());
     }
+    Ok(())
 }
 
 /// Makes the cut a named snapshot. Returns `false` if the name is taken. The caller holds the

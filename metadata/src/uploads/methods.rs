@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::queries;
 use crate::command::{CompleteUpload, CopyPart, CreateUpload, Published, PutPart};
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, UploadEntry, UploadPage, run_query};
+use crate::handle::{Metadata, UploadEntry, UploadPage, run_query};
 use crate::model::{BucketId, Part, Upload};
 use crate::objects::listing::scan::{Entry, Scan};
 use crate::uploads::commands::BeginUpload;
@@ -51,15 +51,6 @@ impl Metadata {
     #[boxed]
     pub async fn copy_part(&self, copy: CopyPart) -> Result<Part> {
         self.run(copy).await
-    }
-
-    /// Parts of an open upload, after a part number. Empty once it is completed or aborted.
-    #[boxed]
-    pub async fn parts(&self, upload: Uuid, after_part: u32, limit: usize) -> Result<Vec<Part>> {
-        run_query!(
-            self.reader,
-            queries::parts(&upload, after_part, limit.min(MAX_ROWS))
-        )
     }
 
     /// Creates an object from an upload's parts.

@@ -82,13 +82,16 @@ fn by_id<'v>(bucket: BucketId, key: &'v [u8], id: &'v Uuid) -> Statement<'v> {
     )
 }
 
-/// Returns the parts of an open upload that follow `after_part`.
-pub(crate) async fn parts(
+/// Parts of an open upload, after a part number. Empty once it is completed or aborted.
+#[query]
+pub async fn parts(
     tx: &mut Tx<'_>,
-    upload: &Uuid,
+    upload: Uuid,
     after_part: u32,
     limit: usize,
 ) -> Result<Vec<Part>> {
+    let upload = &upload;
+    let limit = limit.min(MAX_ROWS);
     read_parts(
         &tx.fetch_statement(&parts_after(upload, after_part, limit))
             .await?,

@@ -1,13 +1,11 @@
 //! Master keys, the data keys that they wrap, and a bucket's default encryption.
 
 use async_recursion::async_recursion as boxed;
-use holdfast_types::BlobId;
 
 use crate::cluster::master_keys::commands::{Retiring, retire_master_key, rewrap};
 use crate::error::Result;
-use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};
-use crate::model::{Rewrapped, WrappedRow};
-use crate::placement::blobs;
+use crate::handle::{Metadata, run_command};
+use crate::model::Rewrapped;
 
 /// Master keys and data keys.
 impl Metadata {
@@ -35,22 +33,6 @@ impl Metadata {
     async fn retire(&self, key: &str, retiring: Retiring) -> Result<bool> {
         let key = key.to_owned();
         run_command!(self, retire_master_key(key, retiring))
-    }
-
-    /// Returns a page of the data keys that a master key wraps, in blob order, starting after
-    /// `after`.
-    #[boxed]
-    pub async fn wrapped_by(
-        &self,
-        master_key: &str,
-        after: Option<BlobId>,
-        limit: usize,
-    ) -> Result<Vec<WrappedRow>> {
-        let limit = limit.min(MAX_ROWS);
-        run_query!(
-            self.reader,
-            blobs::wrapped_by(master_key, after.as_ref(), limit)
-        )
     }
 
     /// Stores data keys that were rewrapped with master key `to`, skipping those that changed since

@@ -135,12 +135,6 @@ impl Metadata {
         run_command!(self, abandon_move(blob, region, generation))
     }
 
-    /// The newest re-encode of each bucket, newest first.
-    #[boxed]
-    pub async fn reencodes(&self, limit: usize) -> Result<Vec<ReencodeJob>> {
-        run_query!(self.reader, queries::jobs(limit.min(MAX_ROWS)))
-    }
-
     /// Leases a running job that no other worker holds, for `lease_ms`.
     #[boxed]
     pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {

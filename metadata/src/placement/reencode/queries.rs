@@ -9,6 +9,7 @@ use holdfast_types::Region;
 
 use super::regions;
 use crate::error::Result;
+use crate::handle::MAX_ROWS;
 use crate::model::{Attributes, BucketId};
 use crate::objects::listing::scan::successor;
 use crate::placement::placements::{self, PackedBlob};
@@ -309,8 +310,10 @@ pub(crate) fn read_job(row: &Row) -> Result<ReencodeJob> {
     })
 }
 
-/// Returns the last job of each bucket that has had one, newest first.
-pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJob>> {
+/// The newest re-encode of each bucket, newest first.
+#[query]
+pub async fn reencodes(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJob>> {
+    let limit = limit.min(MAX_ROWS);
     let rows = tx
         .fetch(
             concat!(

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, FragmentId, Generation, Region};
 
 use crate::command::GARBAGE_GRACE;
@@ -105,26 +106,17 @@ impl BeginCopies {
     }
 }
 
-/// Keeps the drives of a slow copy reserved.
-pub(crate) struct RenewCopy {
-    pub(crate) blob: BlobId,
-    pub(crate) region: Region,
-    pub(crate) generation: Generation,
-}
-
-#[async_trait]
-impl Apply for RenewCopy {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let reservation = Reservation {
-            blob: &self.blob,
-            region: &self.region,
-            generation: self.generation,
-        };
-        let renew = reservation.renew(tx.now_ms().saturating_add(ATTEMPT_MS));
-        write(tx, &[blobs::locked_state(&self.blob), renew]).await
-    }
+/// Keeps the drives of a copy to this region reserved for another hour at least.
+#[command]
+pub async fn renew_copy(tx: &mut Tx<'_>, blob: BlobId, generation: Generation) -> Result<()> {
+    let region = tx.region.clone();
+    let reservation = Reservation {
+        blob: &blob,
+        region: &region,
+        generation,
+    };
+    let renew = reservation.renew(tx.now_ms().saturating_add(ATTEMPT_MS));
+    write(tx, &[blobs::locked_state(&blob), renew]).await
 }
 
 /// Records each copy as its blob's placement in the region, and removes the pending copy.

@@ -1,14 +1,13 @@
 //! The queries and commands of a region's copy worker, and its bandwidth limits.
 
 use async_recursion::async_recursion as boxed;
-use holdfast_types::{BlobId, Generation};
 
 use super::queries;
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::BucketId;
 use crate::placement::reencode::{Begun, SwitchOutcome};
-use crate::regions::copying::commands::{BeginCopies, RenewCopy, SettleCopies};
+use crate::regions::copying::commands::{BeginCopies, SettleCopies};
 use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
 use crate::regions::{BeginCopy, SettleCopy};
 
@@ -78,18 +77,6 @@ impl Metadata {
         let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
         self.number_drives(drives.into_iter()).await?;
         self.run(BeginCopies(copies)).await
-    }
-
-    /// Keeps the drives of a copy to this region reserved for another hour at least.
-    #[boxed]
-    pub async fn renew_copy(&self, blob: BlobId, generation: Generation) -> Result<()> {
-        let region = self.inner.region.clone();
-        self.run(RenewCopy {
-            blob,
-            region,
-            generation,
-        })
-        .await
     }
 
     /// Records each copy as its blob's placement in its region, in one transaction. Skips blobs

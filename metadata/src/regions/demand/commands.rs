@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
+use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, FragmentId, Region};
 
 use super::table;
@@ -21,92 +22,69 @@ use crate::sql::{Reads, Statement, Tx, values};
 /// Older reports are deleted unread, so that they do not pile up in a region without a worker.
 const REPORT_LIFETIME_MS: u64 = 60_000;
 
-/// Stores a gateway's reports.
-pub(crate) struct ReportReads {
-    pub(crate) region: Region,
-    pub(crate) reports: Vec<ReadReport>,
-}
-
-#[async_trait]
-impl Apply for ReportReads {
-    type Outcome = ();
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let region = self.region.as_str();
-        let packed = self.reports.iter().map(|it| table::pack_reads(&it.reads));
-        let packed: Vec<_> = packed.collect();
-        let mut writes = vec![Statement::new(
-            "DELETE FROM read_reports WHERE region = $1 AND made_ms < $2",
-            values![region, tx.now_ms().saturating_sub(REPORT_LIFETIME_MS)],
-        )];
-        for (report, reads) in self.reports.iter().zip(&packed) {
-            writes.push(Statement::new(
-                "INSERT INTO read_reports (region, policy, made_ms, reads) VALUES ($1, $2, $3, $4)",
-                values![region, &report.policy, report.made_ms, reads.as_slice()],
-            ));
-        }
-        tx.fetch_in_turn(&writes).await
+/// Passes a gateway's reads to the region's copy worker.
+#[command(keeps_settings)]
+pub async fn report_blob_reads(tx: &mut Tx<'_>, reports: Vec<ReadReport>) -> Result<()> {
+    let region = tx.region.clone();
+    let region = region.as_str();
+    let packed = reports.iter().map(|it| table::pack_reads(&it.reads));
+    let packed: Vec<_> = packed.collect();
+    let mut writes = vec![Statement::new(
+        "DELETE FROM read_reports WHERE region = $1 AND made_ms < $2",
+        values![region, tx.now_ms().saturating_sub(REPORT_LIFETIME_MS)],
+    )];
+    for (report, reads) in reports.iter().zip(&packed) {
+        writes.push(Statement::new(
+            "INSERT INTO read_reports (region, policy, made_ms, reads) VALUES ($1, $2, $3, $4)",
+            values![region, &report.policy, report.made_ms, reads.as_slice()],
+        ));
     }
+    tx.fetch_in_turn(&writes).await
 }
 
-/// Deletes a region's oldest reports and returns them.
-pub(crate) struct TakeReports {
-    pub(crate) region: Region,
-    pub(crate) limit: usize,
-}
-
-#[async_trait]
-impl Apply for TakeReports {
-    type Outcome = Vec<ReadReport>;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<ReadReport>> {
-        let rows = tx
+/// Removes and returns up to `limit` reports, the oldest first.
+///
+/// # Errors
+/// The reports may be lost after an error.
+#[command(keeps_settings)]
+pub async fn take_read_reports(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReadReport>> {
+    let region = tx.region.clone();
+    let rows = tx
             .fetch(
                 "DELETE FROM read_reports WHERE report_number IN (SELECT report_number FROM read_reports \
                  WHERE region = $1 ORDER BY report_number LIMIT $2) RETURNING policy, made_ms, reads",
-                values![self.region.as_str(), self.limit],
+                values![region.as_str(), limit],
             )
             .await?;
-        let mut reports = Vec::with_capacity(rows.len());
-        for row in rows {
-            reports.push(ReadReport {
-                policy: row.text(0)?,
-                made_ms: row.number(1)?,
-                reads: table::unpack_reads(&row.bytes(2)?),
-            });
-        }
-        reports.sort_by_key(|report| report.made_ms);
-        Ok(reports)
+    let mut reports = Vec::with_capacity(rows.len());
+    for row in rows {
+        reports.push(ReadReport {
+            policy: row.text(0)?,
+            made_ms: row.number(1)?,
+            reads: table::unpack_reads(&row.bytes(2)?),
+        });
     }
+    reports.sort_by_key(|report| report.made_ms);
+    Ok(reports)
 }
 
-/// Subtracts up to `limit` ended copies from a region's totals, and returns their number.
-pub(crate) struct ReleaseEnded {
-    pub(crate) region: Region,
-    pub(crate) limit: usize,
-}
-
-#[async_trait]
-impl Apply for ReleaseEnded {
-    type Outcome = usize;
-    const MAY_CHANGE_SETTINGS: bool = false;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<usize> {
-        let ended = table::delete_ended(&self.region, self.limit);
-        let ended = tx.fetch_statement(&ended).await?;
-        let mut changes = BTreeMap::<String, TotalsChange>::new();
-        for row in &ended {
-            let change = changes.entry(row.text(0)?).or_default();
-            change.subtract(row.number(1)?);
-        }
-        for (policy, change) in &changes {
-            let write = change.write(&self.region, policy);
-            tx.execute_statement(&write).await?;
-        }
-        Ok(ended.len())
+/// Frees the budget of up to `limit` copies that were promoted, cancelled or deleted. Returns
+/// their number.
+#[command(keeps_settings)]
+pub async fn release_ended_copies(tx: &mut Tx<'_>, limit: usize) -> Result<usize> {
+    let region = tx.region.clone();
+    let ended = table::delete_ended(&region, limit);
+    let ended = tx.fetch_statement(&ended).await?;
+    let mut changes = BTreeMap::<String, TotalsChange>::new();
+    for row in &ended {
+        let change = changes.entry(row.text(0)?).or_default();
+        change.subtract(row.number(1)?);
     }
+    for (policy, change) in &changes {
+        let write = change.write(&region, policy);
+        tx.execute_statement(&write).await?;
+    }
+    Ok(ended.len())
 }
 
 /// Records when copies were last read.

@@ -8,39 +8,12 @@ use holdfast_types::{BlobId, Region};
 use super::queries;
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
-use crate::regions::demand::commands::{
-    DropCopies, QueueCopies, RecordReads, ReleaseEnded, ReportReads, TakeReports,
-};
-use crate::regions::demand::{ColdCopy, ReadReport};
+use crate::regions::demand::ColdCopy;
+use crate::regions::demand::commands::{DropCopies, QueueCopies, RecordReads};
 
 /// Copies on demand in this handle's region. All of these methods fail with `Unavailable` or
 /// `Database` if the database cannot be queried.
 impl Metadata {
-    /// Passes a gateway's reads to the region's copy worker.
-    #[boxed]
-    pub async fn report_blob_reads(&self, reports: Vec<ReadReport>) -> Result<()> {
-        let region = self.region().clone();
-        self.run(ReportReads { region, reports }).await
-    }
-
-    /// Removes and returns up to `limit` reports, the oldest first.
-    ///
-    /// # Errors
-    /// The reports may be lost after an error.
-    #[boxed]
-    pub async fn take_read_reports(&self, limit: usize) -> Result<Vec<ReadReport>> {
-        let region = self.region().clone();
-        self.run(TakeReports { region, limit }).await
-    }
-
-    /// Frees the budget of up to `limit` copies that were promoted, cancelled or deleted. Returns
-    /// their number.
-    #[boxed]
-    pub async fn release_ended_copies(&self, limit: usize) -> Result<usize> {
-        let region = self.region().clone();
-        self.run(ReleaseEnded { region, limit }).await
-    }
-
     /// Up to `limit` copies of a policy, the oldest recorded read first.
     #[boxed]
     pub async fn coldest_copies(&self, policy: &str, limit: usize) -> Result<Vec<ColdCopy>> {

@@ -8,15 +8,6 @@ use crate::regions::pins::steps;
 use crate::regions::pins::{PinJob, PinWindow};
 
 impl Metadata {
-    /// Returns the pins in this handle's region that have pending work, with ended pins first.
-    ///
-    /// # Errors
-    /// If the database fails.
-    #[boxed]
-    pub async fn pin_jobs(&self) -> Result<Vec<PinJob>> {
-        run_query!(self.reader, steps::jobs(self.region()))
-    }
-
     /// Lists and records a pin's next objects. Returns the updated pin, or `None` if it was renewed
     /// meanwhile.
     ///

@@ -85,9 +85,13 @@ impl PinJob {
     }
 }
 
-/// Returns the pins of a region that have ended or are not settled. Takes one statement if there
-/// are none.
-pub(crate) async fn jobs(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<PinJob>> {
+/// Returns the pins in this handle's region that have pending work, with ended pins first.
+///
+/// # Errors
+/// If the database fails.
+#[query]
+pub async fn pin_jobs(tx: &mut Tx<'_>) -> Result<Vec<PinJob>> {
+    let region = &tx.region.clone();
     let sql = "SELECT pin_id, prefix, progress, CASE WHEN expires_ms > $2 THEN bucket_id END FROM pins WHERE region = $1 \
                AND (is_settled = 0 OR expires_ms <= $2 OR (SELECT 1 FROM buckets WHERE buckets.bucket_id = pins.bucket_id) IS NULL) \
                ORDER BY expires_ms";

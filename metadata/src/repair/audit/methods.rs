@@ -2,15 +2,14 @@
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, DriveId, FragmentId};
-use uuid::Uuid;
 
-use super::{queries, row_queries};
+use super::queries;
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_query};
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::repair::audit::{
-    AuditSize, BlobAudit, BlobPage, ChangePage, FragmentAudit, NamedDrive, OwnerName, PartAudit,
-    VersionAudit, VersionCursor,
+    AuditSize, BlobAudit, BlobPage, FragmentAudit, NamedDrive, OwnerName, VersionAudit,
+    VersionCursor,
 };
 
 /// Audit queries. All of them fail with `Unavailable` or `Database` if the database cannot be
@@ -107,49 +106,5 @@ impl Metadata {
     #[boxed]
     pub async fn audit_owners(&self, blob: BlobId, limit: usize) -> Result<Vec<OwnerName>> {
         run_query!(self.snapshot, queries::owners(&blob, limit))
-    }
-
-    /// Checks a page of slices. Returns the owner and blob of each slice whose owner is missing,
-    /// and the cursor of the next page, if there may be one.
-    #[boxed]
-    pub async fn audit_ownerless_slices(
-        &self,
-        after: Option<(Uuid, u64)>,
-        limit: usize,
-    ) -> Result<(Vec<(Uuid, BlobId)>, Option<(Uuid, u64)>)> {
-        let limit = limit.clamp(1, MAX_ROWS);
-        run_query!(self.reader, row_queries::ownerless_slices(after, limit))
-    }
-
-    /// Checks a page of object parts. Returns the owners that are missing, and the cursor of the
-    /// next page.
-    #[boxed]
-    pub async fn audit_ownerless_parts(
-        &self,
-        after: Option<(Uuid, u64)>,
-        limit: usize,
-    ) -> Result<(Vec<Uuid>, Option<(Uuid, u64)>)> {
-        let limit = limit.clamp(1, MAX_ROWS);
-        run_query!(self.reader, row_queries::ownerless_parts(after, limit))
-    }
-
-    /// Checks a page of upload parts. Returns those that are inconsistent with their upload or
-    /// their bytes, and the cursor of the next page.
-    #[boxed]
-    pub async fn audit_bad_parts(
-        &self,
-        after: Option<(Uuid, u64)>,
-        limit: usize,
-    ) -> Result<(Vec<PartAudit>, Option<(Uuid, u64)>)> {
-        let limit = limit.clamp(1, MAX_ROWS);
-        run_query!(self.reader, row_queries::bad_parts(after, limit))
-    }
-
-    /// Checks the rows of the change log that follow the number `after`. Reports those that other
-    /// rows contradict, or that record a removal which an object lock forbade.
-    #[boxed]
-    pub async fn audit_changes(&self, after: u64, limit: usize) -> Result<ChangePage> {
-        let limit = limit.clamp(1, MAX_ROWS);
-        run_query!(self.reader, row_queries::contradicted(after, limit))
     }
 }

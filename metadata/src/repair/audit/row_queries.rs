@@ -40,13 +40,16 @@ fn next(rows: &[Row], limit: usize) -> Result<After> {
     }
 }
 
-/// Scans a page of slices. Returns the owner and blob of those that belong to no version, fallback
-/// or part.
-pub(crate) async fn ownerless_slices(
+/// Checks a page of slices. Returns the owner and blob of each slice that belongs to no
+/// version, fallback or part,
+/// and the cursor of the next page, if there may be one.
+#[query]
+pub async fn audit_ownerless_slices(
     tx: &mut Tx<'_>,
-    after: After,
+    after: Option<(Uuid, u64)>,
     limit: usize,
-) -> Result<(Vec<(Uuid, BlobId)>, After)> {
+) -> Result<(Vec<(Uuid, BlobId)>, Option<(Uuid, u64)>)> {
+    let limit = limit.clamp(1, MAX_ROWS);
     let (owner, start) = place(&after);
     let rows = tx
         .fetch(
@@ -69,13 +72,16 @@ pub(crate) async fn ownerless_slices(
     Ok((found, next(&rows, limit)?))
 }
 
-/// Scans a page of object parts. Returns the owners that are not a version or a fallback and are
-/// not pending in the release queue.
-pub(crate) async fn ownerless_parts(
+/// Checks a page of object parts. Returns the owners that are not a version or a fallback, and are
+/// not in the release queue, and the cursor of the
+/// next page.
+#[query]
+pub async fn audit_ownerless_parts(
     tx: &mut Tx<'_>,
-    after: After,
+    after: Option<(Uuid, u64)>,
     limit: usize,
-) -> Result<(Vec<Uuid>, After)> {
+) -> Result<(Vec<Uuid>, Option<(Uuid, u64)>)> {
+    let limit = limit.clamp(1, MAX_ROWS);
     let (owner, part) = place(&after);
     let rows = tx
         .fetch(
@@ -99,13 +105,15 @@ pub(crate) async fn ownerless_parts(
     Ok((found, next(&rows, limit)?))
 }
 
-/// Scans a page of upload parts. Returns the parts whose upload is neither open nor in the release
-/// queue, or whose slices do not cover them exactly.
-pub(crate) async fn bad_parts(
+/// Checks a page of upload parts. Returns the parts whose upload is neither open nor in the release
+/// queue, or whose slices do not cover them exactly, and the cursor of the next page.
+#[query]
+pub async fn audit_bad_parts(
     tx: &mut Tx<'_>,
-    after: After,
+    after: Option<(Uuid, u64)>,
     limit: usize,
-) -> Result<(Vec<PartAudit>, After)> {
+) -> Result<(Vec<PartAudit>, Option<(Uuid, u64)>)> {
+    let limit = limit.clamp(1, MAX_ROWS);
     let (upload, part) = place(&after);
     let rows = tx
         .fetch(
@@ -226,9 +234,11 @@ fn totals(row: &Row, first: usize) -> Result<Totals> {
     })
 }
 
-/// Scans a page of the change log. Returns the rows that contradict the versions or heads, or that
-/// record a removal that Object Lock forbids.
-pub(crate) async fn contradicted(tx: &mut Tx<'_>, after: u64, limit: usize) -> Result<ChangePage> {
+/// Checks the rows of the change log that follow the number `after`. Reports those that other
+/// rows contradict, or that record a removal which an object lock forbade.
+#[query]
+pub async fn audit_changes(tx: &mut Tx<'_>, after: u64, limit: usize) -> Result<ChangePage> {
+    let limit = limit.clamp(1, MAX_ROWS);
     let rows = tx
         .fetch(
             "SELECT c.change_number, c.bucket_id, c.key, c.sequence, c.kind, c.version_id, \

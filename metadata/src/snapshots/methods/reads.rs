@@ -13,7 +13,7 @@ use crate::model::{
 use crate::objects::listing::scan::MAX_PAGE;
 use crate::snapshots::listing::{self, Listing, StoreRanges};
 use crate::snapshots::view::View;
-use crate::snapshots::{DiffCursor, DiffPage, FeedCursor, FeedPage, Point, diff, feed};
+use crate::snapshots::{DiffCursor, DiffPage, Point, diff};
 use crate::sql::Tx;
 
 impl Metadata {
@@ -175,23 +175,6 @@ impl Metadata {
         run_query!(
             self.snapshot,
             diff::page(bucket, (from, to), prefix, after, limit.clamp(1, MAX_PAGE))
-        )
-    }
-
-    /// Up to `limit` changes of a bucket after a cursor, or from the oldest that its feed has; 1,000 at most.
-    ///
-    /// # Errors
-    /// `History`.
-    #[boxed]
-    pub async fn feed(
-        &self,
-        bucket: &Bucket,
-        after: Option<FeedCursor>,
-        limit: usize,
-    ) -> Result<FeedPage> {
-        run_query!(
-            self.snapshot,
-            feed::page(bucket, after, limit.clamp(1, MAX_PAGE))
         )
     }
 }

@@ -8,9 +8,9 @@ use crate::handle::{Metadata, run_command, run_query};
 use crate::model::{Bucket, BucketId};
 use crate::snapshots::safe_points::advance::{self, BeginPoints};
 use crate::snapshots::safe_points::recover::{self, name_loss_point};
-use crate::snapshots::safe_points::{self, NamePoint, align};
+use crate::snapshots::safe_points::{self, align};
 use crate::snapshots::{
-    Arrival, DiffCursor, LaterProtection, Reach, Recovered, Recovery, SafePoint, SnapshotName,
+    Arrival, DiffCursor, LaterProtection, Reach, Recovered, Recovery, SafePoint,
 };
 
 /// Buckets whose points are added or removed in one step.
@@ -25,26 +25,6 @@ impl Metadata {
     pub async fn safe_points(&self) -> Result<Vec<SafePoint>> {
         let now_ms = self.now_ms();
         run_query!(self.reader, safe_points::all(now_ms))
-    }
-
-    /// Makes a snapshot of a bucket's current point in a region.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `History`; `Conflict` if there is no point.
-    #[boxed]
-    pub async fn name_safe_point(
-        &self,
-        bucket: &str,
-        region: Region,
-        name: SnapshotName,
-    ) -> Result<()> {
-        let bucket = bucket.to_owned();
-        self.run(NamePoint {
-            bucket,
-            region,
-            name,
-        })
-        .await
     }
 
     /// Adds and removes the points of some buckets to match their policies. Returns whether all
