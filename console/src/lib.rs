@@ -25,12 +25,12 @@ mod user;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::body::Body;
 use holdfast_admin::AdminService;
 use holdfast_gateway::audit::{AuditLog, AuditService};
 use holdfast_gateway::pipeline::Pipeline;
 use holdfast_iam::Iam;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
 use holdfast_net::server::{RequestId, Routine, Scheme};
@@ -162,7 +162,7 @@ impl Console {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl AdminService for Console {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let path = request.uri().path().to_owned();

@@ -8,9 +8,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use async_trait::async_trait;
 use holdfast_codec::Reference;
 use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec};
+use holdfast_macros::boxed;
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{
     BlobId, Deleted, Drive, DriveClass, DriveId, DriveState, FailureDomain, FragmentHeader,
@@ -26,7 +26,7 @@ struct Cluster {
     known: Mutex<Arc<Vec<Drive>>>,
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentStore for Cluster {
     async fn create(
         &self,

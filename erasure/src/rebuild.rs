@@ -12,8 +12,8 @@ pub(crate) mod parity;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentWriter, StoreError};
 use tokio::time::{Instant, sleep, timeout};
 

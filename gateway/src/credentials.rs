@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_s3::sigv4::{Credential, CredentialStore, CredentialStoreError, SecretKey};
@@ -19,7 +19,7 @@ impl MetadataCredentials {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl CredentialStore for MetadataCredentials {
     async fn credential(
         &self,

@@ -22,10 +22,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_erasure::Budget;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Routine, Scheme,

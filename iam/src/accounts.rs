@@ -1,7 +1,7 @@
 //! Accounts. Only principals of the first account have the `admin:` actions that manage them.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
     AccessRefusal, AccountRecord, IamChange, IamGroup, IamRole, IamUser, ManagedPolicy,

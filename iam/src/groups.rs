@@ -1,6 +1,6 @@
 //! Groups and their members. Joining or leaving a group adds or removes all of its policies.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamUser};
 
 use super::error::{IamError, Result};

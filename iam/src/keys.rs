@@ -7,8 +7,8 @@
 
 pub(crate) mod pair;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccountId, PolicyKind, arn};
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamUser, KeyUse, SessionRights};
 use holdfast_metadata::model::AccessKey;
 use holdfast_model::timestamp::Timestamp;

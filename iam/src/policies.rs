@@ -8,10 +8,10 @@ pub(crate) mod versions;
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::PolicyKind;
 use holdfast_identity::arn::BUILTIN_PREFIX;
 use holdfast_identity::builtin::{self, Builtin};
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, ManagedPolicy, PolicyVersion};
 
 use super::error::{IamError, Result};

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_recursion::async_recursion as boxed;
 pub use holdfast_identity::arn::provider_name;
 use holdfast_identity::{AccessPolicy, PolicyKind};
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamEntity as _, OidcProvider};
 use holdfast_model::oidc::OidcSettings;
 use holdfast_net::Trust;

@@ -5,7 +5,7 @@
 //! applies here too. It does not need the permissions that the removed policies deny, because their
 //! holder is deleted with them.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamRole, IamUser};
 
 use super::error::Result;

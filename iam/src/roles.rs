@@ -7,9 +7,9 @@ mod instance_profiles;
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 pub use holdfast_identity::limits::MAX_SESSION_SECONDS;
 use holdfast_identity::{AccountId, Identity, PolicyKind, arn};
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamRole};
 use serde_json::json;
 

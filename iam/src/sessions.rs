@@ -10,11 +10,11 @@ mod web_identity;
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::{
     AccessPolicy, AccountId, Identity, PolicyKind, TrustedRole, arn, builtin, evaluate_assume_role,
 };
 use holdfast_identity::{policy_json, session_token};
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
     ConsoleCredential, IamRole, IamUser, MAX_SESSIONS_PER_SOURCE, ManagedPolicy,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamUser};
 
 use super::error::{IamError, Result};

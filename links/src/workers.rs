@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_metadata::imports::{Import, ImportPhase};
@@ -92,7 +91,7 @@ impl ImportWorker {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for ImportWorker {
     fn name(&self) -> &'static str {
         IMPORT
@@ -207,7 +206,7 @@ impl LinkWorker {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for LinkWorker {
     fn name(&self) -> &'static str {
         LINKS

@@ -17,9 +17,8 @@ mod read_modes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_model::session::LogPosition;
 use holdfast_types::{BlobLocation, Clock, Region};
 use tokio::sync::oneshot;
@@ -371,7 +370,7 @@ struct FnCommand<const SETTINGS: bool, const NEW_BYTES: bool, T>(Box<Transaction
 
 type Transaction<T> = dyn for<'a> Fn(&'a mut Tx<'_>) -> BoxFuture<'a, Result<T>> + Send + Sync;
 
-#[async_trait]
+#[boxed]
 impl<const SETTINGS: bool, const NEW_BYTES: bool, T: Send + 'static> Apply
     for FnCommand<SETTINGS, NEW_BYTES, T>
 {

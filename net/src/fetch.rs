@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use http::header::{ACCEPT, AUTHORIZATION, HOST, LOCATION, USER_AGENT};
 use http::{HeaderValue, Method, Request, Response, request};
 use http_body_util::{BodyExt, Full, Limited};

@@ -7,8 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use tokio::net::TcpStream;
 
 use crate::address::Allowance;
@@ -16,7 +15,7 @@ use crate::proxy::{self, OutboundProxy};
 use crate::wire::Stream;
 
 /// Name resolution and connecting, provided by the system or by a test.
-#[async_trait]
+#[boxed]
 pub trait Net: Send + Sync + 'static {
     /// Resolves a name to its addresses.
     ///
@@ -40,7 +39,7 @@ pub trait Net: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemNet;
 
-#[async_trait]
+#[boxed]
 impl Net for SystemNet {
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<IpAddr>> {
         let found = tokio::net::lookup_host((host, port)).await?;
@@ -219,7 +218,7 @@ mod tests {
         }
     }
 
-    #[async_trait]
+    #[boxed]
     impl Net for Script {
         async fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<IpAddr>> {
             let answer = self.answers.lock().unwrap().pop();

@@ -6,8 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use http::header::HOST;
 use http::{HeaderName, Request, Response};
 use http_body_util::Empty;

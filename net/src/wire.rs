@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use rustls::ClientConfig;
 use rustls::client::VerifierBuilderError;
 use rustls::client::danger::ServerCertVerifier;

@@ -125,8 +125,8 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use async_trait::async_trait;
     use futures::{StreamExt, future, stream};
+    use holdfast_macros::boxed;
     use http::{Request, Response};
     use tokio::time::{sleep, timeout};
 
@@ -135,7 +135,7 @@ mod tests {
 
     struct Overloaded(Arc<AtomicUsize>, &'static str);
 
-    #[async_trait]
+    #[boxed]
     impl Transport for Overloaded {
         async fn send(&self, _: Request<Body>) -> Result<Response<Body>, Error> {
             self.0.fetch_add(1, Ordering::Relaxed);

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use async_trait::async_trait;
 use aws_smithy_types::date_time::{DateTime, Format};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_macros::boxed;
 use holdfast_net::client::{CheckedConnector, pool};
 use holdfast_net::{Allowance, HttpUrl, Trust, Wire};
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, DATE, USER_AGENT};
@@ -267,7 +267,7 @@ impl HttpTransport {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for HttpTransport {
     async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, Error> {
         let target = request.uri().to_string();

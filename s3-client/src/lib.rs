@@ -14,9 +14,9 @@ pub mod xml;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use holdfast_macros::boxed;
 
 pub use error::Error;
 pub use http_transport::{Credentials, Endpoint, HttpTransport, LONGEST_UPLOAD_STALL};
@@ -28,13 +28,13 @@ pub use signer::{Key, Signing, UNSIGNED_PAYLOAD};
 pub type Body = BoxStream<'static, Result<Bytes, Error>>;
 
 /// Delivers a request that has a path and a query, but no host and no signature.
-#[async_trait]
+#[boxed]
 pub trait Transport: Send + Sync {
     /// Returns the response, whatever its status.
     async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Error>;
 }
 
-#[async_trait]
+#[boxed]
 impl<T: Transport> Transport for Arc<T> {
     async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Error> {
         T::send(self, request).await

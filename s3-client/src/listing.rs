@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use async_recursion::async_recursion as boxed;
 use aws_smithy_types::date_time::{DateTime, Format};
+use holdfast_macros::boxed;
 use http::Method;
 use percent_encoding::percent_decode_str;
 use roxmltree::Node;

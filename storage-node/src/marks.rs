@@ -9,8 +9,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::{join, join_all};
+use holdfast_macros::boxed;
 use holdfast_types::mark::{Mark, MarkChange, MarkStore, ReadMarks};
 use holdfast_types::{DriveId, FileStore as _};
 use parking_lot::Mutex;
@@ -85,7 +85,7 @@ impl LocalMarks {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl MarkStore for LocalMarks {
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>> {
         self.on_disk(drive, read).await

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::{
     Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId, FragmentIndex,
     FragmentStore, FragmentWriter, ReadBlocks, Region, StoreError,
@@ -396,7 +396,7 @@ impl Drop for Held<'_> {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for MemoryWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         let number = self.blocks.len() as u64;
@@ -447,7 +447,7 @@ impl Drop for MemoryWriter {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentStore for MemoryStore {
     async fn create(
         &self,

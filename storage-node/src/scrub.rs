@@ -18,8 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::{Clock, DriveId, FragmentId, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -43,7 +42,7 @@ pub enum Finding {
 pub struct NotTaken(pub String);
 
 /// Records the findings of a scrub.
-#[async_trait]
+#[boxed]
 pub trait ScrubReport: Send + Sync {
     /// Records a bad fragment. A fragment may be reported more than once, and one that was deleted
     /// concurrently may be reported as missing.

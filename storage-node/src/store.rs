@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_types::{
     Clock, ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FileStore, FragmentHeader,
     FragmentId, FragmentStore, FragmentWriter, Prefetched, ReadBlocks, Region, StoreError,
@@ -495,7 +494,7 @@ impl LocalStore {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentStore for LocalStore {
     async fn create(
         &self,

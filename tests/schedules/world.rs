@@ -4,11 +4,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, Damage, DebtObserver, FragmentReport, PutSpec};
+use holdfast_macros::boxed;
 use holdfast_metadata::command::{NewBlob, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind, Policy, Version};
 use holdfast_metadata::repair::samples::{SampleRule, Share};
@@ -376,7 +376,7 @@ impl Process {
 /// Records scrub findings as debts (pending repairs).
 struct Notes<'n>(&'n Metadata);
 
-#[async_trait]
+#[boxed]
 impl ScrubReport for Notes<'_> {
     async fn bad(
         &self,

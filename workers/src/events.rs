@@ -28,8 +28,8 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::FutureExt as _;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::events::Webhook;
@@ -138,7 +138,7 @@ impl Notifier {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Notifier {
     fn name(&self) -> &'static str {
         Self::NAME

@@ -27,8 +27,8 @@ mod transfers;
 use std::fmt;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use holdfast_erasure::Blobs;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::repair::move_tasks::COPY_WORKER;
@@ -110,7 +110,7 @@ impl Copier {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Copier {
     fn name(&self) -> &'static str {
         COPY_WORKER

@@ -11,8 +11,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
 use futures::FutureExt as _;
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -314,7 +314,7 @@ const SHORTEST_REST: Duration = Duration::from_millis(1);
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use async_trait::async_trait;
+    use holdfast_macros::boxed;
     use holdfast_metadata::{Metadata, MetadataError};
 
     use super::*;
@@ -324,7 +324,7 @@ mod tests {
         steps: Arc<AtomicU64>,
     }
 
-    #[async_trait]
+    #[boxed]
     impl Worker for Scripted {
         fn name(&self) -> &'static str {
             "scripted"
@@ -397,7 +397,7 @@ mod tests {
         seen: Arc<Mutex<Vec<(&'static str, u8)>>>,
     }
 
-    #[async_trait]
+    #[boxed]
     impl Worker for OneOfSome {
         fn name(&self) -> &'static str {
             "some"
@@ -509,7 +509,7 @@ mod tests {
     /// Records the calls that it receives.
     struct Told(Arc<Mutex<Vec<&'static str>>>);
 
-    #[async_trait]
+    #[boxed]
     impl Worker for Told {
         fn leased(&mut self) -> Option<&mut Metadata> {
             None
@@ -590,7 +590,7 @@ mod tests {
     /// Panics once.
     struct Panicking(Arc<AtomicU64>);
 
-    #[async_trait]
+    #[boxed]
     impl Worker for Panicking {
         fn leased(&mut self) -> Option<&mut Metadata> {
             None
@@ -635,7 +635,7 @@ mod tests {
     /// A worker whose step takes ten seconds.
     struct Slow(Arc<AtomicU64>);
 
-    #[async_trait]
+    #[boxed]
     impl Worker for Slow {
         fn name(&self) -> &'static str {
             "slow"

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 
@@ -27,7 +27,7 @@ impl HistoryCuts {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for HistoryCuts {
     fn name(&self) -> &'static str {
         "history-cuts"
@@ -80,7 +80,7 @@ impl HistoryJobs {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for HistoryJobs {
     fn name(&self) -> &'static str {
         "history"

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_runtime::Backoff;
@@ -51,7 +51,7 @@ pub enum WorkError {
 }
 
 /// Background work, one step at a time.
-#[async_trait]
+#[boxed]
 pub trait Worker: Send + 'static {
     /// Returns the worker's name for logs and tables: one word, or two joined by a hyphen.
     fn name(&self) -> &'static str;

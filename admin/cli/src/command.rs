@@ -1,11 +1,11 @@
 //! The subcommands of `holdfast admin`, and their dispatch.
 
 use anyhow::bail;
-use async_recursion::async_recursion as boxed;
 use clap::{Args, Subcommand};
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::status::probes::ReadyView;
+use holdfast_macros::boxed;
 
 use crate::apply::ApplyArgs;
 use crate::buckets::BucketCommand;

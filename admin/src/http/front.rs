@@ -15,7 +15,6 @@ mod workers;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
 use holdfast_admin_api::api::{GetHealth, GetMetrics, GetReadiness, ListWorkers, TakeBackup};
@@ -25,6 +24,7 @@ use holdfast_admin_api::status::probes::{HealthView, Readiness};
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::{AuditLog, AuditService};
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_net::server::RequestId;
@@ -344,7 +344,7 @@ async fn ask(
     ask_over(wire.flatten(), address, head, body).await
 }
 
-#[async_trait]
+#[boxed]
 impl AdminService for GatewayFront {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let id = request.extensions().get().copied();

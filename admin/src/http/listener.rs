@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::body::Body;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_net::server::{
     HttpService, Limits, Listener, Refusal, RequestBody, RequestId, Stopped, Transport, serve,
 };
@@ -18,7 +18,7 @@ use crate::http::error::AdminError;
 use crate::http::response::with_common_headers;
 
 /// The service of an admin listener.
-#[async_trait]
+#[boxed]
 pub trait AdminService: Send + Sync + 'static {
     /// Responds to a request with the extensions that [`HttpService`] describes.
     async fn respond(&self, request: Request<Body>) -> Response<Body>;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use holdfast_admin_api::endpoint::route::Route;
 use holdfast_gateway::audit::{AuditService, Trail};
+use holdfast_macros::boxed;
 use holdfast_net::server::RequestId;
 use holdfast_s3::sigv4::claimed_access_key;
 use http::request::Parts;
@@ -148,7 +148,7 @@ impl Api {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl AdminService for Api {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         self.handle(request).await

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_admin_api::maintenance::workers::{
     LeaseView, OwedView, ProgressView, RepairView, WorkerView,
 };
 use holdfast_admin_api::storage::drives::{AddDrive, AddedView, DrainView, RemovedView};
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord, OrdersChange, WorkerOrders};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Clock, DriveId};

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_admin_api::status::promise::ProtectionView;
 use holdfast_admin_api::units::{bytes, count};
 use holdfast_erasure::forecast::what_if::WhatIf;
+use holdfast_macros::boxed;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::recovery::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, Layout, Scheme};

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_admin_api::DEFAULT_POLICY;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::recovery::journal::JournalSize;
 use holdfast_metadata::{Metadata, MetadataError};

@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 
 use crate::id::{DriveId, FragmentId, Region};
 use crate::layout::Layout;
@@ -143,7 +143,7 @@ pub enum Deleted {
 }
 
 /// Writes a fragment's blocks in order. If it is dropped before `commit`, nothing becomes visible.
-#[async_trait]
+#[boxed]
 pub trait FragmentWriter: Send {
     /// Writes the next block. Its length must be `header.block_len(n)` for the `n`-th call. May
     /// return before the bytes are on the drive.
@@ -162,7 +162,7 @@ pub trait FragmentWriter: Send {
 }
 
 /// Stores fragments on a set of drives.
-#[async_trait]
+#[boxed]
 pub trait FragmentStore: Send + Sync + 'static {
     /// Begins to write a fragment. Fails at once if the store knows that the drive can't accept it.
     /// Otherwise the writer reports the error, at the latest when it commits.

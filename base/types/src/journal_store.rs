@@ -2,13 +2,13 @@
 
 use std::io;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 
 use crate::id::DriveId;
 
 /// Small immutable files on each drive, which can be found without the metadata.
-#[async_trait]
+#[boxed]
 pub trait JournalStore: Send + Sync + 'static {
     /// Lists the names of a drive's files, in no particular order.
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>>;

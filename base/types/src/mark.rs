@@ -8,7 +8,7 @@ use std::fmt;
 use std::io;
 use std::str::FromStr;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -47,7 +47,7 @@ pub struct MarkChange {
 pub type ReadMarks = BTreeMap<DriveId, io::Result<Option<Mark>>>;
 
 /// The marks on a set of drives.
-#[async_trait]
+#[boxed]
 pub trait MarkStore: Send + Sync + 'static {
     /// Reads a drive's mark from its disk; `None` if it was never marked. Returns within seconds.
     ///

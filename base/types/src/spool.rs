@@ -5,8 +5,8 @@
 //! it. Later readers get the block, or wait for the claimant. The spool never holds the only copy
 //! of a block: if it does not respond, a reader reads from the source.
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use serde::{Deserialize, Serialize};
 
 use crate::BlobId;
@@ -57,7 +57,7 @@ pub trait Claim: Send {
 }
 
 /// The spool of this process's region.
-#[async_trait]
+#[boxed]
 pub trait Spool: Send + Sync {
     /// Looks up blocks of one chunk, and claims those that are neither stored nor claimed. Returns
     /// `None` if the spool times out or fails.

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentHeader, Layout, StoreError};
 use tokio::time::timeout;
 

@@ -4,9 +4,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_types::{
     BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex, Pool, StoreError,
 };

@@ -1,7 +1,7 @@
 //! Copies a fragment unchanged from one drive to another, verifying every block. This reads the
 //! fragment once, whereas a rebuild reads `k` times as much.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
 use super::{RebuildError, Rebuilt, Target, check_targets};

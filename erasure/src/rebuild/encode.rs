@@ -3,7 +3,7 @@
 
 use std::pin::pin;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
 use super::{RebuildError, Rebuilt, Target, check_targets};

@@ -6,8 +6,8 @@
 //! other data blocks, and compares the result with the stored block. Decoding is a different
 //! computation from encoding, so this also detects a codec that consistently encodes wrongly.
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobLocation, FragmentIndex};
 
 use crate::blobs::Blobs;

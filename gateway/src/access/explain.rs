@@ -1,7 +1,7 @@
 //! Explains whether a principal may perform an action, using the same checks as a real request.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Outcome, Principal};
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Detail, Version, VersionId, VersionSelector};
 use holdfast_metadata::snapshots::Point;

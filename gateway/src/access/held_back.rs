@@ -3,8 +3,8 @@
 //! A Deny that depends on a client's address or on the time stops no copy. It is only reported as a
 //! finding in the status.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Identity, arn};
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{Author, AuthoredKey, BucketContext};
 use holdfast_metadata::links::{LinkRule, RoutePlan, RuleAuthor};
 use holdfast_metadata::model::{Encryption, Version, VersionLock};

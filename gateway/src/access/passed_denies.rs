@@ -5,8 +5,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccessPolicy, AccountId, Conditions, Identity, Lookup, PolicyKind, arn};
+use holdfast_macros::boxed;
 use holdfast_metadata::events::NotificationRule;
 use holdfast_metadata::identity::{Author, BucketContext, PolicyPlace};
 use holdfast_metadata::links::{Route, RuleAuthor};

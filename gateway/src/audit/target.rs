@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::AUDIT_LOG_SETTING;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_net::Poster;
@@ -28,7 +28,7 @@ use crate::request::Request;
 const SEARCHED_BYTES: u64 = 256 << 20;
 
 /// A destination of audit events.
-#[async_trait]
+#[boxed]
 pub trait AuditTarget: Send + Sync + 'static {
     /// Durably writes complete lines.
     ///
@@ -66,7 +66,7 @@ impl FileTarget {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl AuditTarget for FileTarget {
     async fn write(&self, lines: Bytes) -> Result<(), String> {
         let path = self.0.clone();
@@ -161,7 +161,7 @@ impl WebhookTarget {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl AuditTarget for WebhookTarget {
     async fn write(&self, lines: Bytes) -> Result<(), String> {
         let mut kept = self.poster.lock().await;
@@ -227,7 +227,7 @@ impl BucketTarget {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl AuditTarget for BucketTarget {
     async fn write(&self, lines: Bytes) -> Result<(), String> {
         let bucket = self.bucket.as_str();

@@ -2,7 +2,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_net::server::RequestId;
 use holdfast_types::ManualClock;
 use http::{HeaderMap, Request, StatusCode};
@@ -16,7 +16,7 @@ struct Memory {
     events: Arc<Mutex<Vec<AuditEvent>>>,
 }
 
-#[async_trait]
+#[boxed]
 impl AuditTarget for Memory {
     async fn write(&self, lines: Bytes) -> Result<(), String> {
         if self.is_down.load(Ordering::SeqCst) {

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_runtime::decode_text;
 use holdfast_sealing::{CustomerKey, Keyring, MasterKey, SecretError};
 use zeroize::Zeroizing;
@@ -81,7 +81,7 @@ impl KeyFile {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl KeyService for KeyFile {
     async fn generate(&self, name: &KmsKeyName) -> Result<ObjectKey, KmsError> {
         let newest = self.versions(name).await?.pop();

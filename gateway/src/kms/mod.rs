@@ -20,7 +20,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_sealing::CustomerKey;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -70,7 +70,7 @@ pub struct ObjectKey {
 }
 
 /// Holds named keys, and wraps object keys with them.
-#[async_trait]
+#[boxed]
 pub trait KeyService: Send + Sync + 'static {
     /// Generates an object key, wrapped by the newest version of the key `name`.
     ///

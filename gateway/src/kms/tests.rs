@@ -46,7 +46,7 @@ async fn a_key_is_cached_for_the_stated_time_and_old_lines_keep_unwrapping() {
 
 struct Hanging;
 
-#[async_trait]
+#[boxed]
 impl KeyService for Hanging {
     async fn generate(&self, _: &KmsKeyName) -> Result<ObjectKey, KmsError> {
         std::future::pending().await

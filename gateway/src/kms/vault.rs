@@ -8,10 +8,10 @@ mod token;
 
 use std::path::PathBuf;
 
-use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_net::{Allowance, Credentials, HttpUrl, Wire, fetch_following};
 use holdfast_sealing::CustomerKey;
 use http::header::CONTENT_TYPE;
@@ -152,7 +152,7 @@ impl Vault {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl KeyService for Vault {
     async fn generate(&self, name: &KmsKeyName) -> Result<ObjectKey, KmsError> {
         let key = self

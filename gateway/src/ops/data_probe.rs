@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{TryStreamExt as _, stream};
 use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 use parking_lot::Mutex;

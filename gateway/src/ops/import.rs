@@ -6,8 +6,8 @@ pub(crate) mod overlay;
 
 use std::ops::Range;
 
-use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_macros::boxed;
 use holdfast_metadata::model::{
     Bucket, BucketId, BucketLock, Found, ListPage, ListQuery, ObjectPart, Version, Versioning,
 };
@@ -52,7 +52,7 @@ pub enum SourceLookup {
 }
 
 /// Access to the sources of imports. `gateway` is the one that serves the client's request.
-#[async_trait]
+#[boxed]
 pub trait ImportSource: Send + Sync {
     /// Looks up the version with this id, or the current version.
     async fn find(

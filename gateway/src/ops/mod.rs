@@ -36,9 +36,9 @@ use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_erasure::Blobs;
 use holdfast_identity::ObjectOwnership;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::{Metadata, watch_commits};
 use holdfast_model::timestamp::Timestamp;

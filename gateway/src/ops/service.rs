@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::model::ChangeCause;
@@ -64,7 +64,7 @@ macro_rules! serve {
         )* }
         dispatch $others:tt
     ) => {
-        #[async_trait]
+        #[boxed]
         #[allow(unused_parens, reason = "an entry that answers nothing leaves `()`")]
         impl S3Service for Gateway {
             $(

@@ -4,9 +4,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use futures::TryStreamExt;
 use holdfast_identity::{AccountId, Identity, Principal};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Bucket, BucketId, ChangeCause, Version};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::Context;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::BucketName;
@@ -34,7 +34,7 @@ macro_rules! declare {
         ///
         /// A future may be dropped at any await point if the client disconnects. A commit that has
         /// begun must still finish, in its own task.
-        #[async_trait]
+        #[boxed]
         #[allow(unused_parens, reason = "an entry that answers nothing leaves `()`")]
         pub trait S3Service: Send + Sync + 'static {
             $(

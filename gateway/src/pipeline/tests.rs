@@ -13,13 +13,13 @@ use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use async_trait::async_trait;
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{
     PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SignatureLocation,
     SigningSettings, UriPathNormalizationMode, sign,
 };
 use aws_sigv4::sign::v4;
+use holdfast_macros::boxed;
 use holdfast_net::server::Scheme;
 use holdfast_s3::op::Operation;
 use holdfast_s3::sigv4::{Credential, CredentialStore, CredentialStoreError, SecretKey};
@@ -41,7 +41,7 @@ const HOST: &str = "localhost:9000";
 /// verifier.
 struct NoKeys;
 
-#[async_trait]
+#[boxed]
 impl CredentialStore for NoKeys {
     async fn credential(
         &self,

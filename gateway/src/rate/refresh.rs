@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::sync::Mutex;
 use tokio::time::Instant;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use async_trait::async_trait;
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{
     PayloadChecksumKind, SignableBody, SignableRequest, SigningSettings, sign,
@@ -19,6 +18,7 @@ use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{DebtReporter, Gateway, GatewayParts};
 use holdfast_gateway::pipeline::{Pipeline, PipelineParts};
 use holdfast_gateway::rate::RateLimitReloader;
+use holdfast_macros::boxed;
 use holdfast_metadata::model::{AccessKey, Policy};
 use holdfast_metadata::recovery::journal::{JournalConfig, JournalSize};
 use holdfast_metadata::{Metadata, MetadataConfig, StatementHook};
@@ -53,7 +53,7 @@ pub(crate) struct Store {
 #[derive(Default)]
 struct Statements(AtomicU64);
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Statements {
     async fn before(&self, _sql: &str) -> Result<(), sqlx::Error> {
         self.0.fetch_add(1, Ordering::Relaxed);

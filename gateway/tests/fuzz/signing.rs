@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::FutureExt;
 use holdfast_identity::{Account, Identity};
+use holdfast_macros::boxed;
 use holdfast_s3::sigv4::{
     AuthError, Authenticated, Credential, CredentialScope, CredentialStore, CredentialStoreError,
     SecretKey, SigningKey, Verifier, encode_query_component,
@@ -22,7 +22,7 @@ const NOW_MS: u64 = 1_795_161_600_000;
 
 struct Keys;
 
-#[async_trait]
+#[boxed]
 impl CredentialStore for Keys {
     async fn credential(
         &self,

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::StatementHook;
 use tokio::sync::Notify;
 
@@ -84,7 +84,7 @@ impl Script {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Script {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         self.lose(sql, Loss::Request)

@@ -1,6 +1,6 @@
 //! Attachments of managed and built-in policies to users, groups and roles.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamRole, IamUser};
 
 use crate::error::{IamError, Result};

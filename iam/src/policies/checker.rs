@@ -1,10 +1,10 @@
 //! Runs the policy checker with the facts of this store: its region, its providers and its principals.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::{
     AccessPolicy, AccountId, Identity, PolicyKind, PolicyWarning, StoreFacts, UnknownConditions,
     arn, evaluate_identity,
 };
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamRole, IamUser, OidcProvider};
 use holdfast_metadata::storage_class::AWS_CLASSES;
 use holdfast_metadata::{Metadata, MetadataError};

@@ -1,7 +1,7 @@
 //! Inline policies of users, groups and roles.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::PolicyKind;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, InlinePolicy};
 
 use crate::error::{IamError, Result};

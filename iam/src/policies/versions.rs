@@ -1,8 +1,8 @@
 //! Versions of managed policies. Changing the default version changes the permissions of every
 //! user, group and role that has the policy.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::PolicyKind;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, ManagedPolicy, PolicyVersion};
 
 use super::{built_in_document, check_document};

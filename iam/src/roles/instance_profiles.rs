@@ -1,7 +1,7 @@
 //! The subset of instance profiles that Ansible's `iam_role` uses. A profile has the name and path
 //! of a role, can hold only that role, and is deleted with it.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{IamChange, IamRole, InstanceProfile};
 
 use crate::Session;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::{
     AccessPolicy, Account, AccountId, GrantedPolicy, Identity, PolicyKind, TrustedRole,
     evaluate_identity, evaluate_web_identity,
 };
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{OidcProvider, SessionAttributes, SessionRights, SessionSource};
 
 use super::tags::{self, SessionConditions, TAG_SESSION};

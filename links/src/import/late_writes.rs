@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::imports::{Import, ImportProblem, PassCursor, VersionDigest};
 use holdfast_metadata::links::{QueuedKey, Receipt};
 use holdfast_metadata::model::{BucketId, Version};

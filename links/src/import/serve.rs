@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use async_trait::async_trait;
 use holdfast_gateway::ops::Gateway;
 use holdfast_gateway::ops::transfer::{CopyUp, ImportSource, SourceLookup};
+use holdfast_macros::boxed;
 use holdfast_metadata::model::{Bucket, BucketId, ListPage, ListQuery, ObjectPart, Version};
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{ObjectKey, VersionId};
@@ -15,7 +15,7 @@ use super::read_through::unless_ended;
 use super::sync_key::Mode;
 use crate::remote::Remotes;
 
-#[async_trait]
+#[boxed]
 impl ImportSource for Remotes {
     async fn find(
         &self,

@@ -1,6 +1,6 @@
 //! The operator's steps after the start of an import.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::imports::{Import, ImportPhase, Pass};
 
 use super::volume::release::has_run_since_copy;

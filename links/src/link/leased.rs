@@ -2,8 +2,8 @@
 //!
 //! A destination can't check the lease, and a late write would put an old version on top of the other worker's.
 
-use async_trait::async_trait;
 use futures::StreamExt;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_s3_client::{Body, Client, Error, Transport};
 use http::{Request, Response};
@@ -17,7 +17,7 @@ pub(super) struct Leased {
     pub(super) stopping: CancellationToken,
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for Leased {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
         let (lease, stopping) = (self.lease.clone(), self.stopping.clone());
@@ -52,7 +52,7 @@ mod tests {
 
     struct Echo;
 
-    #[async_trait]
+    #[boxed]
     impl Transport for Echo {
         async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
             Ok(Response::new(request.into_body()))

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_identity::AccountId;
+use holdfast_macros::boxed;
 use holdfast_net::server::Scheme;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::response;
@@ -36,7 +36,7 @@ impl Engine {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for Local {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
         let (mut head, body) = request.into_parts();

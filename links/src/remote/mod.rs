@@ -12,10 +12,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use holdfast_macros::boxed;
 use holdfast_metadata::links::{Link, LinkSettings};
 use holdfast_net::Allowance;
 use holdfast_runtime::TokenBucket;

@@ -6,11 +6,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use holdfast_macros::boxed;
 use holdfast_minio::{Activity, ListQuery, Object, StaticKey, Summary, Volume, folders_of};
 use holdfast_model::timestamp::Timestamp;
 use holdfast_s3_client::{Body, Error, ListRequest, Listed, Marker, Page, Transport};
@@ -134,7 +134,7 @@ pub(crate) fn listed(newest_first: Vec<Summary>, has_versions: bool) -> Vec<List
         .collect()
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for MinioVolume {
     async fn send(&self, request: Request<Body>) -> std::result::Result<Response<Body>, Error> {
         let (head, _) = request.into_parts();

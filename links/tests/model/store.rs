@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -12,6 +11,7 @@ use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{DebtReporter, Gateway, GatewayParts};
 use holdfast_identity::Account;
 use holdfast_links::Engine;
+use holdfast_macros::boxed;
 use holdfast_metadata::links::LinkSettings;
 use holdfast_metadata::model::{BucketId, ListEntry, ListQuery, Policy, VersionLock};
 use holdfast_metadata::{Metadata, MetadataConfig, StatementHook};
@@ -73,7 +73,7 @@ impl Line {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for Line {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
         let (mut head, body) = request.into_parts();
@@ -119,7 +119,7 @@ impl Transport for Line {
 /// both concurrently would not be deterministic.
 struct MirrorOnDemand(Line);
 
-#[async_trait]
+#[boxed]
 impl StatementHook for MirrorOnDemand {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         if sql.starts_with("SELECT key, error FROM link_queue") && sql.contains("error IS NULL") {

@@ -125,7 +125,7 @@ fn expand(
 
             impl crate::Metadata {
                 #(#docs)*
-                #[async_recursion::async_recursion]
+                #[holdfast_macros::boxed]
                 #visibility async fn #name(&self, #(#arguments),*) #output {
                     #body
                 }

@@ -1,7 +1,7 @@
 //! Creates, deletes and configures buckets, and locks them for writes.
 
-use async_trait::async_trait;
 use holdfast_identity::AccountId;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
@@ -22,7 +22,7 @@ use crate::snapshots::{forks, histories, safe_points};
 use crate::sql::{Row, Statement, Tx, values};
 use crate::uploads::release;
 
-#[async_trait]
+#[boxed]
 impl Apply for CreateBucket {
     type Outcome = Bucket;
 

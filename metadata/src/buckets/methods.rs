@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
+use holdfast_macros::boxed;
 
 use super::queries;
 use crate::buckets::commands::delete_bucket;

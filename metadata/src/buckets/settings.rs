@@ -3,7 +3,7 @@
 //! A change holds the bucket's lock in shared mode, so that no setting outlives its bucket. If two
 //! requests change a setting concurrently, the later commit wins.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use super::commands;
 use crate::engine::apply::Apply;
@@ -17,7 +17,7 @@ pub(crate) struct SetBucketSetting {
     pub(crate) value: Option<String>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SetBucketSetting {
     type Outcome = ();
 

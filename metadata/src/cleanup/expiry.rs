@@ -1,7 +1,7 @@
 //! Time-based clean-up of abandoned uploads, old outcome rows, and blob ids that can no longer be
 //! published. Each call does a bounded amount of work and returns how much it did.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
@@ -27,7 +27,7 @@ pub(crate) struct ExpireUploads {
     pub(crate) limit: usize,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ExpireUploads {
     type Outcome = u64;
 

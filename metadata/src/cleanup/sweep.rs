@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, Region};
@@ -49,7 +49,7 @@ pub(crate) struct BeginSweeps {
     pub(crate) being_read: Arc<BTreeSet<Uuid>>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginSweeps {
     type Outcome = BTreeMap<BlobId, BegunSweep>;
 

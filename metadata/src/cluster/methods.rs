@@ -1,6 +1,6 @@
 //! Storage nodes, and processes that share the metadata: see [`crate::cluster`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::cluster::commands::announce;
 use crate::cluster::master_keys::wrapping_key::decide_wrapping_key;

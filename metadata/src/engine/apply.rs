@@ -5,7 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use serde::Serialize;
 
 use crate::error::{MetadataError, Result};
@@ -16,7 +16,7 @@ use crate::sql::Tx;
 ///
 /// The future is boxed where the command is defined, not where it is run. A future is compiled in
 /// the crate that polls it, so every dependent crate would otherwise compile all commands again.
-#[async_trait]
+#[boxed]
 pub(crate) trait Apply: Send + Sync + 'static {
     /// The result that the command returns after it commits.
     type Outcome: Send + 'static;

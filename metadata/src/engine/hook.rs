@@ -3,10 +3,10 @@
 //! Tests use it to schedule concurrent transactions statement by statement, to measure the cost of
 //! a query, and to drop the reply to a COMMIT. Without a hook nothing is called.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 /// Sees every statement that a handle sends, `BEGIN` and `COMMIT` included.
-#[async_trait]
+#[boxed]
 pub trait StatementHook: Send + Sync + 'static {
     /// Called before `sql` is sent.
     ///

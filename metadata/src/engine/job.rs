@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use tokio::sync::oneshot;
 
 use super::requester::Requester;
@@ -135,7 +135,7 @@ impl Job {
 }
 
 /// [`Apply`] without the type of its result, which the command keeps until it is sent.
-#[async_trait]
+#[boxed]
 pub(crate) trait AnyCommand: Send {
     /// Sends the statements, and stores the result if they succeed.
     async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()>;
@@ -156,7 +156,7 @@ struct Pending<C: Apply> {
     caller: Option<oneshot::Sender<Result<C::Outcome>>>,
 }
 
-#[async_trait]
+#[boxed]
 impl<C: Apply> AnyCommand for Pending<C> {
     async fn apply(&mut self, tx: &mut Tx<'_>) -> Result<()> {
         self.outcome = Some(Ok(self.command.apply(tx).await?));

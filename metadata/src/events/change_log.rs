@@ -5,7 +5,7 @@
 //! consumer falls too far behind, the log is trimmed anyway, and the changes that it missed are
 //! counted.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
@@ -20,7 +20,7 @@ pub(crate) struct AdvanceConsumer {
     pub(crate) cursor: ChangeCursor,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for AdvanceConsumer {
     type Outcome = ();
 
@@ -50,7 +50,7 @@ struct Aged {
     at_ms: u64,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for TrimChanges {
     type Outcome = Trimmed;
 

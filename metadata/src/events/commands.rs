@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 
 use crate::buckets;
@@ -98,7 +98,7 @@ pub(crate) struct SetNotifications {
     pub(crate) test: Option<String>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SetNotifications {
     /// The webhooks that do not exist. If there are any, nothing was changed.
     type Outcome = Vec<String>;

@@ -1,6 +1,6 @@
 //! Webhooks, the notification rules of buckets, and consumers of the change log.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::events::change_log::{AdvanceConsumer, TrimChanges};

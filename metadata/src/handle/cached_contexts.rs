@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use tokio::time::Instant;
 
 use super::{Metadata, run_query};

@@ -2,8 +2,8 @@
 //!
 //! The runner is not generic, so it is compiled once for all queries.
 
-use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 
 use super::Metadata;
 use crate::engine::postgres::Tries;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_model::read_mode::{ReadMode, SETTING};
 use holdfast_model::session::{LogPosition, SessionToken};
 

@@ -7,8 +7,8 @@ pub(crate) mod root_key;
 
 use std::collections::HashMap;
 
-use async_trait::async_trait;
 use holdfast_identity::AccountId;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use parking_lot::RwLock;
 
@@ -237,7 +237,7 @@ pub(crate) struct RecordUse {
     pub(crate) used: KeyUse,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for RecordUse {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
+use holdfast_macros::boxed;
 
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};

@@ -8,8 +8,8 @@ mod methods;
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use holdfast_identity::{AccountId, SessionFacts, SessionOrigin, TokenClaims};
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use holdfast_sealing::SessionSalt;
 use serde::{Deserialize, Serialize};
@@ -200,7 +200,7 @@ macro_rules! is_selected {
 /// Stores a session. Its outcome is false, without a change, if its source has [`MAX_SESSIONS_PER_SOURCE`].
 pub(crate) struct CreateSession(pub(crate) SessionRecord, pub(crate) SessionSalt);
 
-#[async_trait]
+#[boxed]
 impl Apply for CreateSession {
     type Outcome = bool;
     const MAY_CHANGE_SETTINGS: bool = false;

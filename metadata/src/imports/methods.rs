@@ -1,6 +1,6 @@
 //! The methods for imports that are more than one transaction.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::command::Published;
 use crate::error::{MetadataError, Result};

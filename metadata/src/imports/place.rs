@@ -1,6 +1,6 @@
 //! The position of an imported version among the versions of its key.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -156,7 +156,7 @@ async fn remove(tx: &mut Tx<'_>, writing: Writing<'_>, mut outdated: Existing) -
 /// Removes an imported version that the source has deleted, unless a client has changed it here.
 pub(crate) struct Retract(pub(crate) Version);
 
-#[async_trait]
+#[boxed]
 impl Apply for Retract {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use serde::{Deserialize, Serialize};
 
@@ -225,7 +225,7 @@ pub(crate) struct Relabel {
     pub(crate) at_source: Seen,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Relabel {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};

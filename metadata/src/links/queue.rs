@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use holdfast_runtime::Backoff;
 use holdfast_types::mutant::{self, Mutant};
@@ -67,7 +67,7 @@ pub(crate) async fn has_changes(tx: &mut Tx<'_>) -> Result<bool> {
 /// Queues the keys of the next changes. Returns whether more may follow.
 pub(crate) struct Feed;
 
-#[async_trait]
+#[boxed]
 impl Apply for Feed {
     type Outcome = bool;
     const MAY_CHANGE_SETTINGS: bool = false;

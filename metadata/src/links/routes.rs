@@ -1,6 +1,6 @@
 //! The table `link_routes`. A bucket's routes change under its exclusive lock.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_metadata_macros::query;
 use uuid::Uuid;
@@ -215,7 +215,7 @@ pub(crate) async fn needs_pruning(tx: &mut Tx<'_>) -> Result<bool> {
 /// Deletes some old conflicts, and some rows of a removed route.
 pub(crate) struct Prune;
 
-#[async_trait]
+#[boxed]
 impl Apply for Prune {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

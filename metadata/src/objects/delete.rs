@@ -1,6 +1,6 @@
 //! DeleteObject: creates a delete marker or removes a version.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::command::{DeleteObject, DeleteOutcome};
 use crate::engine::apply::{Apply, SetKey, SetKind};
@@ -16,7 +16,7 @@ use crate::objects::versions::{KeyChange, Kind};
 use crate::objects::{condition, heads};
 use crate::sql::{Counts, Tx, Writes};
 
-#[async_trait]
+#[boxed]
 impl Apply for DeleteObject {
     type Outcome = DeleteOutcome;
     const BUFFERS_WRITES: bool = true;
@@ -84,7 +84,7 @@ impl Apply for DeleteObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Staged<DeleteObject> {
     type Outcome = DeleteOutcome;
 

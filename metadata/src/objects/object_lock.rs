@@ -4,7 +4,7 @@
 //! Only one function removes a version's row. It requires an [`Unlocked`], which only [`release`]
 //! creates. Every code path that removes a version therefore passes this check.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
@@ -135,7 +135,7 @@ pub async fn set_object_lock(
     Ok(())
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for PutRetention {
     type Outcome = ();
 
@@ -157,7 +157,7 @@ impl Apply for PutRetention {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for PutLegalHold {
     type Outcome = ();
 

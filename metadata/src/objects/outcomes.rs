@@ -6,7 +6,7 @@
 //! tables. If the attempt's row was there first, the attempt committed. Otherwise it can never
 //! commit.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement};
 use uuid::Uuid;
@@ -293,7 +293,7 @@ pub(crate) struct Resolve {
     pub(crate) op: OpId,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Resolve {
     type Outcome = Resolved;
 
@@ -335,7 +335,7 @@ impl Resolve {
 /// Permanently prevents a blob id that has no row from being published.
 pub(crate) struct Condemn(pub(crate) BlobId);
 
-#[async_trait]
+#[boxed]
 impl Apply for Condemn {
     type Outcome = CondemnOutcome;
 

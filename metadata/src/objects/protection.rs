@@ -10,7 +10,7 @@ mod methods;
 
 use std::collections::HashMap;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, Drive, FailureDomain, Placement, Region, Scheme};
 use serde::{Deserialize, Serialize};
@@ -66,7 +66,7 @@ pub struct Strengthen {
     pub are_owners_stored: bool,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Strengthen {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

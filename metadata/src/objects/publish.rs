@@ -1,6 +1,6 @@
 //! PutObject and CopyObject, which publish a new version.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::command::{CopyObject, NewBlob, Published, PutObject};
@@ -41,7 +41,7 @@ pub(crate) fn published(
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for PutObject {
     type Outcome = Published;
     const BUFFERS_WRITES: bool = true;
@@ -117,7 +117,7 @@ impl Apply for PutObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Staged<PutObject> {
     type Outcome = Published;
 
@@ -183,7 +183,7 @@ impl PutObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for CopyObject {
     type Outcome = Published;
     const BUFFERS_WRITES: bool = true;
@@ -279,7 +279,7 @@ impl CopyObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Staged<CopyObject> {
     type Outcome = Published;
 

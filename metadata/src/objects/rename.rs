@@ -4,7 +4,7 @@
 //! need no case of their own. The source's references are dropped, not reassigned: the garbage rows that this leaves
 //! protect the downloads that still read the source. Keys are locked in their order, as a group's commit does.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
@@ -31,7 +31,7 @@ use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 
-#[async_trait]
+#[boxed]
 impl Apply for RenameObject {
     type Outcome = ();
     const BUFFERS_WRITES: bool = true;

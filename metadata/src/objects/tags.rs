@@ -1,6 +1,6 @@
 //! Changes a version's tags in place, under its key's lock.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::command::PutTags;
 use crate::engine::apply::Apply;
@@ -12,7 +12,7 @@ use crate::objects::versions::{Edit, KeyChange, Kind};
 use crate::regions::copying::table::Policies;
 use crate::sql::{Reads, Tx};
 
-#[async_trait]
+#[boxed]
 impl Apply for PutTags {
     type Outcome = ();
 

@@ -1,6 +1,6 @@
 //! Queries for the placements of one blob, of a page of blobs, or of all blobs in a walk.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
 
 use crate::cluster::drives::PlacedOn;

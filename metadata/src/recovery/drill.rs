@@ -16,8 +16,7 @@ mod record;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::{DriveId, FileStore, JournalStore};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -142,7 +141,7 @@ pub(crate) struct Cursor {
 }
 
 /// A database and its journal, since the position that the journal had when this was created.
-#[async_trait]
+#[boxed]
 pub(crate) trait Source: Send {
     fn schema(&self) -> &Schema;
 

@@ -6,7 +6,7 @@
 
 mod methods;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 
@@ -29,7 +29,7 @@ pub(crate) struct SetReplicationRules {
     pub(crate) routes: Vec<RoutePlan>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SetReplicationRules {
     type Outcome = ();
     const SHAPES_NEW_BYTES: bool = true;
@@ -98,7 +98,7 @@ pub async fn set_safe_points(tx: &mut Tx<'_>, bucket: &str, are_on: bool) -> Res
 /// waives it.
 pub(crate) struct SetRegionState(pub(crate) Region, pub(crate) RegionState);
 
-#[async_trait]
+#[boxed]
 impl Apply for SetRegionState {
     type Outcome = ();
     const SHAPES_NEW_BYTES: bool = true;

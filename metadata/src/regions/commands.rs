@@ -1,7 +1,7 @@
 //! Commands that add and remove regions, and that queue and cancel their pending copies. See
 //! [`crate::regions`].
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, Region};
 
@@ -67,7 +67,7 @@ pub async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
 /// Queues copies that a request is waiting for, before the bytes are committed as a version.
 pub(crate) struct QueueAwaitedCopies(pub(crate) Vec<(Owed, StoredBytes)>);
 
-#[async_trait]
+#[boxed]
 impl Apply for QueueAwaitedCopies {
     type Outcome = ();
 
@@ -96,7 +96,7 @@ pub(crate) struct ForgetUnwanted {
     pub(crate) after: Option<BlobId>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ForgetUnwanted {
     type Outcome = Option<BlobId>;
 

@@ -1,7 +1,7 @@
 //! Regions and their pending copies. See [`crate::regions`].
 
-use async_recursion::async_recursion as boxed;
 use futures::{TryStreamExt as _, stream};
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, Region};
 
 use super::queries;

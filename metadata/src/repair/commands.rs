@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
@@ -42,7 +42,7 @@ fn fragment(
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ReserveAll {
     type Outcome = Vec<Reservation>;
 

@@ -7,7 +7,7 @@
 
 use std::collections::HashSet;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -210,7 +210,7 @@ pub(super) async fn queue(
     copying::table::owe_all(tx, &debts, Turn::Older).await
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for CopyStep {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -7,7 +7,7 @@
 //!    ordered before it.
 //! 3. [`Confirm`] makes the cut readable.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_model::history::point::time_text;
 
 use super::histories::HistoryRow;
@@ -142,7 +142,7 @@ pub(crate) async fn writers(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec
 /// cuts are sorted by bucket.
 pub(crate) struct Confirm(pub(crate) Vec<Cut>);
 
-#[async_trait]
+#[boxed]
 impl Apply for Confirm {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -4,7 +4,7 @@
 //! and records the key in `fork_keys`. Clients can't observe this step, so it runs in its own
 //! transaction. The write that follows needs no special case for forks.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use super::base_denies::{self, BaseDenies, Stored};
@@ -40,7 +40,7 @@ pub(crate) struct CreateFork {
     pub(crate) denies: BaseDenies,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for CreateFork {
     type Outcome = ();
 
@@ -164,7 +164,7 @@ pub(crate) struct Inherit {
     pub(crate) objects: Vec<Version>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Inherit {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
@@ -342,7 +342,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, fork: BucketId) -> Result<Option<ForkS
     })
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ForkStep {
     type Outcome = ();
 

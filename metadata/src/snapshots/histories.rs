@@ -3,7 +3,7 @@
 //!
 //! Lock order: the bucket's lock, then this row. Object writes never lock this row.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use holdfast_model::history::settings::check_lock_end;
 
@@ -182,7 +182,7 @@ pub(super) async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, Hi
 /// Turns on the undo log for a bucket's writes.
 pub(crate) struct SwitchOn(pub(crate) String);
 
-#[async_trait]
+#[boxed]
 impl Apply for SwitchOn {
     type Outcome = ();
 
@@ -198,7 +198,7 @@ pub(crate) struct SetHistory {
     pub(crate) expected: Option<HistorySettings>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SetHistory {
     type Outcome = Option<cuts::Cut>;
 

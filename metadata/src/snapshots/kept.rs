@@ -5,7 +5,7 @@
 //! check. A removed version gets no new rows in `history`, so the worker can release it once none
 //! are left. The worker's check and the pruning of `history` both hold the bucket's [`HistoryRow`].
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use super::cuts::is_users_cut;
@@ -89,7 +89,7 @@ async fn run_on(tx: &mut Tx<'_>, sql: &'static ListSql, uids: &[Uuid]) -> Result
 /// Checks the next versions of a bucket that are due: releases those that history does not refer to, and counts the others.
 pub(crate) struct CheckKept(pub(crate) BucketId);
 
-#[async_trait]
+#[boxed]
 impl Apply for CheckKept {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -11,7 +11,7 @@ mod folders;
 
 use std::collections::VecDeque;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use super::view::{Objects, PRESENT, View};
 use crate::engine::apply::{Apply, json};
@@ -330,7 +330,7 @@ async fn stored_range(
 /// Stores sparse ranges of a bucket, if their cut still exists.
 pub(crate) struct StoreRanges(pub(crate) BucketId, pub(crate) Vec<SparseRange>);
 
-#[async_trait]
+#[boxed]
 impl Apply for StoreRanges {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -5,7 +5,7 @@ mod reads;
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_runtime::Backoff;
 use holdfast_types::mutant::{self, Mutant};
 

@@ -1,6 +1,6 @@
 //! The table `snapshots`: cuts with names and locks.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_metadata_macros::query;
 use holdfast_model::history::settings::check_lock_end;
@@ -146,7 +146,7 @@ pub(crate) struct DeleteSnapshots {
     pub(crate) names: Vec<SnapshotName>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for DeleteSnapshots {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -4,7 +4,7 @@
 //! A row is needed while some cut is later than the key's previous row and not later than the row
 //! itself. Dropping a cut therefore affects only the rows from that cut up to the next cut.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use super::cuts::{is_point, is_used_by_job, is_users_cut, next_cut};
 use super::histories::HistoryRow;
@@ -52,7 +52,7 @@ pub(crate) struct Prune {
     pub(crate) cuts: Vec<u64>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Prune {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -8,7 +8,7 @@
 //! The first walk deletes and the second copies, so that objects that were moved to other keys fit
 //! within a quota.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use serde::{Deserialize, Serialize};
 
@@ -119,7 +119,7 @@ pub async fn newest_restore(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<
 }
 
 /// Starts the restore. Returns the cut of its undo snapshot, which is still to be confirmed.
-#[async_trait]
+#[boxed]
 impl Apply for RestoreRequest {
     type Outcome = (Cut, Restore);
     const MAY_CHANGE_SETTINGS: bool = false;
@@ -285,7 +285,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Res
     }))
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for RestoreStep {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

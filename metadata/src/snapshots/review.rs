@@ -1,7 +1,7 @@
 //! The worker's review of a bucket. It applies the retention of schedules and the window, checks
 //! the size limit, and ends an unused history.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
@@ -71,7 +71,7 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
 /// Applies retention. Returns whether the bucket's flags are out of date, so that [`update_flags`] must follow.
 pub(crate) struct Review(pub(crate) BucketId);
 
-#[async_trait]
+#[boxed]
 impl Apply for Review {
     type Outcome = bool;
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -1,6 +1,6 @@
 //! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for the further steps.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use holdfast_model::history::settings::check_lock_end;
 
@@ -22,7 +22,7 @@ const SCHEDULE_CHECK_MS: u64 = 60_000;
 
 /// Begins the snapshot's cuts and returns them in bucket order. Fails with `SourceChanged` if
 /// history is off in one of the buckets.
-#[async_trait]
+#[boxed]
 impl Apply for NewSnapshot {
     type Outcome = Vec<Cut>;
     const MAY_CHANGE_SETTINGS: bool = false;
@@ -120,7 +120,7 @@ pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool)> {
 /// abandoned ones.
 pub(crate) struct BeginDueCuts(pub(crate) Vec<BucketId>);
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginDueCuts {
     type Outcome = Vec<Cut>;
     const MAY_CHANGE_SETTINGS: bool = false;

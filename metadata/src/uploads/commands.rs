@@ -5,7 +5,7 @@
 //! upload's row. This is needed because the uploads of a deleted bucket, which can get no more
 //! parts, are ended without their advisory locks.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
@@ -37,7 +37,7 @@ pub(crate) struct BeginUpload {
     pub(crate) create: CreateUpload,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginUpload {
     type Outcome = Upload;
 
@@ -118,7 +118,7 @@ async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucke
     Ok(bucket)
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for PutPart {
     type Outcome = Part;
     const BUFFERS_WRITES: bool = true;

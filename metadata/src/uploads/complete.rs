@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
@@ -43,7 +43,7 @@ struct OpenUpload {
     may_have_plain_parts: bool,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for CompleteUpload {
     type Outcome = Published;
     const BUFFERS_WRITES: bool = true;
@@ -131,7 +131,7 @@ impl Apply for CompleteUpload {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Staged<CompleteUpload> {
     type Outcome = Published;
 

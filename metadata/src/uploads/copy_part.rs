@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::command::CopyPart;
@@ -22,7 +22,7 @@ use crate::regions::{StoredBytes, Turn, copying};
 use crate::sql::{Statement, Tx, Writes, values};
 use crate::uploads::commands::{insert_part, open_for_part};
 
-#[async_trait]
+#[boxed]
 impl Apply for CopyPart {
     type Outcome = Part;
 

@@ -5,7 +5,7 @@ use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::CopyPart;
 use holdfast_metadata::model::{Bucket, OpId, Part, Quota, Upload, UploadState, Version};
@@ -51,7 +51,7 @@ impl Rows {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Rows {
     async fn after(&self, sql: &str, rows: u64) -> Result<(), sqlx::Error> {
         if sql.starts_with("BEGIN") {

@@ -4,8 +4,8 @@
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_metadata::recovery::drill::{
     Drill, DrillError, DrillJournal, DrillPass, DrillRecord, DrillSpace, DrillStep,
 };
@@ -24,7 +24,7 @@ const DIFFERENCES: &str = "the journal differs from the database: 1 row of setti
 
 struct SharedChain(Mutex<Chain>);
 
-#[async_trait]
+#[boxed]
 impl JournalStore for SharedChain {
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
         self.0.lock().await.files.list(drive).await

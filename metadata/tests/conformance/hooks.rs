@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::StatementHook;
 use sqlx::{AssertSqlSafe, Connection as _};
 use tokio::sync::Semaphore;
@@ -38,7 +38,7 @@ impl Watch {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Watch {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         self.statements.lock().unwrap().push(sql.to_owned());
@@ -222,7 +222,7 @@ fn reset() -> sqlx::Error {
     std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for LostCommit {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         let lost = sql == "COMMIT" && self.take(&[Loss::Request]).is_some();
@@ -266,7 +266,7 @@ impl Gate {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Gate {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         if sql == "COMMIT" {
@@ -281,7 +281,7 @@ impl StatementHook for Gate {
 /// A gate that delays the responses to COMMITs.
 pub(crate) struct AfterCommit(pub(crate) Gate);
 
-#[async_trait]
+#[boxed]
 impl StatementHook for AfterCommit {
     async fn after(&self, sql: &str, _rows: u64) -> Result<(), sqlx::Error> {
         self.0.before(sql).await
@@ -291,7 +291,7 @@ impl StatementHook for AfterCommit {
 /// Simulates a bug that panics in the writer.
 pub(crate) struct Panic;
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Panic {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         assert_ne!(sql, "COMMIT", "as this test wants it");
@@ -318,7 +318,7 @@ impl Stop {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Stop {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         if sql.contains(self.before) && self.armed.swap(false, Ordering::SeqCst) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::model::VersionSelector;
 use holdfast_metadata::{
     DatabaseServer, LocalView, Metadata, MetadataConfig, MetadataError, ReadMode, SessionToken,
@@ -290,7 +290,7 @@ fn after_a_failover_a_higher_lsn_on_the_old_timeline_satisfies_nobody() {
 /// Makes the setting unsafe just before one COMMIT, after the write was admitted.
 struct ReloadBeforeCommit(Arc<Pair>, AtomicBool);
 
-#[async_trait]
+#[boxed]
 impl StatementHook for ReloadBeforeCommit {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         if sql == "COMMIT" && self.1.swap(false, Ordering::SeqCst) {

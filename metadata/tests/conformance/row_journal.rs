@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Seek as _};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::recovery::image::{ImageInfo, ImageReader};
 use holdfast_metadata::recovery::row_journal::{
@@ -22,7 +22,7 @@ use super::world::{HOUR_MS, World, on_postgres, on_postgres_unjournalled};
 #[derive(Default, Clone)]
 pub(crate) struct Files(pub(crate) BTreeMap<String, Bytes>);
 
-#[async_trait]
+#[boxed]
 impl FileSink for Files {
     async fn store(&mut self, name: &FileName, file: Bytes) -> io::Result<()> {
         assert!(self.0.insert(name.to_string(), file).is_none());
@@ -34,7 +34,7 @@ impl FileSink for Files {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl JournalStore for Files {
     async fn list(&self, _: DriveId) -> io::Result<Vec<String>> {
         Ok(self.0.keys().cloned().collect())

@@ -12,7 +12,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::{Metadata, StatementHook};
 use holdfast_types::ManualClock;
 use rand::RngExt as _;
@@ -104,7 +104,7 @@ impl Stops {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Stops {
     async fn before(&self, _sql: &str) -> Result<(), sqlx::Error> {
         self.stop().await;

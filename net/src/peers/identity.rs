@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use http::request::Parts;
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest, Sha256};

@@ -23,10 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::release::{OURS, at_least};
 use holdfast_types::spool::Spool;
@@ -407,7 +406,7 @@ async fn name_cluster(link: Arc<Link>, cluster: ClusterId) {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentStore for RemoteStore {
     async fn create(
         &self,

@@ -14,7 +14,7 @@ mod spool;
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_net::server::{
     HttpService, Limits, Refusal, RequestBody, RequestId, Transport, serve,

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{Deleted, FragmentHeader, FragmentId, FragmentWriter, StoreError};
 use tokio::sync::{mpsc, oneshot};
@@ -54,7 +54,7 @@ impl SmallWriter {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for SmallWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         let number = self.put.blocks.len() as u64;

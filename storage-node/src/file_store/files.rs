@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::{DriveId, FileStore, JournalStore};
 
 use super::FileStoreFolder;
@@ -37,7 +37,7 @@ impl AsyncFileStore {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl JournalStore for AsyncFileStore {
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
         self.on_disk(drive, |shelf| shelf.list()).await

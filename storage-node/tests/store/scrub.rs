@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::common::{Lab, large, run, small};
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Fault, SimOp, Survival};
 use holdfast_storage_node::{Finding, LocalStore, NotTaken, Scrub, ScrubReport, ScrubStep};
@@ -21,7 +21,7 @@ struct Notes {
     refuses: Mutex<bool>,
 }
 
-#[async_trait]
+#[boxed]
 impl ScrubReport for Notes {
     async fn bad(
         &self,

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::events::LogBounds;
@@ -44,7 +44,7 @@ impl LogTrimmer {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for LogTrimmer {
     fn name(&self) -> &'static str {
         "change-log"

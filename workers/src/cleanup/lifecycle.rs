@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use holdfast_macros::boxed;
 use holdfast_metadata::buckets::lifecycle::{
     DueLifecycle, LifecycleBacklog, LifecycleDay, LifecycleOutcome,
 };
@@ -138,7 +138,7 @@ impl Lifecycle {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Lifecycle {
     fn name(&self) -> &'static str {
         "lifecycle"

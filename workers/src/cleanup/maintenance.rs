@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_types::BlobId;
@@ -99,7 +99,7 @@ fn building(up_to: BlobId) -> String {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for MetadataMaintenance {
     fn name(&self) -> &'static str {
         match self.kind {

@@ -23,9 +23,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::command::SweepOutcome;
@@ -193,7 +193,7 @@ impl Sweeper {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Sweeper {
     fn name(&self) -> &'static str {
         "sweep"

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::clock_guard::{ClockDoubt, ClockStatus};
 use time::OffsetDateTime;

@@ -4,8 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::cluster::membership::Membership;
@@ -164,7 +163,7 @@ impl NodeWatch {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for NodeWatch {
     fn name(&self) -> &'static str {
         "nodes"

@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::{Rewrapped, WrappedRow};
 use holdfast_sealing::{Keyring, MasterKeyId};
@@ -67,7 +67,7 @@ impl Rewrapper {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Rewrapper {
     fn name(&self) -> &'static str {
         "rewrap"

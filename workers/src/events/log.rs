@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::events::{
     Backlog, ChangeConsumer, DeadLetter, DeadLetterRetry, LetterCount, Notifications, RetryOutcome,
     TestMessage, Webhook,
@@ -25,7 +25,7 @@ pub(super) struct Begin {
 }
 
 /// The metadata, as one delivery sees it. A write that returns `Ok` is durable.
-#[async_trait]
+#[boxed]
 pub(super) trait Log: Send + Sync + 'static {
     /// The webhook's name.
     fn webhook(&self) -> &str;
@@ -141,7 +141,7 @@ impl MetadataLog {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Log for MetadataLog {
     fn webhook(&self) -> &str {
         &self.webhook

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::events::{LetterCount, TestMessage, Webhook};
 use holdfast_metadata::{Metadata, MetadataError};
 pub use holdfast_model::status::WebhookStatus;

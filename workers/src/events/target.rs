@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_metadata::events::Webhook;
 use holdfast_net::{Allowance, HttpUrl, Net, Poster, Reply, Wire};
 use http::HeaderValue;
@@ -33,7 +33,7 @@ impl fmt::Display for Refusal {
 }
 
 /// A destination for events.
-#[async_trait]
+#[boxed]
 pub(super) trait Target: Send + Sync + 'static {
     /// Posts once, with a timeout. The target may have received the event even if the post fails.
     async fn post(&self, body: String) -> Answer;
@@ -82,7 +82,7 @@ impl HttpTarget {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Target for HttpTarget {
     async fn post(&self, body: String) -> Answer {
         match self.0.post(Bytes::from(body)).await {

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use holdfast_erasure::Spread;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentStore, Layout};
@@ -213,7 +213,7 @@ impl Census {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Census {
     fn name(&self) -> &'static str {
         "census"

@@ -34,7 +34,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_types::{BlobId, Clock, Drive, DriveId, FragmentStore, Region};
 use serde::{Deserialize, Serialize};
@@ -194,7 +194,7 @@ fn is_compared(drive: &Drive) -> bool {
     drive.state.is_well() || drive.is_full()
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Inventory {
     fn name(&self) -> &'static str {
         "inventory"

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement::index::{SetFilter, SetWalk};
 pub use holdfast_model::status::DriveDependents;

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::drives::{DriveDuty, Running};
 use holdfast_metadata::cluster::queues::Queue;
@@ -234,7 +234,7 @@ impl LostDrives {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for LostDrives {
     fn name(&self) -> &'static str {
         "lost-drives"

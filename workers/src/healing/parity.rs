@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use holdfast_erasure::{Blobs, ParityCheck};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement::walk::PlacementWalk;
 use holdfast_metadata::repair::samples::Share;
@@ -130,7 +130,7 @@ impl ParitySampler {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for ParitySampler {
     fn name(&self) -> &'static str {
         "parity-check"

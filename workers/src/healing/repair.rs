@@ -21,8 +21,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use holdfast_erasure::Blobs;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
@@ -395,7 +395,7 @@ fn can_be_read(states: &HashMap<DriveId, DriveState>) -> HashSet<DriveId> {
     readable.map(|(drive, _)| *drive).collect()
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Repairer {
     fn name(&self) -> &'static str {
         NAME

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::StreamExt as _;
 use holdfast_erasure::{Blobs, FragmentCheck};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::command::ReportDebts;
@@ -240,7 +240,7 @@ fn debt(drive: DriveId, fragment: &FragmentId, kind: DebtKind) -> Debt {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Sampler {
     fn name(&self) -> &'static str {
         "sample"

@@ -11,10 +11,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, FragmentCheck, NoObserver};
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
@@ -69,7 +69,7 @@ fn dead() -> sqlx::Error {
     sqlx::Error::Io(io::Error::other("the process is dead"))
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Statements {
     async fn before(&self, _sql: &str) -> Result<(), sqlx::Error> {
         self.0.begin().map(|_| ()).map_err(|_| dead())
@@ -113,7 +113,7 @@ struct Writer {
     steps: Arc<Steps>,
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for Writer {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         Calls::step(&self.steps, self.drive, self.writer.write_block(block)).await
@@ -124,7 +124,7 @@ impl FragmentWriter for Writer {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentStore for Calls {
     async fn create(
         &self,
@@ -294,7 +294,7 @@ impl Armed {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Armed {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         self.now().before(sql).await

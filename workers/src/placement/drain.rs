@@ -16,9 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use holdfast_erasure::Blobs;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord, PlacedOn};
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter, SetWalk};
@@ -394,7 +393,7 @@ fn unreadable(placements: u64) -> String {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Planner for DrainPlanner {
     const NAME: &'static str = "drain";
 

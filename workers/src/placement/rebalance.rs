@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use holdfast_erasure::{BalancePlan, Blobs, DriveUsage};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_types::{BlobLocation, Drive, DriveClass, DriveId, DriveState, FragmentStore};
@@ -247,7 +247,7 @@ const fn has_share(state: DriveState) -> bool {
     matches!(state, DriveState::Online | DriveState::ReadOnly)
 }
 
-#[async_trait]
+#[boxed]
 impl Planner for RebalancePlanner {
     const NAME: &'static str = "rebalance";
 

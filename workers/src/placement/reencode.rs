@@ -21,9 +21,9 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::placement::reencode::{
     JobError, JobKind, JobProgress, JobState, ReencodeJob, SaveJob, Stage, VisitedBlob,
@@ -305,7 +305,7 @@ impl Reencoder {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Reencoder {
     fn name(&self) -> &'static str {
         "re-encode"

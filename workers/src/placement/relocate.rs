@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
 use holdfast_metadata::{Metadata, MetadataError};
@@ -26,7 +26,7 @@ pub struct Relocator<P> {
 }
 
 /// The methods of [`Worker`] in which the relocators differ.
-#[async_trait]
+#[boxed]
 pub(crate) trait Planner: Sized + Send + 'static {
     const NAME: &'static str;
 
@@ -48,7 +48,7 @@ pub(crate) trait Planner: Sized + Send + 'static {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl<P: Planner> Worker for Relocator<P> {
     fn name(&self) -> &'static str {
         P::NAME

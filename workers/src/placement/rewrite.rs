@@ -3,8 +3,8 @@
 //! The target drives are reserved before the first byte is written, and the generation is committed once it is durable
 //! on its write quorum. A failed attempt abandons the reservation, so its fragments are deleted as strays.
 
-use async_trait::async_trait;
 use holdfast_erasure::{PutSpec, Receipt};
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::placement::reencode::{Begun, SwitchOutcome};
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Placement};
@@ -25,7 +25,7 @@ pub(crate) enum End {
 }
 
 /// The steps of rewriting a blob `B`, with an outcome of type `O`.
-#[async_trait]
+#[boxed]
 pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
     async fn reserve(&self, blob: &B, targets: Targets) -> Result<Begun>;
     async fn write(&self, blob: &B, spec: PutSpec, drives: &Drives) -> Result<Receipt, O>;

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use holdfast_erasure::{Blobs, Spread};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
 use holdfast_types::{BlobLocation, Drive, FragmentStore};
@@ -132,7 +132,7 @@ const fn has_work(risk: &Risk, counted_ms: u64) -> bool {
     risk.as_of_ms > counted_ms && risk.misplaced.movable > 0
 }
 
-#[async_trait]
+#[boxed]
 impl Planner for SpreadPlanner {
     const NAME: &'static str = "spread";
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::recovery::drill::{
@@ -109,7 +109,7 @@ impl DrillWorker {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for DrillWorker {
     fn name(&self) -> &'static str {
         DRILL

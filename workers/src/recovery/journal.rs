@@ -14,7 +14,7 @@ mod writer;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::recovery::row_journal::{RegionJournal, Survey};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{DriveId, FragmentStore, JournalStore};

@@ -8,8 +8,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::placement::reencode::{Begun, BlobOwners, SwitchOutcome};
@@ -274,7 +274,7 @@ struct Attempt<'c> {
     source: Mutex<Option<Source<'c>>>,
 }
 
-#[async_trait]
+#[boxed]
 impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
     async fn reserve(&self, copy: &OwedCopy, targets: Targets) -> Result<Begun> {
         let begin = BeginCopy {

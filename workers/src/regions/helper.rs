@@ -10,9 +10,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_erasure::Blobs;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::repair::move_tasks::{COPY_WORKER, ClaimedTask};
 use holdfast_metadata::{Metadata, MetadataError};
@@ -126,7 +126,7 @@ async fn finish(
     outcomes
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for CopyHelper {
     fn name(&self) -> &'static str {
         "copy-tasks"

@@ -8,10 +8,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use holdfast_erasure::Blobs;
 use holdfast_erasure::forecast::what_if::{WhatIf, Writes};
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::model::{BucketId, Policy};
 use holdfast_metadata::snapshots::{Arrival, DuePoints, Reach, SafePoint};
@@ -261,7 +261,7 @@ fn to_drop<'a>(
     Vec::new()
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for SafePoints {
     fn name(&self) -> &'static str {
         "safe-points"

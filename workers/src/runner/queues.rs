@@ -59,7 +59,7 @@ const LONGEST_IDLE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
-    use async_trait::async_trait;
+    use holdfast_macros::boxed;
     use tokio::time::sleep;
 
     use super::*;
@@ -68,7 +68,7 @@ mod tests {
 
     struct Idle(Option<Queue>);
 
-    #[async_trait]
+    #[boxed]
     impl Worker for Idle {
         fn name(&self) -> &'static str {
             "idle"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::{Metadata, MetadataConfig, StatementHook};
 use holdfast_test_support::postgres::{Server, new_folder};
@@ -48,7 +48,7 @@ impl Sent {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for Sent {
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         self.round_trips.fetch_add(1, Ordering::Relaxed);

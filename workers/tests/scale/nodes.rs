@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{
     Deleted, Drive, DriveId, DriveState, FragmentHeader, FragmentId, FragmentIndex, FragmentStore,
@@ -234,7 +234,7 @@ impl Contents {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentStore for Nodes {
     async fn create(
         &self,
@@ -343,7 +343,7 @@ struct Writer {
     id: FragmentId,
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for Writer {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         self.nodes.transfer(block.len() as u64).await;

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin_api::api;
@@ -12,6 +11,7 @@ use holdfast_admin_api::maintenance::backups::{
     BackupView, BackupsView, ExtendRestorePoint, RestorePointView, RestorePointsView, TakeBackup,
 };
 use holdfast_admin_api::units::bytes;
+use holdfast_macros::boxed;
 
 use crate::maintenance::verify::AdminVerifyArgs;
 use crate::text::dates;

@@ -5,11 +5,11 @@
 
 use std::sync::atomic::Ordering;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_admin_api::api::GetHealth;
 use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess, ServiceReport};
 use holdfast_types::Region;

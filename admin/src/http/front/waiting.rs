@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use axum::body::Body;
 use holdfast_admin_api::api::{GetHealth, GetReadiness};
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::status::probes::{HealthView, Readiness, STARTING};
+use holdfast_macros::boxed;
 use holdfast_net::server::RequestId;
 use http::{Request, Response, StatusCode};
 
@@ -32,7 +32,7 @@ impl WaitingFront {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl AdminService for WaitingFront {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let id = request.extensions().get().copied();

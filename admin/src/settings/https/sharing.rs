@@ -4,10 +4,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::SeenProcess;
 use holdfast_net::peers::PeerIdentity;
@@ -97,7 +96,7 @@ struct Sharing {
     service: Arc<dyn AdminService>,
 }
 
-#[async_trait]
+#[boxed]
 impl AdminService for Sharing {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();

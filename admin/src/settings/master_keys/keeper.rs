@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::MasterKeysInUse;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_sealing::{Keyring, MasterKey, MasterKeyId};

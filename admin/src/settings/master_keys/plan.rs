@@ -5,7 +5,7 @@
 //! drives that fail together reveal nothing. It is lower if the remaining drives could not rebuild
 //! the keys otherwise, and 1 only if an object can be on every drive.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::folders::FoundDrive;
 use holdfast_types::Layout;
@@ -25,7 +25,7 @@ pub(crate) struct Shape {
 }
 
 /// A running server. Each pass reads the server's shape again once it holds the lock.
-#[async_trait]
+#[boxed]
 pub(crate) trait ShapeSource: Sync {
     /// Returns the store's current shape and its readable drives.
     async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError>;

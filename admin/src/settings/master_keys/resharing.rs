@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use holdfast_admin_api::status::promise::ProtectionView;
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_storage_node::folders::FoundDrive;
@@ -121,7 +120,7 @@ impl Admin {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl ShapeSource for Admin {
     async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError> {
         let (records, mut drives) = (self.metadata.drive_records().await?, self.drives.drives());

@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use holdfast_gateway::ops::{DataFault, DataProbe};
 use holdfast_gateway::outcomes::{Fault, PROBE_HEADER, Tally};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Proxies;
 use holdfast_net::{HttpUrl, probe_listener};

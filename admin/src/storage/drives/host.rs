@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_admin_api::storage::drives::AddDrive;
+use holdfast_macros::boxed;
 use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::{DriveStats, FileStoreFolder, ScrubProgress};
 use holdfast_types::{Drive, DriveClass, DriveId, FileStore};
@@ -29,7 +29,7 @@ pub struct Taken {
 
 /// The operations that change the set of drives, and the information that only the drives' machine
 /// has.
-#[async_trait]
+#[boxed]
 pub trait DriveHost: Send + Sync + 'static {
     /// Reloads the set of drives, which another process may just have changed.
     async fn see_changes(&self) {}

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use holdfast_admin_api::storage::drives::AddDrive;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive, NewDrive, NewDriveError};
@@ -62,7 +62,7 @@ impl LocalDrives {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl DriveHost for LocalDrives {
     async fn check_drives(&self) {
         self.store.refresh().await;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_admin_api::storage::drives::AddDrive;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_remote::{Member, RemoteStore};
 use holdfast_storage_node::disk::Space;
@@ -37,7 +37,7 @@ impl NodeDrives {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl DriveHost for NodeDrives {
     async fn see_changes(&self) {
         if let Err(error) = read_members(&self.metadata, &self.store).await {

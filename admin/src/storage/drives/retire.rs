@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_types::DriveId;
 use holdfast_workers::DrainHandle;
@@ -59,7 +59,7 @@ impl RetireDrives {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for RetireDrives {
     fn name(&self) -> &'static str {
         "retire-drives"

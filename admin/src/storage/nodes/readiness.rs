@@ -8,9 +8,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_admin_api::storage::drives::AddDrive;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_remote::{NodeView, RemoteStore};
@@ -144,7 +144,7 @@ fn is_assessed(node: &NodeView) -> bool {
     node.is_probed || node.replaces_empty_drives
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for NodeReadiness {
     fn name(&self) -> &'static str {
         "node-readiness"

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{
     Deleted, Drive, DriveId, FragmentHeader, FragmentId, FragmentStore, FragmentWriter, ReadBlocks,
@@ -108,7 +108,7 @@ impl Link {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentStore for Link {
     async fn read(
         &self,

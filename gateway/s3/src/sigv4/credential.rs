@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_identity::Identity;
+use holdfast_macros::boxed;
 
 /// The secret half of a key pair. Never printed.
 #[derive(Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub struct CredentialStoreError {
 }
 
 /// A source of credentials.
-#[async_trait]
+#[boxed]
 pub trait CredentialStore: Send + Sync + 'static {
     /// Returns the credential of `access_key`. Returns `None` if the key does not exist, is
     /// disabled, or `token` is not its session token.

@@ -11,8 +11,8 @@ mod vectors;
 use std::assert_matches;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use holdfast_identity::{Account, Identity};
+use holdfast_macros::boxed;
 use holdfast_types::ManualClock;
 use http::Request;
 use http::request::{Builder, Parts};
@@ -38,7 +38,7 @@ pub(crate) fn credential() -> Credential {
 
 struct OneKey;
 
-#[async_trait]
+#[boxed]
 impl CredentialStore for OneKey {
     async fn credential(
         &self,

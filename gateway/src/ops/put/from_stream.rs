@@ -7,10 +7,10 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_identity::ObjectOwnership;
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
 use holdfast_s3::checksum::ChecksumHasher;

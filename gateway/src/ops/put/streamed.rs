@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_macros::boxed;
 use holdfast_net::server::AbortReason;
 use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3::op::{

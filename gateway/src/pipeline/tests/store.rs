@@ -3,13 +3,13 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_identity::{
     AccessPolicy, Account, AccountId, BucketAccess, Identity, KeyLimit, KeyPolicy, PolicyKind,
     PublicAccessBlock,
 };
+use holdfast_macros::boxed;
 use holdfast_metadata::identity::{BucketContext, Caller, Context};
 use holdfast_metadata::model::{Bucket, BucketId, Versioning};
 use holdfast_model::timestamp::Timestamp;
@@ -138,7 +138,7 @@ impl RecordingStore {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl S3Service for RecordingStore {
     /// Records the operation and fails. No test here needs the response of most operations.
     fn lacks(&self, operation: Operation) -> S3Error {

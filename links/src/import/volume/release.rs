@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::imports::{Import, ImportPhase, PassCursor};
 use holdfast_metadata::links::{Choice, Pair, Subject};
 use holdfast_metadata::{Metadata, MetadataError};

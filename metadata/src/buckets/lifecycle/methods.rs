@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use super::queries;

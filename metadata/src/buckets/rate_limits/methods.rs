@@ -1,6 +1,6 @@
 //! Rate limits of accounts, buckets and access keys.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::cluster::clock_guard::{ClockStatus, Recorded};
 use crate::cluster::settings::commands::put_setting;

@@ -1,6 +1,6 @@
 //! Operator settings for drives and workers. See [`crate::cluster::drives`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::DriveId;
 
 use crate::cluster::drives::DriveDuty;

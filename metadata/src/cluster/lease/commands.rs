@@ -1,7 +1,7 @@
 //! Acquires, renews and releases leases, and checks the lease under which a worker's command runs.
 
-use async_trait::async_trait;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
@@ -21,7 +21,7 @@ macro_rules! lease_row {
     };
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for TakeLease {
     type Outcome = LeaseAnswer;
 
@@ -117,7 +117,7 @@ pub(crate) struct RenewLeases {
     pub(crate) term_ms: u64,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for RenewLeases {
     /// The names and generations of the renewed leases.
     type Outcome = Vec<(String, u64)>;
@@ -144,7 +144,7 @@ pub(crate) struct EndLeases {
     pub(crate) holder: Option<Uuid>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for EndLeases {
     type Outcome = ();
 

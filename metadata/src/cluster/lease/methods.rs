@@ -1,7 +1,7 @@
 //! Leases of workers: see [`crate::cluster::lease`].
 
-use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::cluster::lease::commands::{EndLeases, RenewLeases};

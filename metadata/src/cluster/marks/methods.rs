@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use super::queries;
 use crate::cluster::marks::MarkRecords;

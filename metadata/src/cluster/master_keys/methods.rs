@@ -1,6 +1,6 @@
 //! Master keys, the data keys that they wrap, and a bucket's default encryption.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::cluster::master_keys::commands::{Retiring, retire_master_key, rewrap};
 use crate::error::Result;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::cluster::membership::{self, Membership};
 use crate::cluster::queues::floors::Floors;

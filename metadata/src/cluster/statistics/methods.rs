@@ -1,6 +1,6 @@
 //! The queries for the space usage report.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::cluster::statistics::space::{self, Position};
 use crate::error::Result;

@@ -6,7 +6,7 @@
 //! identifies the retry request. The sender clears only the request that it saw, so a new request
 //! made during the delivery is not lost.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 
 use crate::engine::apply::Apply;
@@ -71,7 +71,7 @@ pub(crate) struct Ordered {
     pub(crate) next: Option<ChangeCursor>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ApplyDeadLetterAction {
     type Outcome = Ordered;
 

@@ -1,6 +1,6 @@
 //! Dead letters: events that their webhook refused.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::events::Letters;

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use holdfast_identity::{
     AccessPolicy, Account, AccountId, Acl, ObjectOwnership, PolicyKind, PublicAccessBlock,
 };
+use holdfast_macros::boxed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -219,7 +219,7 @@ pub(crate) struct ChangeBucketAccess {
     pub(crate) change: BucketAccessChange,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ChangeBucketAccess {
     type Outcome = ();
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::Identity;
+use holdfast_macros::boxed;
 
 use crate::engine::sqlite::settings_cache::{Miss, SettingsCache};
 use crate::error::Result;

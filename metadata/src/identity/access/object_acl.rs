@@ -3,8 +3,8 @@
 //! The key's sequence and time stay the same, and the change log gets no row, because the object's
 //! content has not changed.
 
-use async_trait::async_trait;
 use holdfast_identity::{Acl, Grant, Grantee, ObjectAccess, Permission};
+use holdfast_macros::boxed;
 
 use super::bucket;
 use crate::buckets;
@@ -18,7 +18,7 @@ use crate::objects::versions::write::{Writing, read_head};
 use crate::objects::versions::{Edit, KeyChange, Kind};
 use crate::sql::{Reads, Statement, Tx, values};
 
-#[async_trait]
+#[boxed]
 impl Apply for SetObjectAcl {
     type Outcome = ();
 

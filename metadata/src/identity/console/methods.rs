@@ -1,6 +1,6 @@
 //! The records of the web console: see [`crate::identity::console`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use super::table;
 use crate::error::Result;

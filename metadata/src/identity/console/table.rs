@@ -2,7 +2,7 @@
 //!
 //! No worker cleans the table. Instead, each insert also removes up to 16 expired rows.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 
 use crate::engine::apply::Apply;
@@ -46,7 +46,7 @@ pub(crate) struct SwapRecord {
     pub(crate) detail: Option<String>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SwapRecord {
     type Outcome = bool;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_sealing::Keyring;
 
 use crate::cluster::master_keys::wrapping_key::{self, confirm_shared};

@@ -1,7 +1,7 @@
 //! Temporary credentials.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::Identity;
+use holdfast_macros::boxed;
 use holdfast_sealing::SessionSalt;
 
 use crate::error::Result;

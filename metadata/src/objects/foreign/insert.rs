@@ -1,7 +1,7 @@
 //! Publishes a version with a given id, ETag and date, either as the newest version of its key or
 //! between existing versions.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::command::Published;
 use crate::engine::apply::Apply;
@@ -80,7 +80,7 @@ impl ForeignWrite {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for InsertForeign {
     type Outcome = Published;
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -5,7 +5,7 @@
 //! keys are sent in one message, because a round trip may take 80 ms. Replaced versions go to the
 //! release queue, so that the transaction does not grow with their parts.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use super::table;
@@ -32,7 +32,7 @@ use crate::uploads::release::{self, Place};
 /// Number of keys whose statements are sent in one message.
 const KEYS_AT_ONCE: usize = 100;
 
-#[async_trait]
+#[boxed]
 impl Apply for CommitGroup {
     type Outcome = Vec<GroupWrite>;
 

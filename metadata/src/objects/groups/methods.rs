@@ -1,6 +1,6 @@
 //! Atomic groups: see [`crate::objects::groups`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use super::table;

@@ -3,7 +3,7 @@
 //! Staging locks no key and evaluates no condition. Each kind of write is staged by a [`Staged`]
 //! wrapper, which is implemented next to the command that would otherwise publish the write.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use super::table;
@@ -26,7 +26,7 @@ pub(crate) struct OpenGroup {
     pub(crate) group: Uuid,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for OpenGroup {
     type Outcome = ();
 

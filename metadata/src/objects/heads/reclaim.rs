@@ -5,7 +5,7 @@
 //! The wait between raising the floor and deleting outlasts every such statement, so no writer
 //! starts at a sequence below a deleted head. See `heads.rs` and ADR 22.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::engine::apply::Apply;
 use crate::error::Result;
@@ -25,7 +25,7 @@ pub(crate) struct ReclaimHeads {
     pub(crate) limit: usize,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ReclaimHeads {
     type Outcome = Reclaimed;
     const MAY_CHANGE_SETTINGS: bool = false;

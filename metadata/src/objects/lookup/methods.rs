@@ -1,6 +1,6 @@
 //! Looking up many objects at once.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::{Metadata, run_query, unpack_blob};

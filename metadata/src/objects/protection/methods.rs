@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::BlobLocation;
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::command::ReportDebts;
 use crate::engine::apply::Apply;
@@ -13,7 +13,7 @@ use crate::sql::Tx;
 /// Records each debt whose blob is live and whose placement still matches the report. A fragment
 /// that has moved since needs no repair. The blob and its placement stay locked until the debt is
 /// inserted, because otherwise the sweep could miss it and leave it behind.
-#[async_trait]
+#[boxed]
 impl Apply for ReportDebts {
     type Outcome = ();
 

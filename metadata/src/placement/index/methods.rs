@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, Generation, Layout, Region};
 
 use crate::error::{MetadataError, Result};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::BlobId;
 
 use super::bit;
@@ -58,7 +58,7 @@ struct Member {
     bytes: u64,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for UpdateIndex {
     type Outcome = bool;
 

@@ -5,7 +5,7 @@
 //! attempts get different generations. An attempt can switch only if the placement is unchanged
 //! since the attempt began. The fragments of the losing attempt remain recorded as strays.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, FragmentId, Generation, Region};
 
 use crate::cluster::drives;
@@ -23,7 +23,7 @@ use crate::sql::Tx;
 /// earlier. This is longer than it takes to write the largest blob.
 const ATTEMPT_MS: u64 = crate::command::GARBAGE_GRACE.as_millis() as u64;
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginMove {
     type Outcome = Begun;
 
@@ -63,7 +63,7 @@ impl Apply for BeginMove {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SwitchPlacement {
     type Outcome = SwitchOutcome;
 
@@ -145,7 +145,7 @@ pub(crate) async fn abandon_move(
     strays::hasten(tx, &blob, &region, generation).await
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SettleLayoutChecks {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

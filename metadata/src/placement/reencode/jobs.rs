@@ -6,7 +6,7 @@
 
 use std::slice;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::Region;
 use uuid::Uuid;
@@ -138,7 +138,7 @@ pub(crate) async fn take_job(
     row.as_ref().map(read_job).transpose()
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SaveJob {
     /// The job's current state in the holder's region, or `None` if another worker holds the lease.
     type Outcome = Option<JobState>;

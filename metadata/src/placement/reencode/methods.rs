@@ -1,6 +1,6 @@
 //! The queries and commands of a re-encode. See [`crate::placement::reencode`] for their order.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, Generation};
 use uuid::Uuid;
 

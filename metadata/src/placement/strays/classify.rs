@@ -7,7 +7,7 @@
 //! deleted before its quarantine ends, and even then only after [`super::deletion::JudgeStrays`] has
 //! repeated these checks.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::cleanup::horizon;
@@ -18,7 +18,7 @@ use crate::placement::{blobs, placements, strays};
 use crate::repair::inventory::{FoundVerdict, NoteFound};
 use crate::sql::Tx;
 
-#[async_trait]
+#[boxed]
 impl Apply for NoteFound {
     type Outcome = FoundVerdict;
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
@@ -29,7 +29,7 @@ pub(crate) struct JudgeStrays {
     pub(crate) sooner_ms: i64,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for JudgeStrays {
     type Outcome = Vec<StrayVerdict>;
 

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use self::objects::{ACLS, Outcome};
 pub use self::rows::Revocations;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::cleanup::horizon;

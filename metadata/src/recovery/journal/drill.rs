@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::FileStore;
 use sqlx::{AssertSqlSafe, Sqlite, Transaction};
 use tokio::task::spawn_blocking;
@@ -66,7 +66,7 @@ async fn snapshot(metadata: &Metadata) -> Result<Transaction<'static, Sqlite>, M
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Source for SqliteSource {
     fn schema(&self) -> &Schema {
         &self.schema

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_types::{ClusterId, FileStore};
 
 use super::base::on_disk;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::{ClusterId, DriveId};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

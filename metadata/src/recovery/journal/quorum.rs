@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::{DriveId, Layout};
 use serde::{Deserialize, Serialize};
 use sqlx::SqliteConnection;
@@ -171,7 +171,7 @@ impl Quorums {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Quorums {
     type Outcome = ();
 

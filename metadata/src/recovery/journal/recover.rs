@@ -16,8 +16,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_runtime::durable;
 use holdfast_types::{DriveId, FileStore};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};

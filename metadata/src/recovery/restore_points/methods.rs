@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::MetadataError;
 use crate::cluster::marks;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::{DriveId, JournalStore};
 
 use super::catalog::{Catalog, decode_record, table_of};
@@ -83,7 +83,7 @@ async fn complete_journal(metadata: &Metadata) -> Result<RegionJournal, DrillErr
         ))
 }
 
-#[async_trait]
+#[boxed]
 impl Source for PostgresSource {
     fn schema(&self) -> &Schema {
         &self.catalog.schema

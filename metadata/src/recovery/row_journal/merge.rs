@@ -5,8 +5,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::JournalStore;
 
 use super::file::{Entry, unpack};

@@ -1,6 +1,6 @@
 //! The journal of PostgreSQL: see [`crate::recovery::row_journal`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::engine::{Extent, Reader};
 use crate::error::Result;

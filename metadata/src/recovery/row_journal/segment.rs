@@ -4,10 +4,9 @@ use std::io;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{ClusterId, Region};
 use sqlx::PgConnection;
@@ -34,7 +33,7 @@ const BLOCK_BYTES: u64 = 4096;
 const WALK_TIME: Duration = Duration::from_millis(500);
 
 /// Stores the files of a segment.
-#[async_trait]
+#[boxed]
 pub trait FileSink: Send {
     /// Returns when the file is durable.
     async fn store(&mut self, name: &FileName, file: Bytes) -> io::Result<()>;

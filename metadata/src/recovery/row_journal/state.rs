@@ -1,7 +1,7 @@
 //! The progress of each region's chain, and the commands that update it. All statements are for
 //! PostgreSQL.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -240,7 +240,7 @@ pub(crate) struct BeginChain {
     pub(super) seen: Option<RegionJournal>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginChain {
     type Outcome = ();
 
@@ -289,7 +289,7 @@ impl Confirmation {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Confirmation {
     /// Whether the segment became the last of its chain.
     type Outcome = bool;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::ops::Range;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, JournalStore};
 

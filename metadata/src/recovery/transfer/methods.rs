@@ -1,6 +1,6 @@
 //! The first and last steps of a migration to another database. See [`crate::recovery::transfer`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_command};

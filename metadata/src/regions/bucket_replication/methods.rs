@@ -1,6 +1,6 @@
 //! Replication rules of buckets, and regions that are declared down.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 
 use crate::buckets::settings::SetBucketSetting;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, FragmentId, Generation, Region};
 
@@ -31,7 +31,7 @@ const SLOWEST_BYTES_PER_MS: u64 = 100;
 /// Gives each copy a generation and reserves its drives.
 pub(crate) struct BeginCopies(pub(crate) Vec<BeginCopy>);
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginCopies {
     type Outcome = Vec<Begun>;
 
@@ -122,7 +122,7 @@ pub async fn renew_copy(tx: &mut Tx<'_>, blob: BlobId, generation: Generation) -
 /// Records each copy as its blob's placement in the region, and removes the pending copy.
 pub(crate) struct SettleCopies(pub(crate) Vec<SettleCopy>);
 
-#[async_trait]
+#[boxed]
 impl Apply for SettleCopies {
     type Outcome = Vec<SwitchOutcome>;
 

@@ -1,6 +1,6 @@
 //! The queries and commands of a region's copy worker, and its bandwidth limits.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use super::queries;
 use crate::error::{MetadataError, Result};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, FragmentId, Region};
 
@@ -93,7 +93,7 @@ pub(crate) struct RecordReads {
     pub(crate) read_ms: BTreeMap<BlobId, u64>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for RecordReads {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
@@ -115,7 +115,7 @@ pub(crate) struct QueueCopies {
     pub(crate) blobs: BTreeSet<BlobId>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for QueueCopies {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
@@ -157,7 +157,7 @@ pub(crate) struct DropCopies {
     pub(crate) holders: BTreeMap<BlobId, Region>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for DropCopies {
     type Outcome = u64;
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -1,6 +1,6 @@
 //! Pins: see [`crate::regions::pins`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::{Metadata, run_query};

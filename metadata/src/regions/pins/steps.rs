@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
@@ -346,7 +346,7 @@ static MARK_RELEASED: ListSql = ListSql::new(
     ),
 );
 
-#[async_trait]
+#[boxed]
 impl Apply for PinStep {
     type Outcome = Option<PinJob>;
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -1,6 +1,6 @@
 //! The queries that an audit runs. See [`crate::repair::audit`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, DriveId, FragmentId};
 
 use super::queries;

@@ -1,6 +1,6 @@
 //! The command with which the inventory checks a fragment that it found on a drive.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::Metadata;

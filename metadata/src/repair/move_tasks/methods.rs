@@ -1,6 +1,6 @@
 //! Tasks that processes share: see [`crate::repair::move_tasks`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use tokio::time::Instant;
 
 use super::table;

@@ -5,7 +5,7 @@
 //! - Each transaction of the claiming process locks the task's row. The lease holder can therefore
 //!   take a task back only between two such transactions.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::engine::apply::Apply;
 use crate::error::Result;
@@ -29,7 +29,7 @@ static POST: ListSql = ListSql::new(
      SELECT $2, $3, $4, $5, jobs FROM listed ORDER BY place RETURNING task_number",
 );
 
-#[async_trait]
+#[boxed]
 impl Apply for PostTasks {
     type Outcome = Vec<u64>;
 
@@ -70,7 +70,7 @@ macro_rules! collect {
     };
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for CollectTasks {
     type Outcome = CollectedTasks;
 
@@ -147,7 +147,7 @@ macro_rules! claim {
     };
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ClaimTask {
     type Outcome = Option<(u64, String, u64, String)>;
 
@@ -172,7 +172,7 @@ pub(crate) struct ReportTask {
     pub(crate) outcome: Option<String>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ReportTask {
     type Outcome = ();
 

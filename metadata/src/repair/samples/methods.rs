@@ -1,6 +1,6 @@
 //! Writes that are read back as a check. See [`crate::repair::samples`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use super::queries;
 use crate::error::Result;

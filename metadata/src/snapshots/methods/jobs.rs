@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, stream};
+use holdfast_macros::boxed;
 
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 
 use crate::error::{MetadataError, Result};

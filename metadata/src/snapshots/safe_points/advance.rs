@@ -5,7 +5,7 @@
 //! the first page with a missing object. Writes queue their own copies, so the check queues only
 //! copies that are not already pending.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
@@ -124,7 +124,7 @@ pub async fn due_safe_points(tx: &mut Tx<'_>) -> Result<DuePoints> {
 /// Begins a cut in each of these buckets, in one round trip. Returns the cuts in the order of their buckets.
 pub(crate) struct BeginPoints(pub(crate) Vec<BucketId>);
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginPoints {
     type Outcome = Vec<Cut>;
     const MAY_CHANGE_SETTINGS: bool = false;
@@ -302,7 +302,7 @@ pub(crate) async fn check(
     Ok(Some(step))
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for CheckStep {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 
 use super::Reach;
@@ -111,7 +111,7 @@ pub(crate) struct Align {
     reach: Reach,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Align {
     type Outcome = ();
 

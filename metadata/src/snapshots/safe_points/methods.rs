@@ -1,6 +1,6 @@
 //! Safe points.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 
 use crate::error::Result;

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::ops::RangeInclusive;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 use uuid::Uuid;
@@ -590,7 +590,7 @@ impl RecoveryStep {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for RecoveryStep {
     type Outcome = Recovered;
     const MAY_CHANGE_SETTINGS: bool = false;

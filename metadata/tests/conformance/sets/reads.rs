@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_metadata::model::VersionSelector;
 use holdfast_metadata::{CacheUse, Metadata, MetadataError, StatementHook};
 
@@ -61,7 +61,7 @@ fn concurrent_lookups_share_statements_and_each_gets_its_own_result() {
 /// Delays the responses to lookups.
 struct SlowLookups(Gate);
 
-#[async_trait]
+#[boxed]
 impl StatementHook for SlowLookups {
     async fn after(&self, sql: &str, _rows: u64) -> Result<(), sqlx::Error> {
         match sql.contains("LEFT JOIN slices") {

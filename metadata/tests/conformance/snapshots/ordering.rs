@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::command::{ExpectedObject, RenameObject};
 use holdfast_metadata::model::{OpId, Origin};
 use holdfast_metadata::objects::groups::CommitGroup;
@@ -23,7 +23,7 @@ struct AfterRecording {
     go: Semaphore,
 }
 
-#[async_trait]
+#[boxed]
 impl StatementHook for AfterRecording {
     async fn after(&self, sql: &str, _rows: u64) -> Result<(), sqlx::Error> {
         if sql.contains("INSERT INTO history") && self.recorded.fetch_add(1, Ordering::SeqCst) == 0

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_storage_node::{DriveStats, ScrubProgress};
 use holdfast_types::{DriveId, StoreError};
 use http::{Method, StatusCode};

@@ -7,8 +7,8 @@
 
 use std::sync::{Arc, Weak};
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_storage_node::LocalStore;
 use holdfast_types::{DriveId, FragmentId, FragmentWriter, StoreError};
 use http::Method;
@@ -52,7 +52,7 @@ pub(super) struct CountedWriter {
     pub(super) zone: Arc<Zone>,
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for CountedWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         self.zone.count_written(block.len());

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use holdfast_macros::boxed;
 use holdfast_types::{DriveId, FileReader, FileStore, FileWriter, JournalStore};
 use http::Method;
 use http_body_util::{BodyExt as _, Limited};
@@ -80,7 +80,7 @@ impl NodeJournal {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl JournalStore for NodeJournal {
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
         let mut names: Vec<String> = Vec::new();

@@ -10,9 +10,9 @@ use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::{Buf as _, Bytes};
 use holdfast_digest::Crc64;
+use holdfast_macros::boxed;
 use holdfast_types::memory::scaled;
 use holdfast_types::spool::{CHUNK_BYTES, Claim, Extent, Spool, Spooled, Wait};
 use holdfast_types::{BlobId, DriveState, Region};
@@ -109,7 +109,7 @@ impl RemoteSpool {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Spool for RemoteSpool {
     async fn look_up(
         &self,

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::{DriveId, FragmentHeader, FragmentWriter, StoreError};
 use http::{HeaderMap, Method};
 use tokio::sync::mpsc;
@@ -63,7 +63,7 @@ struct ShortWriter {
     block: Option<Bytes>,
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for ShortWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         check_block(&self.header, u64::from(self.block.is_some()), &block)?;
@@ -171,7 +171,7 @@ impl RemoteWriter {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for RemoteWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         check_block(&self.header, self.next, &block)?;

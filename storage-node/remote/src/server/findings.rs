@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_storage_node::{Finding, NotTaken, ScrubReport};
 use holdfast_types::{DriveId, FragmentId};
 use parking_lot::Mutex;
@@ -57,7 +57,7 @@ impl Findings {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl ScrubReport for Findings {
     async fn bad(
         &self,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
 use holdfast_storage_node::{DriveConfig, FileStoreFolder, LocalStore, OpenError, StoreConfig};
 use holdfast_types::{

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{FragmentHeader, FragmentWriter, StoreError};
 use tokio::sync::{mpsc, oneshot};
@@ -215,7 +215,7 @@ impl LargeWriter {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FragmentWriter for LargeWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
         let number = self.table.len() as u64;

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::marks::{Claim, MarkRecords, MarkRequest};
 use holdfast_metadata::recovery::restore_points::NewEpoch;

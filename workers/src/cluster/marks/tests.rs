@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::marks::{Claim, MarkRequest};
 use holdfast_types::mark::{Epoch, MarkChange, ReadMarks};
 use holdfast_types::{BlobId, Clock, DriveState, SystemClock};
@@ -27,7 +27,7 @@ struct Memory {
     fails_reads: bool,
 }
 
-#[async_trait]
+#[boxed]
 impl MarkStore for MemoryMarks {
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>> {
         let memory = self.0.lock();

@@ -14,7 +14,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::events::{LetterCount, NotificationRule, Webhook, WebhookDetail};
 use holdfast_metadata::model::{BucketId, ChangeEvent, VersionId};
 use holdfast_types::{ManualClock, Region};
@@ -365,7 +365,7 @@ impl Drop for Posting<'_> {
 
 struct SimTarget(Arc<World>);
 
-#[async_trait]
+#[boxed]
 impl Target for SimTarget {
     async fn post(&self, body: String) -> Answer {
         let weather = self.0.lock().weather;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::{Metadata, MetadataError};
@@ -35,7 +35,7 @@ impl DriveScrub {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for DriveScrub {
     fn name(&self) -> &'static str {
         "scrub"
@@ -121,7 +121,7 @@ impl Notes {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl ScrubReport for Notes {
     async fn bad(
         &self,

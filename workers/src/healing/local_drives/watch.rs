@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::folders::{DriveLocator, FileSystems};

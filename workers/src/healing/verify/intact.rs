@@ -1,8 +1,8 @@
 //! Verifies that one version has its full redundancy, for a caller that is about to delete another
 //! copy of it.
 
-use async_recursion::async_recursion as boxed;
 use holdfast_erasure::{Blobs, FragmentCheck, ParityCheck};
+use holdfast_macros::boxed;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind, Version};
 use holdfast_metadata::{Metadata, MetadataError};

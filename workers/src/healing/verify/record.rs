@@ -1,6 +1,6 @@
 //! Records the results of a live verification in the metadata, for repair and for the status.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::audit::BlobAudit;

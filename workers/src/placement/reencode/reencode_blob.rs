@@ -6,10 +6,10 @@
 //! is where it was, and the new fragments are recorded as strays. After the switch, the old
 //! fragments are strays.
 
-use async_trait::async_trait;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 use holdfast_erasure::{Blobs, GetError, PutError, PutSpec, Receipt};
+use holdfast_macros::boxed;
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement::reencode::{BeginMove, Begun, SwitchOutcome, SwitchPlacement};
@@ -89,7 +89,7 @@ impl Move<'_> {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Rewrite<BlobLocation, Outcome> for Move<'_> {
     async fn reserve(&self, old: &BlobLocation, targets: Targets) -> Result<Begun> {
         let begin = BeginMove {

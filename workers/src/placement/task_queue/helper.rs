@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use holdfast_erasure::Blobs;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::repair::move_tasks::CLAIM_MS;
 use holdfast_metadata::{Metadata, MetadataError};
@@ -96,7 +96,7 @@ pub(crate) async fn keep_claim(metadata: &Metadata) -> MetadataError {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for MoveWorker {
     fn name(&self) -> &'static str {
         "move-tasks"

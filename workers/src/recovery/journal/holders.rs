@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use holdfast_macros::boxed;
 use holdfast_metadata::recovery::row_journal::{FileName, FileSink, Survey};
 use holdfast_types::{Drive, DriveId, DriveState};
 use tokio::time::{Instant, timeout};
@@ -124,7 +124,7 @@ impl Holders {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl FileSink for Holders {
     async fn survey(&mut self) -> Survey {
         self.region.survey().await

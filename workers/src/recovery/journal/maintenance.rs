@@ -6,8 +6,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::recovery::row_journal::{FileName, RegionJournal, Run, SegmentId, Survey};
 use holdfast_types::{Drive, DriveId};
@@ -324,7 +324,7 @@ impl JournalMaintenance {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for JournalMaintenance {
     fn name(&self) -> &'static str {
         "journal-upkeep"

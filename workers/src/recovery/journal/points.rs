@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use holdfast_macros::boxed;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::recovery::restore_points::RestorePoint;
 use holdfast_metadata::recovery::row_journal::{JournalError, Survey};

@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::recovery::row_journal::{
     Confirmation, JournalError, RegionJournal, SegmentWriter,
@@ -268,7 +267,7 @@ fn describe(journal: &RegionJournal, has_room: bool) -> String {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for JournalWriter {
     fn name(&self) -> &'static str {
         "journal"

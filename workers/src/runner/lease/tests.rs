@@ -4,7 +4,7 @@
 use std::assert_matches;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::OrdersChange;
 use tokio::sync::{Semaphore, watch};
 
@@ -24,7 +24,7 @@ struct Marker {
     times_lost: Arc<AtomicU64>,
 }
 
-#[async_trait]
+#[boxed]
 impl Worker for Marker {
     fn name(&self) -> &'static str {
         "marker"

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_sealing::{Keyring, MasterKey, MasterKeyId};

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_metadata::cluster::drives::DriveDuty;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_remote::RemoteStore;

@@ -6,7 +6,7 @@
 //! meantime, its due time was deleted with it. The command is idempotent: after a lost reply, the
 //! next attempt sees the result of the first.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::buckets;
@@ -42,7 +42,7 @@ struct ExaminedVersion {
     altered: Option<MetadataError>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ExamineVersion {
     type Outcome = LifecycleOutcome;
 
@@ -255,7 +255,7 @@ pub(crate) struct ExamineUpload {
     pub(crate) id: Uuid,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ExamineUpload {
     type Outcome = LifecycleOutcome;
 

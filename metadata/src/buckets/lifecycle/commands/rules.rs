@@ -4,7 +4,7 @@
 //! sees the new generation and computes its due times from it. The walk starts after this command
 //! commits, so it visits every row whose due time came from other rules.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 
 use crate::buckets;
@@ -24,7 +24,7 @@ pub(crate) struct SetLifecycle {
     pub(crate) generation: u64,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for SetLifecycle {
     type Outcome = ();
 

@@ -5,7 +5,7 @@
 //! check, while one that is too late would break a rule. Versions written during the walk get their
 //! due time from their writer.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::buckets;
 use crate::buckets::lifecycle::{LifecycleDay, LifecycleRules, LifecycleWalk, Standing, Subject};
@@ -29,7 +29,7 @@ struct WalkCursor {
     upload: Option<uuid::Uuid>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for WalkLifecycle {
     type Outcome = Option<LifecycleWalk>;
 

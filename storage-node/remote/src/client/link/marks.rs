@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_macros::boxed;
 use holdfast_types::DriveId;
 use holdfast_types::mark::{Epoch, Mark, MarkChange, MarkStore, ReadMarks};
 use serde::Serialize;
@@ -53,7 +53,7 @@ async fn send_batch<T: DeserializeOwned>(
     response.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-#[async_trait]
+#[boxed]
 impl MarkStore for NodeMarks {
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>> {
         let link = self.0.link(drive).map_err(io::Error::other)?;

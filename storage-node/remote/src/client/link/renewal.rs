@@ -1,6 +1,6 @@
 //! The only two requests that are sent to a node whose certificate has expired.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_net::peers::CertificateStatus;
 use tokio::time::timeout;
 

@@ -7,7 +7,7 @@ use super::*;
 
 pub(super) struct SimLog(pub(super) Arc<World>);
 
-#[async_trait]
+#[boxed]
 impl Log for SimLog {
     fn webhook(&self) -> &str {
         "hook"

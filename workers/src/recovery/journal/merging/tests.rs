@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_metadata::recovery::row_journal::{SegmentWriter, Survey};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_storage_node::memory::MemoryStore;
@@ -28,7 +28,7 @@ struct Files {
     writes_left: AtomicUsize,
 }
 
-#[async_trait]
+#[boxed]
 impl JournalStore for Files {
     async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
         Ok(self
