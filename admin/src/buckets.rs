@@ -5,6 +5,7 @@ pub(crate) mod quotas;
 pub(crate) mod rate_limits;
 pub(crate) mod read_modes;
 pub(crate) mod retention;
+pub(crate) mod switches;
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ use crate::http::route::{Call, Reply, deleted, done, handlers, page_limit};
 use crate::iam::{account_limits, bucket_access};
 use crate::settings::gateways::minio_compat;
 
-handlers!(Catalog: list, create, delete, set_policy, set_streamed_uploads, release_audit_bucket);
+handlers!(Catalog: list, create, delete, set_policy, release_audit_bucket);
 
 /// Maximum number of buckets per page. Each bucket costs a query for its totals.
 const MAX_BUCKETS: usize = 100;
@@ -146,24 +147,6 @@ async fn release_audit_bucket(
     ))
 }
 
-async fn set_streamed_uploads(
-    catalog: &Catalog,
-    call: &Call<api::SetBucketStreamedUploads>,
-) -> Reply<DoneView> {
-    let (bucket, enabled) = (call.params.bucket.as_str(), call.body()?.enabled);
-    catalog
-        .metadata
-        .set_streamed_uploads(bucket, enabled)
-        .await?;
-    tracing::info!(
-        bucket,
-        enabled,
-        "set whether a bucket accepts streamed uploads"
-    );
-    let verb = if enabled { "accepts" } else { "refuses" };
-    done(format!("bucket {bucket} {verb} uploads of unknown length"))
-}
-
 impl Catalog {
     /// Builds the view of a bucket, with its usage, limits and access settings.
     pub(crate) async fn bucket_view(&self, bucket: Bucket) -> Result<BucketView, AdminError> {
@@ -190,8 +173,7 @@ impl Catalog {
             rate_refused: rate.refused,
             quota: quota_view(bucket.quota),
             counted: counted.map(usage_view),
-            has_no_safe_points: bucket.replication.has_no_safe_points,
-            streamed_uploads: self.metadata.accepts_streamed_uploads(bucket.id).await?,
+            switches: switches::read(self, &bucket).await?,
             name: bucket.name,
             created_ms: bucket.created_ms,
             versioning: bucket.versioning,

@@ -45,6 +45,7 @@ topics![
     regions::outage,
     regions::safe_points,
     buckets::retention,
+    buckets::switches,
     snapshots::changes,
     snapshots::forks,
     snapshots::history,

@@ -4,12 +4,14 @@ pub mod quotas;
 pub mod rate_limits;
 pub mod read_modes;
 pub mod retention;
+pub mod switches;
 
 use holdfast_model::change::Versioning;
 use serde::{Deserialize, Serialize};
 
 use crate::buckets::quotas::QuotaView;
 use crate::buckets::rate_limits::RateLimitView;
+use crate::buckets::switches::BucketSwitches;
 use crate::endpoint::endpoints;
 use crate::endpoint::route::{DeletedView, DoneView};
 use crate::status::CountView;
@@ -27,21 +29,9 @@ endpoints! {
     /// Gives a bucket another storage policy.
     SetBucketStoragePolicy(bucket): PUT "/admin/v1/buckets/{bucket}/policy",
         BucketChange => DoneView;
-    /// Lets a bucket accept uploads of unknown length, or refuse them again.
-    SetBucketStreamedUploads(bucket): PUT "/admin/v1/buckets/{bucket}/streamed-uploads",
-        StreamedUploadsChoice => DoneView;
     /// Ends the protection of a bucket that held the audit log. This also needs `holdfast:ChangeAuditLog`.
     ReleaseAuditBucket(bucket): DELETE "/admin/v1/buckets/{bucket}/audit-log",
         () => DoneView;
-}
-
-/// The body of `PUT /admin/v1/buckets/{bucket}/streamed-uploads`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct StreamedUploadsChoice {
-    /// Whether a PutObject may omit its length.
-    pub enabled: bool,
 }
 
 /// `GET /admin/v1/buckets`.
@@ -80,12 +70,9 @@ pub struct BucketView {
     /// The regions that it is confined to; absent if it is not confined.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<String>,
-    /// Whether the bucket has opted out of safe points.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_no_safe_points: bool,
-    /// Whether it accepts uploads of unknown length.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub streamed_uploads: bool,
+    /// Its on/off settings.
+    #[serde(flatten)]
+    pub switches: BucketSwitches,
     /// Whether its bucket policy or its ACL grants something to everyone.
     pub public: bool,
     /// The bucket is not `public`, but object ACLs or a policy for some networks can admit anonymous requests.

@@ -3,23 +3,24 @@
 pub(crate) mod quota;
 pub(crate) mod rate_limit;
 mod read_mode;
+mod switches;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use holdfast_admin_api::api;
-use holdfast_admin_api::buckets::{BucketChange, BucketView, StreamedUploadsChoice};
+use holdfast_admin_api::buckets::{BucketChange, BucketView};
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::endpoint::route::DeletedView;
 
 use crate::buckets::quota::BucketQuotaArgs;
 use crate::buckets::rate_limit::BucketRateArgs;
 use crate::buckets::read_mode::BucketReadModeArgs;
+use crate::buckets::switches::SwitchCommand;
 use crate::iam::publish::PublishArgs;
 use crate::regions::BucketConfineArgs;
 use crate::storage::policies::ReencodeArgs;
 use crate::text::show;
 use crate::{Admin, done};
-use holdfast_admin_api::regions::safe_points::SafePointsChoice;
 
 #[derive(Debug, Subcommand)]
 pub enum BucketCommand {
@@ -52,24 +53,8 @@ pub enum BucketCommand {
     Confine(BucketConfineArgs),
     /// Show or set the default read mode of a bucket.
     ReadMode(BucketReadModeArgs),
-    /// Turn a replicated bucket's automatic snapshots (safe points) off, which frees their space, or on again.
-    SafePoints {
-        /// The bucket.
-        #[arg(value_name = "NAME")]
-        name: String,
-        /// Whether the bucket keeps safe points. They are on by default.
-        #[arg(value_parser = ["on", "off"])]
-        state: String,
-    },
-    /// Let a bucket accept uploads of unknown length, as ffmpeg sends them, or refuse them again.
-    StreamedUploads {
-        /// The bucket.
-        #[arg(value_name = "NAME")]
-        name: String,
-        /// Whether the bucket accepts them. They are off by default.
-        #[arg(value_parser = ["on", "off"])]
-        state: String,
-    },
+    #[command(flatten)]
+    Switch(SwitchCommand),
     /// End the protection of a bucket that held the audit log, after the log has moved.
     ReleaseAuditLog {
         /// The bucket.
@@ -126,22 +111,9 @@ impl Admin {
             }
             BucketCommand::Reencode(args) => self.reencode(args).await,
             BucketCommand::ReadMode(args) => self.read_mode(args).await,
-            BucketCommand::StreamedUploads { name, state } => {
-                let choice = StreamedUploadsChoice {
-                    enabled: state == "on",
-                };
-                self.show(api::SetBucketStreamedUploads::new(name).with(&choice), done)
-                    .await
-            }
+            BucketCommand::Switch(SwitchCommand(request)) => self.show(request, done).await,
             BucketCommand::ReleaseAuditLog { name } => {
                 self.show(api::ReleaseAuditBucket::new(name), done).await
-            }
-            BucketCommand::SafePoints { name, state } => {
-                let choice = SafePointsChoice {
-                    enabled: state == "on",
-                };
-                self.show(api::SetBucketSafePoints::new(name).with(&choice), done)
-                    .await
             }
             BucketCommand::Confine(args) => self.confine(args).await,
             BucketCommand::Publish(args) => self.publish(args).await,

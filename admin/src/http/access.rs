@@ -8,6 +8,7 @@ use holdfast_admin_api::endpoint::route::Route;
 use holdfast_gateway::audit::Trail;
 use holdfast_identity::{Conditions, Identity, Lookup, builtin, covers, evaluate_identity};
 use holdfast_net::server::UnknownClient;
+use serde::de::DeserializeOwned;
 
 use crate::http::error::AdminError;
 use crate::http::open::UnsignedAccess;
@@ -129,4 +130,12 @@ pub(crate) struct Checked {
     pub(crate) openness: UnsignedAccess,
     /// `None` only for a probe that needs no signature.
     pub(crate) caller: Option<Caller>,
+}
+
+impl Checked {
+    /// Parses the body as JSON.
+    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, AdminError> {
+        serde_json::from_slice(&self.body)
+            .map_err(|error| AdminError::invalid(format!("the body can't be read: {error}")))
+    }
 }

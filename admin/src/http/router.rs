@@ -6,15 +6,19 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response as AnyResponse};
 use axum::routing::{MethodFilter, on};
+use futures::future::BoxFuture;
 use holdfast_admin_api::api::TOPICS;
+use holdfast_admin_api::buckets::switches::SWITCHES;
 use holdfast_admin_api::endpoint::route::Route;
 use holdfast_metadata::watch_commits;
 use http::{Method, Uri};
 
+use crate::buckets::switches;
 use crate::catalog::Catalog;
 use crate::http::access::authorize;
 use crate::http::error::AdminError;
-use crate::http::route::{Binding, Incoming};
+use crate::http::response::{FullResponse, json};
+use crate::http::route::{Binding, Incoming, Reply};
 use crate::iam::bucket_access::guard_audit_log;
 use crate::state::Admin;
 
@@ -72,7 +76,7 @@ const ON_ADMIN: &[&[Binding<Admin>]] = &[
 ];
 
 const _: () = assert!(
-    count(ON_CATALOG) + count(ON_ADMIN) == count(TOPICS),
+    count(ON_CATALOG) + count(ON_ADMIN) + SWITCHES.len() == count(TOPICS),
     "every endpoint needs one handler"
 );
 
@@ -92,6 +96,15 @@ const fn count<T>(mut topics: &[&[T]]) -> usize {
 /// If two routes match the same requests.
 pub(crate) fn router(catalog: &Arc<Catalog>, admin: Option<&Arc<Admin>>) -> Router {
     let mut router = add_routes(Router::new(), ON_CATALOG, catalog, catalog);
+    for switch in SWITCHES {
+        let route = &switch.route;
+        router = add_route(router, route, catalog, catalog, move |catalog, incoming| {
+            Box::pin(async move {
+                let done = switches::set(catalog, switch, &incoming).await?;
+                Ok(json(route.options.status, &done))
+            })
+        });
+    }
     if let Some(admin) = admin {
         router = add_routes(router, ON_ADMIN, admin, catalog);
     }
@@ -102,8 +115,9 @@ pub(crate) fn router(catalog: &Arc<Catalog>, admin: Option<&Arc<Admin>>) -> Rout
 
 /// Returns whether only a worker can handle requests for this route.
 pub(crate) fn needs_worker(route: &Route) -> bool {
-    let mut bindings = ON_CATALOG.iter().copied().flatten();
-    !bindings.any(|it| it.route.action == route.action)
+    let bound = ON_CATALOG.iter().copied().flatten().map(|it| &it.route);
+    let mut on_catalog = bound.chain(SWITCHES.iter().map(|it| &it.route));
+    !on_catalog.any(|it| it.action == route.action)
 }
 
 fn add_routes<S: Send + Sync + 'static>(
@@ -113,27 +127,42 @@ fn add_routes<S: Send + Sync + 'static>(
     catalog: &Arc<Catalog>,
 ) -> Router {
     for Binding { route, handler } in topics.iter().copied().flatten() {
-        let serve = async move |state: State<(Arc<S>, Arc<Catalog>)>, incoming: Incoming| {
-            let State((scope, catalog)) = state;
-            authorize(route, &incoming.checked)?;
-            if route.method == Method::GET {
-                return handler(&scope, incoming).await;
-            }
-            if let Some((bucket, caller)) = incoming.bucket().zip(incoming.checked.caller.as_ref())
-            {
-                guard_audit_log(&catalog, caller, bucket).await?;
-            }
-            incoming.note_arguments(route.query);
-            match watch_commits(handler(&scope, incoming)).await {
-                (reply, true) => reply.map_err(AdminError::after_commit),
-                (reply, false) => reply,
-            }
-        };
-        let method = MethodFilter::try_from(route.method.clone()).expect("axum knows the method");
-        let state = (Arc::clone(scope), Arc::clone(catalog));
-        router = router.route(route.path, on(method, serve).with_state(state));
+        router = add_route(router, route, scope, catalog, *handler);
     }
     router
+}
+
+/// Adds a route that authorizes the caller and records changes in the audit log, and then runs
+/// `handler`.
+fn add_route<S: Send + Sync + 'static, H>(
+    router: Router,
+    route: &'static Route,
+    scope: &Arc<S>,
+    catalog: &Arc<Catalog>,
+    handler: H,
+) -> Router
+where
+    H: for<'a> Fn(&'a S, Incoming) -> BoxFuture<'a, Reply<FullResponse>>,
+    H: Copy + Send + Sync + 'static,
+{
+    let serve = async move |state: State<(Arc<S>, Arc<Catalog>)>, incoming: Incoming| {
+        let State((scope, catalog)) = state;
+        authorize(route, &incoming.checked)?;
+        if route.method == Method::GET {
+            return handler(&scope, incoming).await;
+        }
+        if let Some((bucket, caller)) = incoming.bucket().zip(incoming.checked.caller.as_ref()) {
+            guard_audit_log(&catalog, caller, bucket).await?;
+        }
+        incoming.note_arguments(route.query);
+        match watch_commits(handler(&scope, incoming)).await {
+            (reply, true) => reply.map_err(AdminError::after_commit),
+            (reply, false) => reply,
+        }
+    };
+    let method = MethodFilter::try_from(route.method.clone()).expect("axum knows the method");
+    let state = (Arc::clone(scope), Arc::clone(catalog));
+    router.route(route.path, on(method, serve).with_state(state))
 }
 
 async fn no_route(method: Method, uri: Uri) -> AdminError {

@@ -1,8 +1,6 @@
-//! Handlers that turn safe points on and off, name them, and recover objects from them after the
-//! loss of a region.
+//! Handlers that name safe points, and recover objects from them after the loss of a region.
 
 use holdfast_admin_api::api;
-use holdfast_admin_api::endpoint::route::DoneView;
 use holdfast_admin_api::regions::parse_region;
 use holdfast_admin_api::regions::safe_points::{RecoveredView, ReturnedObjectView};
 use holdfast_admin_api::snapshots::named::SnapshotView;
@@ -10,25 +8,10 @@ use holdfast_admin_api::snapshots::restores::SkippedKeyView;
 use holdfast_metadata::snapshots::{DiffCursor, LaterProtection, Recovery, Returned, SnapshotName};
 
 use crate::catalog::Catalog;
-use crate::http::route::{Call, Reply, done, handlers};
+use crate::http::route::{Call, Reply, handlers};
 use crate::snapshots::{find_bucket, named};
 
-handlers!(Catalog: set, name, recover);
-
-async fn set(catalog: &Catalog, call: &Call<api::SetBucketSafePoints>) -> Reply<DoneView> {
-    let (bucket, enabled) = (
-        find_bucket(catalog, &call.params.bucket).await?.name,
-        call.body()?.enabled,
-    );
-    catalog.metadata.set_safe_points(&bucket, enabled).await?;
-    tracing::info!(bucket, enabled, "set a bucket's safe points");
-    done(match enabled {
-        true => format!("bucket {bucket} keeps a safe point in each region that it is copied to"),
-        false => format!(
-            "bucket {bucket} keeps no safe points: if a region is lost, objects that were deleted meanwhile can't be brought back"
-        ),
-    })
-}
+handlers!(Catalog: name, recover);
 
 async fn name(catalog: &Catalog, call: &Call<api::NameSafePoint>) -> Reply<SnapshotView> {
     let bucket = find_bucket(catalog, &call.params.bucket).await?;

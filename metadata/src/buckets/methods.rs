@@ -100,17 +100,6 @@ impl Metadata {
             .is_some())
     }
 
-    /// Changes [`Self::accepts_streamed_uploads`].
-    ///
-    /// # Errors
-    /// `NoSuchBucket`.
-    #[boxed]
-    pub async fn set_streamed_uploads(&self, bucket: &str, are_on: bool) -> Result<()> {
-        let value = are_on.then(|| "on".to_owned());
-        self.set_bucket_setting(bucket, STREAMED_UPLOADS, value)
-            .await
-    }
-
     /// Sets or removes a bucket's setting.
     ///
     /// # Errors

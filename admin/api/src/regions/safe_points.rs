@@ -3,30 +3,17 @@
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
-use crate::endpoint::route::DoneView;
 use crate::snapshots::named::SnapshotView;
 use crate::snapshots::restores::SkippedKeyView;
 use crate::status::CountView;
 
 endpoints! {
-    /// Opts a bucket out of safe points, which drops them, or in again.
-    SetBucketSafePoints(bucket): PUT "/admin/v1/buckets/{bucket}/safe-points",
-        SafePointsChoice => DoneView;
     /// Makes a snapshot of a bucket's current safe point in a region.
     NameSafePoint(bucket, region, name): POST "/admin/v1/buckets/{bucket}/safe-points/{region}/snapshots/{name}",
         () => SnapshotView, created();
     /// Gives each key of a snapshot whose object was lost with a region its newest surviving one, one page at a time.
     RecoverObjects(bucket; after): POST "/admin/v1/buckets/{bucket}/recover",
         RecoveryRequest => RecoveredView, all_rights();
-}
-
-/// The body of `PUT /admin/v1/buckets/{bucket}/safe-points`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct SafePointsChoice {
-    /// Whether the bucket keeps safe points while it is replicated. That is the default.
-    pub enabled: bool,
 }
 
 /// The newest state of a bucket of which a region has every object that it is to get.

@@ -13,6 +13,7 @@ use anyhow::{Context as _, bail};
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketView;
 use holdfast_admin_api::buckets::retention::{ObjectLockView, RetentionView};
+use holdfast_admin_api::buckets::switches::SWITCHES;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::regions::RegionsView;
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
@@ -162,7 +163,7 @@ impl Admin {
         };
         let blocked =
             "Published prefixes are left out, because the public access block disables them.";
-        Ok(Entry::named("bucket", name)
+        let mut entry = Entry::named("bucket", name)
             .with(
                 "account",
                 bucket.owner.as_deref().filter(|it| *it != FIRST_NAME),
@@ -172,9 +173,11 @@ impl Admin {
             .with(
                 "read_mode",
                 Some(mode).filter(|it| *it != ReadMode::default().to_string()),
-            )
-            .with("safe_points", bucket.has_no_safe_points.then_some(false))
-            .with("streamed_uploads", bucket.streamed_uploads.then_some(true))
+            );
+        for switch in SWITCHES {
+            entry = entry.with(switch.name, bucket.switches.non_default(switch));
+        }
+        Ok(entry
             .with("versioning", retention.versioning.then_some(true))
             .with("object_lock", object_lock(retention.object_lock))
             .with("lifecycle", list(rules))

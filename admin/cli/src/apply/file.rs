@@ -15,12 +15,13 @@ use std::path::Path;
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::buckets::retention::{LifecycleRuleView, ObjectLockView};
-use holdfast_admin_api::prefix_warning;
+use holdfast_admin_api::buckets::switches::Switch;
 use holdfast_admin_api::settings::gateways::GatewaySettingsView;
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_admin_api::storage::policies::{
     DemandRuleView, PolicyChange, PolicyRegionView, RuleView,
 };
+use holdfast_admin_api::{prefix_warning, with_switch_names};
 use holdfast_model::bucket_name::is_bucket_name;
 use holdfast_model::policy::CommitMode;
 use holdfast_model::read_mode::ReadMode;
@@ -144,43 +145,58 @@ impl WorkerEntry {
     }
 }
 
-/// `[[bucket]]`.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct BucketEntry {
-    name: Spanned<String>,
-    /// The owning account, by name or id. It can't be changed later.
-    pub(super) account: Option<String>,
-    pub(super) policy: Option<String>,
-    #[serde(default, deserialize_with = "values::quota")]
-    pub(super) quota: Option<QuotaView>,
-    #[serde(default, deserialize_with = "values::rate_limit")]
-    pub(super) rate_limit: Option<RateLimitView>,
-    #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
-    pub(super) read_mode: Option<String>,
-    pub(super) safe_points: Option<bool>,
-    pub(super) streamed_uploads: Option<bool>,
-    versioning: Option<bool>,
-    /// `Some(None)` means that the bucket must have no object lock.
-    #[serde(default, deserialize_with = "retention::object_lock")]
-    pub(super) object_lock: Option<Option<ObjectLockView>>,
-    pub(super) lifecycle: Option<Vec<LifecycleRuleView>>,
-    /// The regions to which the bucket's data is confined. An empty set allows all regions.
-    pub(super) regions: Option<BTreeSet<Region>>,
-    /// The published prefixes. The empty prefix stands for the whole bucket.
-    #[serde(default, deserialize_with = "iam::public")]
-    pub(super) public: Option<BTreeSet<String>>,
-    /// The bucket policy, apart from the published prefixes. An empty string means no policy.
-    pub(super) access_policy: Option<String>,
-    #[serde(default, deserialize_with = "history::period")]
-    pub(super) history_window: Option<OrOff>,
-    #[serde(default, deserialize_with = "history::max_size")]
-    pub(super) history_max_size: Option<OrOff>,
-    #[serde(default, deserialize_with = "history::period")]
-    pub(super) change_feed: Option<OrOff>,
-    #[serde(default, deserialize_with = "history::schedules")]
-    pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
+/// Defines `BucketEntry` with a field for each on/off setting in the table of bucket switches.
+macro_rules! bucket_entry {
+    ($($switch:ident),+) => {
+        /// `[[bucket]]`.
+        #[derive(Debug, Clone, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub(super) struct BucketEntry {
+            name: Spanned<String>,
+            /// The owning account, by name or id. It can't be changed later.
+            pub(super) account: Option<String>,
+            pub(super) policy: Option<String>,
+            #[serde(default, deserialize_with = "values::quota")]
+            pub(super) quota: Option<QuotaView>,
+            #[serde(default, deserialize_with = "values::rate_limit")]
+            pub(super) rate_limit: Option<RateLimitView>,
+            #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
+            pub(super) read_mode: Option<String>,
+            $($switch: Option<bool>,)+
+            versioning: Option<bool>,
+            /// `Some(None)` means that the bucket must have no object lock.
+            #[serde(default, deserialize_with = "retention::object_lock")]
+            pub(super) object_lock: Option<Option<ObjectLockView>>,
+            pub(super) lifecycle: Option<Vec<LifecycleRuleView>>,
+            /// The regions to which the bucket's data is confined. An empty set allows all regions.
+            pub(super) regions: Option<BTreeSet<Region>>,
+            /// The published prefixes. The empty prefix stands for the whole bucket.
+            #[serde(default, deserialize_with = "iam::public")]
+            pub(super) public: Option<BTreeSet<String>>,
+            /// The bucket policy, apart from the published prefixes. An empty string means no policy.
+            pub(super) access_policy: Option<String>,
+            #[serde(default, deserialize_with = "history::period")]
+            pub(super) history_window: Option<OrOff>,
+            #[serde(default, deserialize_with = "history::max_size")]
+            pub(super) history_max_size: Option<OrOff>,
+            #[serde(default, deserialize_with = "history::period")]
+            pub(super) change_feed: Option<OrOff>,
+            #[serde(default, deserialize_with = "history::schedules")]
+            pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
+        }
+
+        impl BucketEntry {
+            /// Returns the file's value for `switch`, or `None` if the file omits it.
+            pub(super) fn switch(&self, switch: &Switch) -> Option<bool> {
+                match switch.name {
+                    $(stringify!($switch) => self.$switch,)+
+                    _ => None,
+                }
+            }
+        }
+    };
 }
+with_switch_names!(bucket_entry);
 
 impl NodeEntry {
     /// Returns the class of the drive in `folder`, or `None` if the file sets no class.

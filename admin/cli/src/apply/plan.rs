@@ -331,15 +331,48 @@ impl Plan {
         cluster: &Cluster,
         allowed: Allowed,
     ) -> Vec<&'a Setting> {
-        let wrong = settings.iter().filter(|it| !it.is_as_wanted());
-        let (changing, by_hand): (Vec<_>, Vec<_>) =
-            wrong.partition(|it| it.may_change(cluster, allowed));
-        for setting in by_hand {
+        let changing = |it: &&Setting| self.needs_change(what, it, cluster, allowed);
+        settings.iter().filter(changing).collect()
+    }
+
+    /// Returns whether `setting` differs from the file and the file may change it. If it was set by
+    /// hand, reports that and returns false.
+    fn needs_change(
+        &mut self,
+        what: &str,
+        setting: &Setting,
+        cluster: &Cluster,
+        allowed: Allowed,
+    ) -> bool {
+        if setting.is_as_wanted() {
+            return false;
+        }
+        let may_change = setting.may_change(cluster, allowed);
+        if !may_change {
             let (name, now, wanted) = (setting.name(), &setting.now, setting.wanted());
             let reason = format!("{name} was set by hand to {now}, but the file says {wanted}");
             self.leave_by_hand(what.to_owned(), &reason);
         }
-        changing
+        may_change
+    }
+
+    /// Plans the request of each setting that needs a change. `what` names their owner, such as
+    /// `bucket films`.
+    fn set_each(
+        &mut self,
+        stage: Stage,
+        what: &str,
+        settings: impl IntoIterator<Item = (Setting, ApiRequest)>,
+        cluster: &Cluster,
+        allowed: Allowed,
+    ) {
+        for (setting, request) in settings {
+            if self.needs_change(what, &setting, cluster, allowed) {
+                let label = setting.name().replace('_', " ");
+                let words = format!("set the {label} of {what}: {}", setting.wanted());
+                self.changes.push(change(stage, words, request));
+            }
+        }
     }
 }
 

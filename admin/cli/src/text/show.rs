@@ -1,6 +1,7 @@
 //! Formats responses of the admin API as tables.
 
 use comfy_table::{Cell, CellAlignment, Table, presets};
+use holdfast_admin_api::buckets::switches::SWITCHES;
 use holdfast_admin_api::buckets::{BucketView, BucketsView};
 use holdfast_admin_api::iam::keys::{KeysView, NewKeyView};
 use holdfast_admin_api::settings::master_keys::{MasterKeyView, MasterKeysView};
@@ -106,11 +107,10 @@ pub(crate) fn bucket(bucket: &BucketView) -> String {
         ("confined to", confinement(bucket)),
         ("access", access(bucket).to_owned()),
     ];
-    rows.extend(
-        bucket
-            .streamed_uploads
-            .then(|| ("uploads", "also streamed".to_owned())),
-    );
+    for switch in SWITCHES {
+        let row = bucket.switches.non_default(switch).and(switch.text.in_show);
+        rows.extend(row.map(|(label, value)| (label, value.to_owned())));
+    }
     rows.extend(bucket.owner.clone().map(|owner| ("owner", owner)));
     let mut text = String::new();
     for (label, value) in rows {

@@ -121,8 +121,7 @@ impl<E: Endpoint> Call<E> {
     }
 
     pub(crate) fn body(&self) -> Reply<E::Request> {
-        serde_json::from_slice(&self.checked.body)
-            .map_err(|error| AdminError::invalid(format!("the body can't be read: {error}")))
+        self.checked.json()
     }
 
     /// Records the body in the audit log, for a route that names its target there. The body must

@@ -3,65 +3,68 @@
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
-use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
 
 use super::buckets::limits;
 use super::iam::note_of;
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage};
 use crate::apply::file::{AccountEntry, ClusterFile};
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
     for entry in &file.account {
-        let Some(settings) = settings(entry, cluster) else {
-            continue;
-        };
-        let name = entry.name.get_ref();
-        for setting in plan.changing(&format!("account {name}"), &settings, cluster, allowed) {
-            let (what, request) = match setting.name() {
-                "quota" => {
-                    let quota = entry.quota.unwrap_or_default();
-                    ("quota", api::SetAccountQuota::new(name).with(&quota))
-                }
-                _ => {
-                    let limit = entry.rate_limit.unwrap_or_default();
-                    (
-                        "rate limit",
-                        api::SetAccountRateLimit::new(name).with(&limit),
-                    )
-                }
-            };
-            let words = format!("set the {what} of account {name}: {}", setting.wanted());
-            plan.changes.push(change(Stage::Identity, words, request));
-        }
+        let what = format!("account {}", entry.name.get_ref());
+        let settings = settings(entry, cluster);
+        plan.set_each(Stage::Identity, &what, settings, cluster, allowed);
     }
 }
 
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
-    let all = file.account.iter().filter_map(|it| settings(it, cluster));
-    for setting in all.flatten() {
+    for (setting, _) in file.account.iter().flat_map(|it| settings(it, cluster)) {
         setting.note(cluster, notes);
     }
 }
 
-/// Returns the account's quota and rate limit settings, or `None` if the account does not exist yet
-/// or the file gives it no limit.
-fn settings(entry: &AccountEntry, cluster: &Cluster) -> Option<[Setting; 2]> {
-    let now = cluster.account_limits.get(entry.name.get_ref())?;
-    let note = note_of("account", None, entry.name.get_ref());
-    Some([
-        Setting {
-            note: format!("{note}/quota"),
-            now: limits(&now.quota),
-            wanted: entry.quota.as_ref().map(limits),
-            untouched: Some(limits(&QuotaView::default())),
-        },
-        Setting {
-            note: format!("{note}/rate_limit"),
-            now: rates(&now.rate_limit),
-            wanted: entry.rate_limit.as_ref().map(rates),
-            untouched: Some(rates(&RateLimitView::default())),
-        },
-    ])
+/// Returns the account's quota and rate limit, each with the request that sets the file's value.
+/// Returns nothing if the account does not exist yet or the file gives it no limit.
+fn settings(entry: &AccountEntry, cluster: &Cluster) -> Vec<(Setting, ApiRequest)> {
+    let name = entry.name.get_ref();
+    let Some(now) = cluster.account_limits.get(name) else {
+        return Vec::new();
+    };
+    let note = note_of("account", None, name);
+    let set_quota = api::SetAccountQuota::new(name).with(&entry.quota.unwrap_or_default());
+    let set_rate = api::SetAccountRateLimit::new(name).with(&entry.rate_limit.unwrap_or_default());
+    vec![
+        (quota(&note, &now.quota, entry.quota), set_quota.untyped()),
+        (
+            rate_limit(&note, &now.rate_limit, entry.rate_limit),
+            set_rate.untyped(),
+        ),
+    ]
+}
+
+/// Returns the quota of the account or bucket whose note name is `owner`.
+pub(super) fn quota(owner: &str, now: &QuotaView, wanted: Option<QuotaView>) -> Setting {
+    Setting {
+        note: format!("{owner}/quota"),
+        now: limits(now),
+        wanted: wanted.as_ref().map(limits),
+        untouched: Some(limits(&QuotaView::default())),
+    }
+}
+
+/// Returns the rate limit of the account or bucket whose note name is `owner`.
+pub(super) fn rate_limit(
+    owner: &str,
+    now: &RateLimitView,
+    wanted: Option<RateLimitView>,
+) -> Setting {
+    Setting {
+        note: format!("{owner}/rate_limit"),
+        now: rates(now),
+        wanted: wanted.as_ref().map(rates),
+        untouched: Some(rates(&RateLimitView::default())),
+    }
 }
 
 /// Formats a rate limit with exact numbers, because rounding could hide a change.

@@ -4,15 +4,15 @@
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::buckets::read_modes::ReadModeView;
-use holdfast_admin_api::buckets::{BucketChange, BucketView, StreamedUploadsChoice};
-use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::buckets::switches::SWITCHES;
+use holdfast_admin_api::buckets::{BucketChange, BucketView};
+use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
 use holdfast_admin_api::regions::BucketRegions;
-use holdfast_admin_api::regions::safe_points::SafePointsChoice;
 use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::FIRST_NAME;
 use holdfast_model::read_mode::ReadMode;
 
-use super::account_limits::rates;
+use super::account_limits::{self, rates};
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
@@ -26,7 +26,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             continue;
         }
         match found {
-            Some(bucket) => update(entry, bucket, cluster, allowed, plan),
+            Some(bucket) => {
+                let (what, settings) = (format!("bucket {name}"), settings(entry, bucket, cluster));
+                plan.set_each(Stage::BucketSetting, &what, settings, cluster, allowed);
+            }
             None if !allowed.by_hand && cluster.was_applied(&note_of(name)) => {
                 plan.leave_by_hand(format!("bucket {name}"), "it was deleted by hand");
             }
@@ -89,7 +92,7 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
             continue;
         };
         notes.insert(note_of(entry.name()), String::new());
-        for setting in settings(entry, bucket, cluster) {
+        for (setting, _) in settings(entry, bucket, cluster) {
             setting.note(cluster, notes);
         }
     }
@@ -121,69 +124,95 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
             .read_mode
             .as_ref()
             .map(|it| format!(", read mode {it}")),
-        (entry.safe_points == Some(false)).then(|| ", without safe points".to_owned()),
-        (entry.streamed_uploads == Some(true)).then(|| ", with streamed uploads".to_owned()),
     ];
+    let switches = SWITCHES
+        .iter()
+        .filter(|it| entry.switch(it) == Some(!it.default))
+        .map(|it| format!(", {}", it.text.in_plan));
     let account = entry.account.as_ref().map(|it| format!(" in account {it}"));
     let words = format!(
         "create bucket {name}{} with policy {policy}",
         account.unwrap_or_default()
     );
     plan.changes.push(Change {
-        then: later.into_iter().flatten().collect(),
+        then: later.into_iter().flatten().chain(switches).collect(),
         ..change(Stage::Bucket, words, api::CreateBucket.with(&body))
     });
 }
 
-fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<Setting> {
-    let setting = |name: &str, now, wanted, untouched| Setting {
-        note: format!("{}/{name}", note_of(&bucket.name)),
-        now,
-        wanted,
-        untouched: Some(untouched),
+/// Returns the settings that have a route each, with the request that sets the file's value.
+fn settings(
+    entry: &BucketEntry,
+    bucket: &BucketView,
+    cluster: &Cluster,
+) -> Vec<(Setting, ApiRequest)> {
+    let (name, note) = (entry.name(), note_of(entry.name()));
+    let setting = |key: &str, now: &str, wanted: Option<&str>, default: &str| Setting {
+        note: format!("{note}/{key}"),
+        now: now.to_owned(),
+        wanted: wanted.map(str::to_owned),
+        untouched: Some(default.to_owned()),
     };
-    let no_limit = limits(&QuotaView::default());
-    let quota = entry.quota.as_ref().map(limits);
-    let regions = regions_of(entry).map(|it| places(&it));
-    let mut settings = vec![
-        // Regions come first, because a bucket can be confined only while it is empty.
-        setting("regions", places(&bucket.regions), regions, places(&[])),
+    let mut settings = Vec::new();
+
+    // Regions come first, because a bucket can be confined only while it is empty.
+    let regions = regions_of(entry);
+    let (now, wanted) = (places(&bucket.regions), regions.as_deref().map(places));
+    let regions = regions.unwrap_or_default();
+    settings.push((
+        setting("regions", &now, wanted.as_deref(), &places(&[])),
+        api::SetBucketRegions::new(name)
+            .with(&BucketRegions { regions })
+            .untyped(),
+    ));
+    let body = BucketChange {
+        policy: entry.policy.clone(),
+        ..BucketChange::default()
+    };
+    settings.push((
         setting(
             "policy",
-            bucket.policy.clone(),
-            entry.policy.clone(),
-            DEFAULT_POLICY.to_owned(),
+            &bucket.policy,
+            entry.policy.as_deref(),
+            DEFAULT_POLICY,
         ),
-        setting("quota", limits(&bucket.quota), quota, no_limit),
-    ];
-    // These settings are recorded only if the file has them, because the applied record is limited
-    // to 1 MiB.
-    settings.extend(entry.rate_limit.as_ref().map(|wanted| {
-        let no_limit = rates(&RateLimitView::default());
-        setting(
-            "rate_limit",
-            rates(&bucket.rate_limit),
-            Some(rates(wanted)),
-            no_limit,
-        )
-    }));
-    let word = |are_on| if are_on { "on" } else { "off" }.to_owned();
-    settings.extend(entry.streamed_uploads.map(|wanted| {
-        let now = word(bucket.streamed_uploads);
-        setting("streamed_uploads", now, Some(word(wanted)), word(false))
-    }));
-    settings.extend(entry.safe_points.map(|wanted| {
-        setting(
-            "safe_points",
-            word(!bucket.has_no_safe_points),
-            Some(word(wanted)),
-            word(true),
-        )
-    }));
-    settings.extend(cluster.read_modes.get(&bucket.name).map(|now| {
-        let strong = ReadMode::default().to_string();
-        setting("read_mode", now.clone(), entry.read_mode.clone(), strong)
-    }));
+        api::SetBucketStoragePolicy::new(name).with(&body).untyped(),
+    ));
+    let request = api::SetBucketQuota::new(name).with(&entry.quota.unwrap_or_default());
+    let quota = account_limits::quota(&note, &bucket.quota, entry.quota);
+    settings.push((quota, request.untyped()));
+
+    // The other settings are recorded only if the file has them, because the applied record is
+    // limited to 1 MiB.
+    if let Some(wanted) = entry.rate_limit {
+        settings.push((
+            account_limits::rate_limit(&note, &bucket.rate_limit, Some(wanted)),
+            api::SetBucketRateLimit::new(name).with(&wanted).untyped(),
+        ));
+    }
+    let state = |is_on| if is_on { "on" } else { "off" };
+    for switch in SWITCHES.iter().rev() {
+        if let Some(wanted) = entry.switch(switch) {
+            let now = state(bucket.switches.is_on(switch));
+            settings.push((
+                setting(switch.name, now, Some(state(wanted)), state(switch.default)),
+                (switch.request)(name, wanted).untyped(),
+            ));
+        }
+    }
+    if let Some((now, mode)) = cluster.read_modes.get(name).zip(entry.read_mode.clone()) {
+        settings.push((
+            setting(
+                "read_mode",
+                now,
+                Some(&mode),
+                &ReadMode::default().to_string(),
+            ),
+            api::SetBucketReadMode::new(name)
+                .with(&ReadModeView { mode })
+                .untyped(),
+        ));
+    }
     settings
 }
 
@@ -207,76 +236,5 @@ pub(super) fn limits(quota: &QuotaView) -> String {
         (Some(bytes), None) => format!("{bytes} bytes"),
         (None, Some(objects)) => format!("{objects} objects"),
         (Some(bytes), Some(objects)) => format!("{bytes} bytes and {objects} objects"),
-    }
-}
-
-fn update(
-    entry: &BucketEntry,
-    bucket: &BucketView,
-    cluster: &Cluster,
-    allowed: Allowed,
-    plan: &mut Plan,
-) {
-    let name = entry.name();
-    let settings = settings(entry, bucket, cluster);
-    for setting in plan.changing(&format!("bucket {name}"), &settings, cluster, allowed) {
-        let wanted = setting.wanted().to_owned();
-        let (what, request) = match setting.name() {
-            "quota" => {
-                let quota = entry.quota.unwrap_or_default();
-                (
-                    "quota",
-                    api::SetBucketQuota::new(name).with(&quota).untyped(),
-                )
-            }
-            "rate_limit" => {
-                let limit = entry.rate_limit.unwrap_or_default();
-                (
-                    "rate limit",
-                    api::SetBucketRateLimit::new(name).with(&limit).untyped(),
-                )
-            }
-            "read_mode" => {
-                let mode = ReadModeView { mode: wanted };
-                (
-                    "read mode",
-                    api::SetBucketReadMode::new(name).with(&mode).untyped(),
-                )
-            }
-            "safe_points" => {
-                let choice = SafePointsChoice {
-                    enabled: wanted == "on",
-                };
-                (
-                    "safe points",
-                    api::SetBucketSafePoints::new(name).with(&choice).untyped(),
-                )
-            }
-            "streamed_uploads" => {
-                let choice = StreamedUploadsChoice {
-                    enabled: wanted == "on",
-                };
-                let request = api::SetBucketStreamedUploads::new(name).with(&choice);
-                ("streamed uploads", request.untyped())
-            }
-            "regions" => {
-                let regions = regions_of(entry).unwrap_or_default();
-                let request = api::SetBucketRegions::new(name).with(&BucketRegions { regions });
-                ("regions", request.untyped())
-            }
-            _ => {
-                let body = BucketChange {
-                    policy: Some(wanted),
-                    ..BucketChange::default()
-                };
-                (
-                    "policy",
-                    api::SetBucketStoragePolicy::new(name).with(&body).untyped(),
-                )
-            }
-        };
-        let words = format!("set the {what} of bucket {name}: {}", setting.wanted());
-        plan.changes
-            .push(change(Stage::BucketSetting, words, request));
     }
 }

@@ -10,10 +10,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
     let (Some(wanted), Some(setting)) = (&file.gateway, setting(file, cluster)) else {
         return;
     };
-    if !plan
-        .changing("gateways", &[setting], cluster, allowed)
-        .is_empty()
-    {
+    if plan.needs_change("gateways", &setting, cluster, allowed) {
         let words = format!("set minio_compat of all gateways: {}", wanted.minio_compat);
         let request = api::SetGatewaySettings.with(wanted);
         plan.changes.push(change(Stage::Policy, words, request));

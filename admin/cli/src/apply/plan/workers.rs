@@ -19,10 +19,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             plan.warn(what, reason);
             continue;
         };
-        if !plan
-            .changing(&what, &[setting], cluster, allowed)
-            .is_empty()
-        {
+        if plan.needs_change(&what, &setting, cluster, allowed) {
             let pace = SetPace {
                 percent: Some(percent),
             };
