@@ -5,10 +5,9 @@
 
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use holdfast_net::peers::PeerIdentity;
-use holdfast_net::{Stream, TlsError, Trust, Wire};
-use http::Uri;
+use holdfast_net::{HttpUrl, Stream, TlsError, Trust, Wire};
 
 /// A server, by scheme, host and port.
 #[derive(Clone)]
@@ -51,23 +50,15 @@ impl Endpoint {
         text: &str,
         wire: impl FnOnce(&str, &str) -> Result<Wire, TlsError>,
     ) -> anyhow::Result<Self> {
-        let example = "is not an address like http://127.0.0.1:9001";
-        let uri: Uri = text
-            .parse()
-            .with_context(|| format!("`{text}` {example}"))?;
-        let (scheme, default_port) = match uri.scheme_str() {
-            Some("http") => ("http", 80),
-            Some("https") => ("https", 443),
-            _ => bail!("`{text}` {example}"),
-        };
-        let authority = match (uri.authority(), uri.path(), uri.query()) {
-            (Some(authority), "/" | "", None) if !authority.as_str().contains('@') => authority,
-            _ => bail!("`{text}` {example}"),
-        };
-        let wire = wire(scheme, authority.host())?;
-        let authority = match authority.port_u16() {
-            Some(_) => authority.as_str().to_owned(),
-            None => format!("{authority}:{default_port}"),
+        let url = HttpUrl::parse(text)
+            .ok()
+            .filter(|url| url.path_and_query() == "/")
+            .with_context(|| format!("`{text}` is not an address like http://127.0.0.1:9001"))?;
+        let scheme = if url.is_tls() { "https" } else { "http" };
+        let wire = wire(scheme, url.host())?;
+        let authority = match url.host() {
+            ipv6 if ipv6.contains(':') => format!("[{ipv6}]:{}", url.port()),
+            host => format!("{host}:{}", url.port()),
         };
         Ok(Self {
             scheme,
