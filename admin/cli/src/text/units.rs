@@ -3,42 +3,28 @@
 
 use std::time::Duration;
 
-use crate::text::units;
+use bytesize::{ParseOptions, UnitSystem};
 
 /// Parses `4096`, `4KiB`, `1.5 TiB` or `10MB` into bytes. `K`, `M`, `G`, `T` and `P` alone are binary. Case does not
 /// matter, except that `Mb` and the like are refused: they often mean bits. A fraction of a byte is dropped.
 pub fn size(text: &str) -> Result<u64, String> {
     let invalid = || format!("not a size: `{text}`. Write it like 4096, 4KiB, 1.5GiB or 10MB");
-    let too_large = || format!("`{text}` is too large for a size");
     let trimmed = text.trim();
-    let unit = trimmed.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let number = &trimmed[..trimmed.len() - unit.len()];
-    let factor = bytes_per_unit(unit.trim_start()).ok_or_else(invalid)?;
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let is_fraction_valid = fraction.len() <= MAX_DECIMALS && !fraction.contains('.');
-    if whole.is_empty() || !is_fraction_valid || (factor == 1 && number.contains('.')) {
+    let unit = trimmed
+        .trim_start_matches(|c: char| c.is_ascii_digit() || c == '.')
+        .trim_start();
+    let may_mean_bits = unit.ends_with('b') && unit.contains(char::is_uppercase);
+    let is_fraction_of_bytes = trimmed.contains('.') && matches!(unit, "" | "b" | "B");
+    if may_mean_bits || is_fraction_of_bytes || !trimmed.starts_with(|c: char| c.is_ascii_digit()) {
         return Err(invalid());
     }
-    let digits: u128 = format!("{whole}{fraction}")
-        .parse()
-        .map_err(|_| too_large())?;
-    let scaled = digits.checked_mul(factor).ok_or_else(too_large)?;
-    u64::try_from(scaled / 10_u128.pow(fraction.len() as u32)).map_err(|_| too_large())
-}
-
-fn bytes_per_unit(unit: &str) -> Option<u128> {
-    let lower = unit.to_ascii_lowercase();
-    if matches!(lower.as_str(), "" | "b") {
-        return Some(1);
+    let options = ParseOptions::default().short_units(UnitSystem::Iec);
+    let bytes = options.parse(trimmed).map_err(|_| invalid())?.as_u64();
+    // `bytesize` saturates on overflow.
+    if bytes == u64::MAX && trimmed.parse::<u64>().is_err() {
+        return Err(format!("`{text}` is too large for a size"));
     }
-    let (prefix, rest) = lower.split_at_checked(1)?;
-    let power = "kmgtp".find(prefix)? as u32 + 1;
-    let may_mean_bits = unit.ends_with('b') && unit != lower;
-    match rest {
-        "" | "i" | "ib" if !may_mean_bits => Some(1024_u128.pow(power)),
-        "b" if !may_mean_bits => Some(1000_u128.pow(power)),
-        _ => None,
-    }
+    Ok(bytes)
 }
 
 /// Parses `500ms`, `10m`, `1.5h`, `1h 30m` or `14 days`. A number without a unit is seconds.
@@ -69,12 +55,9 @@ pub fn seconds(text: &str) -> Result<u64, String> {
     Ok(duration.as_secs())
 }
 
-/// Maximum number of decimals in a size: enough to give a size in PiB to the byte.
-const MAX_DECIMALS: usize = 18;
-
 /// Parses a size such as `4096`, `4KiB` or `10MB`, up to the maximum size of an S3 object.
 pub fn object_size(text: &str) -> Result<u64, String> {
-    let size = units::size(text)?;
+    let size = size(text)?;
     if size > MAX_OBJECT_LEN {
         return Err("more than the 5 TiB that an S3 object may have".to_owned());
     }
