@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use holdfast_admin_api::status::CountView;
 use holdfast_admin_api::units::{bytes, count};
 use holdfast_model::audit::is_unprintable;
+use holdfast_model::timestamp::Timestamp;
 use serde::Serialize;
 
 /// Escapes an object key for a terminal. Any S3 client can choose a key, so control characters,
@@ -49,12 +50,7 @@ pub(crate) fn exact(seconds: u64) -> String {
 
 /// Formats a time as `2026-12-26T09:15:00Z`, which commands accept as a point.
 pub(super) fn time(ms: u64) -> String {
-    let at = time::OffsetDateTime::from_unix_timestamp((ms / 1000).cast_signed()).ok();
-    let text = at.and_then(|at| {
-        at.format(&time::format_description::well_known::Rfc3339)
-            .ok()
-    });
-    text.unwrap_or_else(|| crate::text::dates::minute(ms))
+    Timestamp::from_ms(ms).iso8601().replace(".000Z", "Z")
 }
 
 /// Formats a count of versions, such as `1.50 GiB in 3 versions`.
