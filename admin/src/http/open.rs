@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use holdfast_admin_api::api::{GetHealth, GetMetrics, GetReadiness};
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_net::server::Networks;
+use holdfast_runtime::decode_text;
 use http::Method;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -75,8 +76,8 @@ impl MetricsReaders {
         let (Some(file), Some(sent)) = (&self.token_file, bearer_token(head)) else {
             return false;
         };
-        match tokio::fs::read(file).await {
-            Ok(content) => token(&content).is_some_and(|token| bool::from(token.ct_eq(sent))),
+        match tokio::fs::read(file).await.and_then(|it| token(&it)) {
+            Ok(token) => token.is_some_and(|token| bool::from(token.as_bytes().ct_eq(sent))),
             Err(error) => {
                 tracing::error!(
                     "can't read the metrics token in {}: {error}",
@@ -102,17 +103,17 @@ pub(crate) fn has_parameter(head: &Parts, name: &str) -> bool {
 /// # Errors
 /// If the file can't be read, or its first line is empty.
 pub fn check_token_file(file: &Path) -> io::Result<()> {
-    match token(&std::fs::read(file)?) {
+    match token(&std::fs::read(file)?)? {
         Some(_) => Ok(()),
         None => Err(io::Error::other("its first line is empty")),
     }
 }
 
 /// Returns the first line, without the white space that editors and `echo` add.
-fn token(content: &[u8]) -> Option<&[u8]> {
-    let content = content.strip_prefix(BYTE_ORDER_MARK).unwrap_or(content);
-    let line = content.split(|byte| *byte == b'\n').next()?.trim_ascii();
-    (!line.is_empty()).then_some(line)
+fn token(content: &[u8]) -> io::Result<Option<String>> {
+    let text = decode_text(content)?;
+    let line = text.lines().next().unwrap_or_default().trim_ascii();
+    Ok((!line.is_empty()).then(|| line.to_owned()))
 }
 
 fn bearer_token(head: &Parts) -> Option<&[u8]> {
@@ -123,7 +124,6 @@ fn bearer_token(head: &Parts) -> Option<&[u8]> {
 }
 
 const BEARER: &[u8] = b"Bearer ";
-const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 #[cfg(test)]
 mod tests {
@@ -132,10 +132,14 @@ mod tests {
     #[test]
     fn a_token_is_the_first_line_however_it_was_saved() {
         for content in ["t0k", "t0k\n", " t0k \r\nnot this\n", "\u{FEFF}t0k\r\n"] {
-            assert_eq!(token(content.as_bytes()), Some(&b"t0k"[..]), "{content:?}");
+            assert_eq!(
+                token(content.as_bytes()).unwrap().as_deref(),
+                Some("t0k"),
+                "{content:?}"
+            );
         }
         for content in ["", "\n", "\u{FEFF}", " \r\nt0k"] {
-            assert_eq!(token(content.as_bytes()), None, "{content:?}");
+            assert_eq!(token(content.as_bytes()).unwrap(), None, "{content:?}");
         }
     }
 }

@@ -60,13 +60,9 @@ export function preview(target, headers) {
   );
 }
 
-/** UTF-16 with a byte order mark, UTF-8, or else Windows-1252; `null` for binary data. */
+/** UTF-16 with a byte order mark, or else UTF-8; `null` for binary data. */
 function decode(start) {
   const marked = { "255,254": "utf-16le", "254,255": "utf-16be" }[start.subarray(0, 2).join()];
   if (!marked && start.some((byte) => byte < 7)) return null;
-  try {
-    return new TextDecoder(marked ?? "utf-8", { fatal: true }).decode(start, { stream: true });
-  } catch {
-    return new TextDecoder("windows-1252").decode(start);
-  }
+  return new TextDecoder(marked ?? "utf-8").decode(start, { stream: true });
 }
