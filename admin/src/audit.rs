@@ -17,18 +17,19 @@ use crate::http::route::{Call, Reply, handlers};
 handlers!(Catalog: trace, find);
 
 async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<TraceView> {
-    let asked = &call.params;
-    let statuses = asked.status.as_deref().map(status_patterns).transpose()?;
+    let params = &call.params;
+    let statuses = params.status.as_deref().map(status_patterns).transpose()?;
     let is_wanted = |event: &AuditEvent| {
         let source_key = event
             .principal
             .as_ref()
             .and_then(|it| it.source_key.as_ref());
-        let is_of = |key: &String| [event.access_key.as_ref(), source_key].contains(&Some(key));
+        let has_access_key =
+            |key: &String| [event.access_key.as_ref(), source_key].contains(&Some(key));
         let is_selected = |bucket: Option<&str>, keys: &[&str]| {
             let has_key = |prefix: &String| keys.iter().any(|it| it.starts_with(prefix));
-            asked.bucket.as_deref().is_none_or(|it| bucket == Some(it))
-                && asked.key.as_ref().is_none_or(has_key)
+            params.bucket.as_deref().is_none_or(|it| bucket == Some(it))
+                && params.key.as_ref().is_none_or(has_key)
         };
         let keys: Vec<&str> = event
             .key
@@ -42,12 +43,12 @@ async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<Trac
         event.operation != api::TraceRequests::ACTION.trim_start_matches("admin:")
             && (is_selected(event.bucket.as_deref(), &keys)
                 || source.is_some_and(|(bucket, key)| is_selected(Some(bucket.as_str()), &[key])))
-            && asked.access_key.as_ref().is_none_or(is_of)
+            && params.access_key.as_ref().is_none_or(has_access_key)
             && statuses
                 .as_ref()
                 .is_none_or(|all| all.iter().any(|it| matches(it, event.status)))
     };
-    let cursor = asked.cursor.as_deref().unwrap_or_default();
+    let cursor = params.cursor.as_deref().unwrap_or_default();
     let page = catalog.audit.trace(cursor, is_wanted);
     Ok(TraceView {
         events: visible(catalog, call.caller()?, page.events).await?,

@@ -69,7 +69,7 @@ pub(crate) fn parse_name(name: &str) -> Reply<BucketName> {
 
 async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<DoneView> {
     let change: BucketChange = call.body_or_default()?;
-    call.note_body();
+    call.audit_body();
     let name = change.name.unwrap_or_default();
     let bucket = parse_name(&name)?;
     let policy = change.policy.as_deref().unwrap_or(DEFAULT_POLICY);
@@ -103,7 +103,7 @@ async fn delete(catalog: &Catalog, call: &Call<api::DeleteBucket>) -> Reply<Dele
     bucket_access::authorize(catalog, call.caller()?, &bucket, "s3:DeleteBucket").await?;
     match catalog.metadata.delete_bucket(name).await {
         Ok(()) => deleted(name),
-        Err(MetadataError::BucketNotEmpty) => Err(AdminError::exists(format!(
+        Err(MetadataError::BucketNotEmpty) => Err(AdminError::conflict(format!(
             "bucket {name} is not empty: first delete its objects, old versions and delete markers with an S3 client"
         ))),
         Err(error) => Err(error.into()),

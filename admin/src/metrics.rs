@@ -45,7 +45,7 @@ impl Admin {
         let mut page = Page(requests);
         // These query the database. Each has a deadline, so that an outage does not fail the scrape that reports it.
         let mut rollbacks = Page(String::new());
-        let (facts, drive_stats, on_demand, tables, (), ()) = tokio::join!(
+        let (facts, drive_stats, demand_usage, tables, (), ()) = tokio::join!(
             self.gather_facts(),
             self.upkeep.drives.host.stats(),
             regions::demand_usage(self),
@@ -64,7 +64,7 @@ impl Admin {
         links::show(&background.links, &mut page);
         regions::show_points(&background.history.points, &background.lags, &mut page);
         regions::show(background.lags, &mut page);
-        regions::show_demand(on_demand, &mut page);
+        regions::show_demand(demand_usage, &mut page);
         checks::show(self, &mut page);
         metadata::show(self, &mut page);
         lifecycle::show(self, &mut page);

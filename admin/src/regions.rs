@@ -21,13 +21,13 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::drives::{DriveDuty, DriveRecord};
 use holdfast_types::{BlobId, DriveClass, Region};
 
-use self::backlog::{alone, lost, pending, replication, restore};
+use self::backlog::{lost, only_in_region, pending, replication, restore};
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, done, handlers};
 use crate::snapshots;
 use crate::state::Admin;
 
-handlers!(Admin: list, add, remove, alone, forget, replication, pending, lost, restore, confine);
+handlers!(Admin: list, add, remove, only_in_region, forget, replication, pending, lost, restore, confine);
 
 async fn confine(admin: &Admin, call: &Call<api::SetBucketRegions>) -> Reply<DoneView> {
     let (bucket, BucketRegions { regions }) = (call.params.bucket.as_str(), call.body()?);
@@ -42,7 +42,7 @@ async fn confine(admin: &Admin, call: &Call<api::SetBucketRegions>) -> Reply<Don
     let to = regions.iter().map(|name| parse_region(name));
     let to = to.collect::<Result<Vec<Region>, _>>()?;
     match admin.metadata.confine_bucket(bucket, to).await {
-        Err(MetadataError::BucketNotEmpty) => Err(AdminError::exists(format!(
+        Err(MetadataError::BucketNotEmpty) => Err(AdminError::conflict(format!(
             "bucket {bucket} has objects or open uploads, which may have data in other regions: confine a new \
              bucket, and copy the objects there"
         ))),
@@ -121,26 +121,26 @@ fn folders_by_node<'r>(
 async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
     let AddRegion { name } = call.body()?;
     if admin.nodes.is_none() {
-        return Err(AdminError::exists(
+        return Err(AdminError::conflict(
             "regions need a cluster, but this store runs as one `holdfast serve` process",
         ));
     }
     let region = parse_region(&name)?;
     let is_first = region == admin.facts.first_region;
     if is_first && !admin.metadata.is_first_region_closed(&region).await? {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "region {region} exists already: it is the first region"
         )));
     }
     if admin.metadata.policy(&name).await?.is_some() {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "there is a policy named {name}, so a LocationConstraint would be ambiguous: choose another name"
         )));
     }
     for seen in admin.metadata.processes().await? {
         let process = &seen.process;
         if seen.may_serve() && process.version != admin.facts.version {
-            return Err(AdminError::exists(format!(
+            return Err(AdminError::conflict(format!(
                 "{} runs {}, and this worker {}: finish upgrading all gateways and workers first",
                 process.name, process.version, admin.facts.version
             )));
@@ -151,7 +151,7 @@ async fn add(admin: &Admin, call: &Call<api::AddRegion>) -> Reply<DoneView> {
         false => admin.metadata.add_region(region).await,
     };
     match added {
-        Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
+        Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
             "there is a region {name} already"
         ))),
         Err(error) => Err(error.into()),
@@ -172,16 +172,16 @@ async fn remove(admin: &Admin, call: &Call<api::RemoveRegion>) -> Reply<DoneView
     let name = call.params.name.as_str();
     let region = parse_region(name)?;
     if region == admin.facts.first_region {
-        return Err(AdminError::exists("the first region can't be removed"));
+        return Err(AdminError::conflict("the first region can't be removed"));
     }
-    check_unnamed(admin, &region).await?;
+    check_not_a_destination(admin, &region).await?;
     let records = admin.metadata.drive_records().await?;
     let had_drives = records.iter().any(|record| {
         let drive = record.drive.as_ref();
         drive.is_some_and(|drive| drive.region == region)
     });
     if had_drives {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "region {name} has or had drives, so it can't be removed: see `holdfast admin region plan {name}` \
              for the objects that only it stores"
         )));
@@ -198,24 +198,24 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
     let name = call.params.name.as_str();
     let region = parse_region(name)?;
     let nodes = admin.nodes.as_ref().ok_or_else(|| {
-        AdminError::exists(
+        AdminError::conflict(
             "regions need a cluster, but this store runs as one `holdfast serve` process",
         )
     })?;
     if region == admin.facts.region {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "this worker is in {name}: use an endpoint in another region"
         )));
     }
     if !exists_or_existed(admin, &region).await? {
         return Err(AdminError::not_found(format!("there is no region {name}")));
     }
-    check_unnamed(admin, &region).await?;
+    check_not_a_destination(admin, &region).await?;
     let mut processes = admin.metadata.processes().await?;
     let first_region = &admin.facts.first_region;
     processes.retain(|seen| *seen.process.region.as_ref().unwrap_or(first_region) == region);
     if let Some(seen) = processes.iter().find(|seen| seen.may_serve()) {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "{} of region {name} was alive {} s ago: a region can be forgotten only after all its processes \
              have been silent for a minute",
             seen.process.name,
@@ -224,17 +224,17 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
     }
     for (node, view) in nodes.store.nodes() {
         if view.is_ok_and(|view| view.region == region) {
-            return Err(AdminError::exists(format!(
+            return Err(AdminError::conflict(format!(
                 "storage node {} of region {name} is online, so the region is not lost and can't be forgotten",
                 node.name
             )));
         }
     }
-    let after = call.params.after.clone().map(|place| {
-        let parsed = place.parse::<BlobId>();
+    let after = call.params.after.clone().map(|cursor| {
+        let parsed = cursor.parse::<BlobId>();
         parsed.map_err(|_| {
             AdminError::invalid(format!(
-                "`{place}` is not a valid `after`: use the `next` of the previous page"
+                "`{cursor}` is not a valid `after`: use the `next` of the previous page"
             ))
         })
     });
@@ -275,17 +275,17 @@ async fn exists_or_existed(admin: &Admin, region: &Region) -> Result<bool, Admin
 }
 
 /// Refuses to remove a region that a policy or rule still sends objects to.
-async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError> {
+async fn check_not_a_destination(admin: &Admin, region: &Region) -> Result<(), AdminError> {
     let policies = admin.metadata.policies().await?;
     if let Some(policy) = policies.iter().find(|it| it.names(region)) {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "policy {0} copies objects to {region}: first run `holdfast admin policy update {0} --region-copy \
              ...` with the remaining regions",
             policy.name
         )));
     }
     if let Some(policy) = policies.iter().find(|it| it.demand_in(region).is_some()) {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "policy {0} makes copies on demand in {region}: first run `holdfast admin policy update {0} \
              --no-copies-on-demand`, or give --copy-on-demand for the remaining regions",
             policy.name
@@ -293,7 +293,7 @@ async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError>
     }
     let buckets = admin.metadata.buckets_with_replication().await?;
     if let Some(bucket) = buckets.iter().find(|it| it.replication.names(region)) {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "bucket {0} has a replication rule for {region}: remove that rule first, with `aws s3api \
              put-bucket-replication --bucket {0} ...`, or `delete-bucket-replication` if it is the only one",
             bucket.name
@@ -302,7 +302,7 @@ async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError>
     for history in snapshots::history::all(&admin.metadata).await? {
         let mut schedules = history.settings.schedules.iter();
         if let Some(schedule) = schedules.find(|it| it.regions.contains(region)) {
-            return Err(AdminError::exists(format!(
+            return Err(AdminError::conflict(format!(
                 "a snapshot schedule of bucket {0} copies to {region}: first run `holdfast admin snapshot schedule \
                  {0} --every {1}s --no-regions`, or give --region for the remaining regions",
                 history.bucket, schedule.every_seconds

@@ -183,16 +183,16 @@ fn inexact(
     lost_versions: u64,
     is_backlog_estimated: bool,
 ) -> BTreeMap<String, Inexact> {
-    let of = |accuracy| match accuracy {
+    let inexactness = |accuracy| match accuracy {
         Accuracy::Exact => None,
         Accuracy::Estimate => Some(Inexact::About),
         Accuracy::AtLeast => Some(Inexact::AtLeast),
     };
     let fields = [
-        ("open_uploads", of(totals.uploads_accuracy)),
-        ("blobs_with_debts", of(totals.debts_accuracy)),
-        ("debts", of(totals.debts_accuracy)),
-        ("garbage", of(totals.garbage_accuracy)),
+        ("open_uploads", inexactness(totals.uploads_accuracy)),
+        ("blobs_with_debts", inexactness(totals.debts_accuracy)),
+        ("debts", inexactness(totals.debts_accuracy)),
+        ("garbage", inexactness(totals.garbage_accuracy)),
         (
             "lost_versions",
             (lost_versions >= MOST_LOST_COUNTED).then_some(Inexact::AtLeast),
@@ -204,7 +204,7 @@ fn inexact(
     ];
     let fields = fields.into_iter();
     fields
-        .filter_map(|(field, how)| Some((field.to_owned(), how?)))
+        .filter_map(|(field, bound)| Some((field.to_owned(), bound?)))
         .collect()
 }
 

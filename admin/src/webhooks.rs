@@ -25,7 +25,10 @@ handlers!(Admin: list, create, show, delete, test);
 
 async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView> {
     let all = admin.metadata.webhooks().await?;
-    let webhooks = all.into_iter().map(|one| admin.shown(one)).collect();
+    let webhooks = all
+        .into_iter()
+        .map(|hook| admin.webhook_view(hook))
+        .collect();
     Ok(WebhooksView {
         webhooks,
         delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
@@ -34,22 +37,22 @@ async fn list(admin: &Admin, _: &Call<api::ListWebhooks>) -> Reply<WebhooksView>
 
 async fn create(admin: &Admin, call: &Call<api::CreateWebhook>) -> Reply<WebhookView> {
     // The error for an unparsable body does not quote the body, which may hold the token.
-    let asked: CreateWebhook = call.body()?;
-    check(&asked)?;
+    let request: CreateWebhook = call.body()?;
+    check(&request)?;
     let mut webhook = Webhook {
-        name: asked.name,
+        name: request.name,
         number: 0,
         detail: WebhookDetail {
-            url: asked.url,
-            allow_private: asked.allow_private,
-            allow_loopback: asked.allow_loopback,
-            allow_link_local: asked.allow_link_local,
+            url: request.url,
+            allow_private: request.allow_private,
+            allow_loopback: request.allow_loopback,
+            allow_link_local: request.allow_link_local,
             created_ms: admin.clock.now_ms(),
         },
-        token: asked.token,
+        token: request.token,
     };
     if admin.metadata.webhooks().await?.len() >= MAX_WEBHOOKS {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "the limit of {MAX_WEBHOOKS} webhooks is reached: remove one first"
         )));
     }
@@ -57,9 +60,9 @@ async fn create(admin: &Admin, call: &Call<api::CreateWebhook>) -> Reply<Webhook
         Ok(number) => {
             tracing::info!(webhook = webhook.name, "created a webhook");
             webhook.number = number;
-            Ok(admin.shown(webhook))
+            Ok(admin.webhook_view(webhook))
         }
-        Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
+        Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
             "webhook {} already exists",
             webhook.name
         ))),
@@ -74,7 +77,7 @@ async fn show(admin: &Admin, call: &Call<api::GetWebhook>) -> Reply<WebhookStatu
         .dead_letters(&found.consumer(), SHOWN_LETTERS)
         .await?;
     Ok(WebhookStatusView {
-        webhook: admin.shown(found),
+        webhook: admin.webhook_view(found),
         dead_letters: dead_letters::views(letters, call.caller()?.key_filter(&admin.metadata))
             .await?,
         delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
@@ -84,7 +87,7 @@ async fn show(admin: &Admin, call: &Call<api::GetWebhook>) -> Reply<WebhookStatu
 async fn delete(admin: &Admin, call: &Call<api::DeleteWebhook>) -> Reply<DeletedView> {
     let name = call.params.webhook.as_str();
     if let Some(bucket) = admin.metadata.delete_webhook(name).await? {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "bucket {bucket} sends events to {name}: change its notification configuration first"
         )));
     }
@@ -106,11 +109,11 @@ impl Admin {
     /// Returns the webhook with this name, or a not-found error.
     pub(super) async fn webhook(&self, name: &str) -> Result<Webhook, AdminError> {
         let all = self.metadata.webhooks().await?;
-        let found = all.into_iter().find(|one| one.name == name);
+        let found = all.into_iter().find(|hook| hook.name == name);
         Ok(found.ok_or(MetadataError::NotFound("webhook"))?)
     }
 
-    fn shown(&self, webhook: Webhook) -> WebhookView {
+    fn webhook_view(&self, webhook: Webhook) -> WebhookView {
         let mut deliveries = self.webhooks.list().into_iter();
         let delivery = deliveries.find(|delivery| delivery.name == webhook.name);
         WebhookView {
@@ -127,9 +130,9 @@ impl Admin {
     }
 }
 
-fn check(asked: &CreateWebhook) -> Result<(), AdminError> {
+fn check(request: &CreateWebhook) -> Result<(), AdminError> {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-    if !(1..=64).contains(&asked.name.len()) || !asked.name.bytes().all(is_plain) {
+    if !(1..=64).contains(&request.name.len()) || !request.name.bytes().all(is_plain) {
         return Err(AdminError::invalid(
             "a webhook's name is 1 to 64 letters, digits, `.`, `_` or `-`",
         ));
@@ -137,17 +140,17 @@ fn check(asked: &CreateWebhook) -> Result<(), AdminError> {
     let is_token = |token: &String| {
         (1..=1024).contains(&token.len()) && token.bytes().all(|b| b.is_ascii_graphic())
     };
-    if !asked.token.as_ref().is_none_or(is_token) {
+    if !request.token.as_ref().is_none_or(is_token) {
         return Err(AdminError::invalid(
             "a token is 1 to 1024 printable ASCII characters without spaces",
         ));
     }
-    let url = HttpUrl::parse(&asked.url)
+    let url = HttpUrl::parse(&request.url)
         .map_err(|error| AdminError::invalid(format!("the address can't be used: {error}")))?;
     let allowance = Allowance {
-        private: asked.allow_private,
-        loopback: asked.allow_loopback,
-        link_local: asked.allow_link_local,
+        private: request.allow_private,
+        loopback: request.allow_loopback,
+        link_local: request.allow_link_local,
     };
     if url.ip().is_some_and(|ip| !allowance.admits(ip)) {
         return Err(AdminError::invalid(format!(
@@ -177,19 +180,19 @@ mod tests {
             ..CreateWebhook::default()
         };
         let with = |change: &dyn Fn(&mut CreateWebhook)| {
-            let mut asked = good.clone();
-            change(&mut asked);
-            check(&asked).map_err(|error| error.message)
+            let mut request = good.clone();
+            change(&mut request);
+            check(&request).map_err(|error| error.message)
         };
         assert_eq!(with(&|_| {}), Ok(()));
         for name in ["", "a b", "a/b", "a:b", "é", &"x".repeat(65)] {
             assert!(
-                with(&|asked| asked.name = name.to_owned()).is_err(),
+                with(&|request| request.name = name.to_owned()).is_err(),
                 "{name}"
             );
         }
         for token in ["", "a b", "a\r\nx: y", "é", &"x".repeat(1025)] {
-            let refused = with(&|asked| asked.token = Some(token.to_owned())).unwrap_err();
+            let refused = with(&|request| request.token = Some(token.to_owned())).unwrap_err();
             assert!(token.is_empty() || !refused.contains(token), "{refused}");
         }
         for url in [
@@ -202,18 +205,21 @@ mod tests {
             "http://169.254.169.254/latest/meta-data/",
             "http://0.0.0.0/",
         ] {
-            assert!(with(&|asked| asked.url = url.to_owned()).is_err(), "{url}");
+            assert!(
+                with(&|request| request.url = url.to_owned()).is_err(),
+                "{url}"
+            );
         }
         for (url, allow) in [
             ("http://127.0.0.1/", "loopback"),
             ("http://10.0.0.1/", "private"),
             ("http://169.254.169.254/", "link-local"),
         ] {
-            let allowed = with(&|asked| {
-                asked.url = url.to_owned();
-                asked.allow_loopback = allow == "loopback";
-                asked.allow_private = allow == "private";
-                asked.allow_link_local = allow == "link-local";
+            let allowed = with(&|request| {
+                request.url = url.to_owned();
+                request.allow_loopback = allow == "loopback";
+                request.allow_private = allow == "private";
+                request.allow_link_local = allow == "link-local";
             });
             assert_eq!(allowed, Ok(()), "{url}");
         }

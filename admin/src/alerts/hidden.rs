@@ -22,9 +22,11 @@ fn is_uncounted(old: &Finding, facts: &Facts) -> bool {
     match old.code {
         Code::ObjectsUnreadable => counts.all(|(_, all)| all.unreadable.is_partial),
         Code::RedundancyReduced | Code::ObjectsMisplaced | Code::RedundancyUnknown => {
-            let is_its = |region: &Region| old.subject.region.as_deref() == Some(region.as_str());
+            let is_subject_region =
+                |region: &Region| old.subject.region.as_deref() == Some(region.as_str());
             counts.all(|(here, all)| {
-                (is_its(&facts.region) && here.at_risk() > 0) || all.at_risk.keys().any(is_its)
+                (is_subject_region(&facts.region) && here.at_risk() > 0)
+                    || all.at_risk.keys().any(is_subject_region)
             })
         }
         _ => false,

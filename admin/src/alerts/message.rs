@@ -18,7 +18,7 @@ pub(crate) struct Webhook {
     pub(super) host: String,
 }
 
-pub(super) struct Refusal {
+pub(super) struct PostError {
     /// The error message. It never contains the URL's path, which is a secret.
     pub(super) cause: String,
     pub(super) retry_after: Option<Duration>,
@@ -26,7 +26,7 @@ pub(super) struct Refusal {
 
 impl Webhook {
     /// Posts `events`, or a test message if there are none.
-    pub(super) async fn post(&self, cluster: &str, events: &[Event]) -> Result<(), Refusal> {
+    pub(super) async fn post(&self, cluster: &str, events: &[Event]) -> Result<(), PostError> {
         let text = text(&self.host, events);
         let alert =
             |it: &Event| json!({"id": it.id, "state": it.change, "finding": it.problem.finding});
@@ -51,7 +51,7 @@ impl Webhook {
             ),
             Err(error) => (error.to_string(), None),
         };
-        Err(Refusal {
+        Err(PostError {
             cause: format!("{} can't post to the alert webhook: {cause}", self.host),
             retry_after,
         })
@@ -62,7 +62,7 @@ impl Webhook {
 /// events, and then truncates the list.
 fn text(host: &str, events: &[Event]) -> String {
     if events.is_empty() {
-        return inert(&format!(
+        return escape_markup(&format!(
             "Holdfast on {host}: this is a test. Findings will be posted here."
         ));
     }
@@ -83,7 +83,7 @@ fn text(host: &str, events: &[Event]) -> String {
             line.push_str(&advice);
         }
     }
-    let mut text = inert(&format!("Holdfast on {host}:\n{}", lines.join("\n")));
+    let mut text = escape_markup(&format!("Holdfast on {host}:\n{}", lines.join("\n")));
     if text.len() > MAX_TEXT_LEN {
         text.truncate(text.floor_char_boundary(MAX_TEXT_LEN));
         text.push_str("…\n`holdfast admin status` shows all findings.");
@@ -106,7 +106,7 @@ fn headline(event: &Event) -> String {
 
 /// Escapes chat markup. Findings quote users' names and keys, which a chat must not interpret as
 /// mentions or labelled links.
-fn inert(text: &str) -> String {
+fn escape_markup(text: &str) -> String {
     text.replace('<', "‹")
         .replace('>', "›")
         .replace('@', "@\u{200b}")

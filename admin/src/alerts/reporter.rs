@@ -56,7 +56,7 @@ pub(super) enum Source {
 /// The state that the process saves in its local file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Saved {
+struct SavedState {
     /// The cluster's id. Empty until the process has reached the database for the first time.
     cluster: String,
     ledger: Ledger,
@@ -72,7 +72,7 @@ pub(super) struct Reporter {
     file: PathBuf,
     period: Duration,
     tracker: Tracker,
-    saved: Saved,
+    saved: SavedState,
     rounds_without_database: u32,
     /// Time of the start, or of the last round without the database.
     connected_since: Instant,
@@ -189,7 +189,7 @@ impl Reporter {
             let text = metadata.setting(SETTING).await.ok()?.unwrap_or_default();
             let stored = Ledger::parse(&text);
             let (mut ledger, now_ms) = (stored.clone(), metadata.clock_status().shown_ms);
-            self.enter(&mut ledger, now_ms);
+            self.merge_into(&mut ledger, now_ms);
             let mut events = ledger.unsent();
             if may_post && ledger.sender.is_none() && !events.is_empty() {
                 ledger.sender = Some((self.name.clone(), now_ms));
@@ -205,7 +205,7 @@ impl Reporter {
         }
     }
 
-    fn enter(&mut self, ledger: &mut Ledger, now_ms: u64) {
+    fn merge_into(&mut self, ledger: &mut Ledger, now_ms: u64) {
         for event in &self.saved.delivered {
             ledger.mark_sent(&self.name, event);
             ledger.failure = None;
@@ -299,9 +299,9 @@ impl Reporter {
         static WRITING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let (file, json) = (self.file.clone(), serde_json::to_vec(&self.saved)?);
         let write = async {
-            let turn = WRITING.lock().await;
+            let guard = WRITING.lock().await;
             let replace = move || {
-                let _turn = turn;
+                let _guard = guard;
                 durable::replace(&file, &json, 0o666)
             };
             tokio::task::spawn_blocking(replace).await?

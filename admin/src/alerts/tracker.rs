@@ -49,9 +49,9 @@ pub(super) struct Tracked {
     pub(super) problem: Problem,
     pub(super) state: State,
     /// Number of rounds that found the finding. 0 if it dates from before a restart.
-    found: u32,
+    rounds_found: u32,
     /// Number of consecutive rounds in which the finding was absent.
-    absent: u32,
+    rounds_absent: u32,
     /// Whether the finding has ended before.
     is_flapping: bool,
 }
@@ -74,8 +74,8 @@ impl Tracker {
         self.all.entry(id.to_owned()).or_insert_with(|| Tracked {
             problem: problem.clone(),
             state: State::Pending,
-            found: 0,
-            absent: 0,
+            rounds_found: 0,
+            rounds_absent: 0,
             is_flapping: false,
         })
     }
@@ -112,19 +112,20 @@ impl Tracker {
         for (id, it) in &mut self.all {
             let is_open = matches!(it.state, State::Present | State::Absent);
             if let Some(problem) = problems.remove(id) {
-                (it.problem, it.found, it.absent) = (problem, it.found.saturating_add(1), 0);
+                (it.problem, it.rounds_found, it.rounds_absent) =
+                    (problem, it.rounds_found.saturating_add(1), 0);
                 let lasted = u32::from(urgent.contains(id)) * ROUNDS_PER_DELAY;
-                if is_open || it.found + lasted > begin_after {
+                if is_open || it.rounds_found + lasted > begin_after {
                     it.state = State::Present;
                 }
             } else if is_open {
-                it.absent = if is_hidden(&it.problem.finding) {
+                it.rounds_absent = if is_hidden(&it.problem.finding) {
                     0
                 } else {
-                    it.absent + 1
+                    it.rounds_absent + 1
                 };
                 it.state = State::Absent;
-                if it.absent
+                if it.rounds_absent
                     > if it.is_flapping {
                         FLAP_END
                     } else {
@@ -134,25 +135,25 @@ impl Tracker {
                     it.end();
                 }
             } else {
-                it.absent += 1;
-                if it.absent > ROUNDS_PER_DELAY {
-                    it.found = 0;
+                it.rounds_absent += 1;
+                if it.rounds_absent > ROUNDS_PER_DELAY {
+                    it.rounds_found = 0;
                 }
             }
         }
-        self.all.retain(|_, it| it.absent <= FLAP_WINDOW);
+        self.all.retain(|_, it| it.rounds_absent <= FLAP_WINDOW);
     }
 }
 
 impl Tracked {
     fn end(&mut self) {
-        let is_erased = self.found == 0 && is_kept_in_memory(self.problem.finding.code);
+        let is_erased = self.rounds_found == 0 && is_kept_in_memory(self.problem.finding.code);
         self.state = if is_erased {
             State::Forgotten
         } else {
             State::Ended
         };
-        (self.found, self.absent, self.is_flapping) = (0, 0, true);
+        (self.rounds_found, self.rounds_absent, self.is_flapping) = (0, 0, true);
     }
 }
 

@@ -21,11 +21,9 @@ pub(crate) fn quota_view(quota: Quota) -> QuotaView {
 pub(crate) fn parse_quota(view: QuotaView) -> Result<Quota, AdminError> {
     let QuotaView { bytes, objects } = view;
     // The database stores signed 64-bit integers.
-    let most = i64::MAX.unsigned_abs();
-    if [bytes, objects].iter().flatten().any(|limit| *limit > most) {
-        return Err(AdminError::invalid(format!(
-            "a quota can be at most {most}"
-        )));
+    let max = i64::MAX.unsigned_abs();
+    if [bytes, objects].iter().flatten().any(|limit| *limit > max) {
+        return Err(AdminError::invalid(format!("a quota can be at most {max}")));
     }
     Ok(Quota { bytes, objects })
 }

@@ -20,7 +20,7 @@ pub(crate) fn rate_limit_view(limit: RateLimit) -> RateLimitView {
 }
 
 /// A rate limit, and the number of requests that it has refused in this process.
-pub(crate) struct RateLimitNow {
+pub(crate) struct RateLimitState {
     pub(crate) limit: RateLimit,
     pub(crate) refused: u64,
 }
@@ -52,20 +52,20 @@ async fn limit_key(catalog: &Catalog, call: &Call<api::SetKeyRateLimit>) -> Repl
 
 impl Catalog {
     /// Returns a bucket's rate limit with its count of refusals.
-    pub(crate) async fn bucket_limit(&self, bucket: &Bucket) -> Result<RateLimitNow, AdminError> {
+    pub(crate) async fn bucket_limit(&self, bucket: &Bucket) -> Result<RateLimitState, AdminError> {
         let of = RateLimited::Bucket;
         let limit = self.metadata.rate_limit(of, &bucket.name).await?;
-        Ok(self.rate_limit_now(of, &bucket.name, limit))
+        Ok(self.rate_limit_state(of, &bucket.name, limit))
     }
 
     /// Pairs a limit with the number of requests that it has refused in this process.
-    pub(crate) fn rate_limit_now(
+    pub(crate) fn rate_limit_state(
         &self,
         of: RateLimited,
         name: &str,
         limit: RateLimit,
-    ) -> RateLimitNow {
-        RateLimitNow {
+    ) -> RateLimitState {
+        RateLimitState {
             limit,
             refused: self.rate_limits.limits().refused(of, name),
         }
@@ -75,11 +75,11 @@ impl Catalog {
         &self,
         of: RateLimited,
         name: &str,
-        asked: RateLimitView,
+        requested: RateLimitView,
     ) -> Result<(), AdminError> {
         // The database stores signed 64-bit integers.
         let allowed = 1..=i64::MAX.unsigned_abs();
-        if [asked.requests_per_second, asked.bytes_per_second]
+        if [requested.requests_per_second, requested.bytes_per_second]
             .iter()
             .flatten()
             .any(|rate| !allowed.contains(rate))
@@ -90,8 +90,8 @@ impl Catalog {
             )));
         }
         let limit = RateLimit {
-            requests_per_second: asked.requests_per_second,
-            bytes_per_second: asked.bytes_per_second,
+            requests_per_second: requested.requests_per_second,
+            bytes_per_second: requested.bytes_per_second,
         };
         let named = NamedRateLimit {
             of,

@@ -42,9 +42,9 @@ async fn show(catalog: &Catalog, call: &Call<api::GetBucketRetention>) -> Reply<
         bucket: parse_name(&call.params.bucket)?,
     };
     let lock = s3.get_object_lock_configuration(&request, input.clone());
-    let lock = unless(ErrorCode::ObjectLockConfigurationNotFoundError, lock.await)?;
+    let lock = none_if_absent(ErrorCode::ObjectLockConfigurationNotFoundError, lock.await)?;
     let lifecycle = s3.get_bucket_lifecycle(&request, input).await;
-    let lifecycle = unless(ErrorCode::NoSuchLifecycleConfiguration, lifecycle)?;
+    let lifecycle = none_if_absent(ErrorCode::NoSuchLifecycleConfiguration, lifecycle)?;
     let rules = lifecycle.as_ref().map_or(&[][..], |it| it.rules());
     let views = Vec::from_iter(rules.iter().filter_map(rule_view));
     Ok(RetentionView {
@@ -56,7 +56,7 @@ async fn show(catalog: &Catalog, call: &Call<api::GetBucketRetention>) -> Reply<
 }
 
 async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> Reply<DoneView> {
-    call.note_body();
+    call.audit_body();
     let (name, change) = (call.params.bucket.as_str(), call.body()?);
     let (found, bucket) = (context(catalog, name).await?, parse_name(name)?);
     for (is_needed, action) in [
@@ -84,7 +84,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
         let input = PutBucketVersioningInput { bucket, status };
         s3.put_bucket_versioning(&request, input)
             .await
-            .map_err(refusal)?;
+            .map_err(admin_error)?;
     }
     if let Some(configuration) = lock {
         let bucket = bucket.clone();
@@ -94,7 +94,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
         };
         s3.put_object_lock_configuration(&request, input)
             .await
-            .map_err(refusal)?;
+            .map_err(admin_error)?;
     }
     let mut warnings = Vec::new();
     match lifecycle {
@@ -115,7 +115,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeBucketRetention>) -> R
         }
         None => Ok(()),
     }
-    .map_err(refusal)?;
+    .map_err(admin_error)?;
     let done = format!("changed the retention of bucket {name}");
     Ok(DoneView { done, warnings })
 }
@@ -125,14 +125,14 @@ fn internal_request(catalog: &Catalog) -> Arc<Request> {
     Arc::new(Request::internal("retention", ADMIN_SERVICE, now))
 }
 
-fn refusal(error: S3Error) -> AdminError {
+fn admin_error(error: S3Error) -> AdminError {
     AdminError::new(error.status(), error.code().as_str(), error.text())
 }
 
-fn unless<T>(absent: ErrorCode, found: Result<T, S3Error>) -> Reply<Option<T>> {
+fn none_if_absent<T>(absent: ErrorCode, found: Result<T, S3Error>) -> Reply<Option<T>> {
     match found {
         Err(error) if error.code() == absent => Ok(None),
-        found => found.map(Some).map_err(refusal),
+        found => found.map(Some).map_err(admin_error),
     }
 }
 
@@ -184,7 +184,7 @@ fn lock_of(view: ObjectLockView) -> Reply<ObjectLockConfiguration> {
     if !view.is_valid() {
         return Err(AdminError::invalid(ObjectLockView::RULE));
     }
-    to_s3::lock_of(view).map_err(refusal)
+    to_s3::lock_of(view).map_err(admin_error)
 }
 
 /// Validates and converts the rules. Returns `None` if there are none.
@@ -192,5 +192,5 @@ fn lifecycle_of(views: &[LifecycleRuleView]) -> Reply<Option<LifecycleConfigurat
     if let Some(reason) = views.iter().find_map(LifecycleRuleView::contradiction) {
         return Err(AdminError::invalid(reason));
     }
-    to_s3::lifecycle_of(views).map_err(refusal)
+    to_s3::lifecycle_of(views).map_err(admin_error)
 }

@@ -84,7 +84,7 @@ impl PolicySource {
 }
 
 /// A policy and its most serious warning.
-struct Flawed {
+struct FlawedPolicy {
     name: String,
     warning: String,
     severity: Severity,
@@ -109,7 +109,7 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, 
                 if policy.condition_keys().any(|it| it == "aws:sourceip") {
                     with_address.push(name.clone());
                 }
-                flawed.extend(warnings.first().map(|first| Flawed {
+                flawed.extend(warnings.first().map(|first| FlawedPolicy {
                     name,
                     warning: match warnings.len() - 1 {
                         0 => first.to_string(),
@@ -130,7 +130,7 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, 
     })
 }
 
-fn flaws(flawed: &[Flawed]) -> Vec<Finding> {
+fn flaws(flawed: &[FlawedPolicy]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (severity, risk) in [
         (

@@ -77,7 +77,7 @@ pub(crate) fn grouped(facts: &Facts, findings: Vec<Finding>) -> Vec<Finding> {
         }
     }
     groups.sort_by_key(|group| Reverse(group.iter().map(|it| it.finding.severity).max()));
-    groups.into_iter().flat_map(listed).collect()
+    groups.into_iter().flat_map(flatten_group).collect()
 }
 
 /// Returns whether `entry` joins `group`. A symptom may follow from any member. Other findings must
@@ -88,7 +88,7 @@ fn belongs_to(entry: &Entry, group: &[Entry]) -> bool {
     members.iter().any(|it| it.explains(entry))
 }
 
-fn listed(group: Vec<Entry>) -> Vec<Finding> {
+fn flatten_group(group: Vec<Entry>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(group.into_iter().map(|it| it.finding));
     if let Some((cause, others)) = findings.split_first_mut() {
         others.sort_by_key(|it| Reverse(it.severity));

@@ -20,7 +20,7 @@ use holdfast_metadata::{DatabaseProbe, Failover, ServerProbe, ServerState};
 
 use super::facts::Facts;
 use super::text::listed;
-use crate::storage::drives::below_quorum::ways_out;
+use crate::storage::drives::below_quorum::stopped_journal_advice;
 
 /// Maximum lag of a standby: four segments of PostgreSQL's log, far more than a healthy standby
 /// lags.
@@ -48,8 +48,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             findings.push(outage);
         }
         None => {
-            findings.extend(refusal(facts).filter(|_| !is_explained));
-            findings.extend(servers.iter().filter_map(|it| unwell_server(facts, it)));
+            findings.extend(metadata_error(facts).filter(|_| !is_explained));
+            findings.extend(servers.iter().filter_map(|it| unhealthy_server(facts, it)));
         }
     }
     findings.extend(several_leaders(facts));
@@ -79,7 +79,7 @@ fn no_leader(facts: &Facts, servers: &[DatabaseStatus]) -> Option<Finding> {
         Finding::new(
             Critical,
             Code::NoDatabaseLeader,
-            format!("PostgreSQL has no reachable leader: {}", described(servers)),
+            format!("PostgreSQL has no reachable leader: {}", describe_servers(servers)),
             "Writes, strong reads and admin commands wait or fail. The data on the drives is not affected.",
             "A failover takes up to a minute. If none happens, start the offline servers and check the \
              network to them. On a database machine from cluster init, `sudo holdfast-database status` shows their state.",
@@ -106,7 +106,7 @@ fn no_standby(facts: &Facts, servers: &[DatabaseStatus]) -> Option<Finding> {
         let cause = format!(
             "PostgreSQL's leader needs {} and has {synchronous}: {}",
             count(needed as u64, "synchronous standby"),
-            described(servers)
+            describe_servers(servers)
         );
         let next_step = match leader.vitals.as_ref().filter(|_| standbys.len() >= needed) {
             Some(vitals) => format!(
@@ -144,7 +144,7 @@ pub(super) fn has_unsafe_setting(facts: &Facts) -> bool {
 }
 
 /// Reports the metadata's own error, for failures that the database probe does not explain.
-fn refusal(facts: &Facts) -> Option<Finding> {
+fn metadata_error(facts: &Facts) -> Option<Finding> {
     let next_step = match facts.database {
         Some(_) => "Correct the cause named above. PostgreSQL's log has more detail.",
         None => "Check the disk of the data folder, and free space there if it is full.",
@@ -225,7 +225,7 @@ fn stalled_advice(facts: &Facts) -> String {
     }
 }
 
-fn unwell_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
+fn unhealthy_server(facts: &Facts, server: &DatabaseStatus) -> Option<Finding> {
     // After a takeover, its finding already explains how to bring back the other site's server.
     let probe = facts.database.as_ref()?;
     if probe.single_site().is_some() {
@@ -288,9 +288,9 @@ fn several_leaders(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let next_step = match only_confirmed_leader(probe) {
-        Some(kept) => format!(
-            "Stop PostgreSQL on {}, and keep its files. All standbys follow {kept}, so only that server has the acknowledged writes.",
-            listed(&Vec::from_iter(leaders.iter().filter(|it| **it != kept)))
+        Some(leader) => format!(
+            "Stop PostgreSQL on {}, and keep its files. All standbys follow {leader}, so only that server has the acknowledged writes.",
+            listed(&Vec::from_iter(leaders.iter().filter(|it| **it != leader)))
         ),
         None => "Query each server's timeline with `SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)`. After a failover, stop the \
                  former leader, which has the lower one. If a standby was promoted by mistake and Holdfast never wrote to it, stop \
@@ -357,7 +357,7 @@ fn journal(facts: &Facts) -> Option<Finding> {
                     "Connect the former drive at {} again, or give it up with `holdfast admin drive remove {}`.",
                     former.path, former.id
                 ),
-                None => ways_out(journal, &facts.drives, "PATH"),
+                None => stopped_journal_advice(journal, &facts.drives, "PATH"),
             },
         ),
     };
@@ -382,14 +382,14 @@ pub(super) fn amend(facts: &Facts, findings: &mut [Finding]) {
     }
 }
 
-fn described(servers: &[DatabaseStatus]) -> String {
-    let one = |server: &DatabaseStatus| match server.role {
+fn describe_servers(servers: &[DatabaseStatus]) -> String {
+    let describe = |server: &DatabaseStatus| match server.role {
         DatabaseRole::Leader => format!("{} is the leader", server.name),
         DatabaseRole::Standby => format!("{} is a standby", server.name),
         DatabaseRole::Disconnected => format!("{} is a disconnected standby", server.name),
         DatabaseRole::Offline => format!("{} is offline ({})", server.name, server.reason),
     };
-    servers.iter().map(one).collect::<Vec<_>>().join("; ")
+    servers.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
 pub(super) fn server_subject(name: &str, region: Option<String>) -> Subject {

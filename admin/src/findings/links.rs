@@ -70,7 +70,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     else {
         return Vec::new();
     };
-    let routes = summary(routes.iter().filter_map(route_trouble)).map(|cause| {
+    let routes = summary(routes.iter().filter_map(route_problem)).map(|cause| {
         let risk = "The destination lacks these changes. Failed keys are retried, and conflicts wait for your choice.";
         Finding::new(
             Warning,
@@ -83,7 +83,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     });
     let imports = imports.iter().zip(import_differences);
     let imports =
-        summary(imports.filter_map(|(it, open)| import_trouble(facts, it, open.1))).map(|cause| {
+        summary(imports.filter_map(|(it, open)| import_problem(facts, it, open.1))).map(|cause| {
             let risk = "Some objects are only at the source, so it must stay in service.";
             Finding::new(
                 Warning,
@@ -104,8 +104,8 @@ fn summary(mut causes: impl Iterator<Item = String>) -> Option<String> {
     })
 }
 
-fn route_trouble(route: &RouteView) -> Option<String> {
-    let trouble = match &route.error {
+fn route_problem(route: &RouteView) -> Option<String> {
+    let problem = match &route.error {
         Some(error) => format!("is waiting: {error}"),
         None if route.differences > 0 => {
             format!("has {}", count(route.differences, "open conflict"))
@@ -119,18 +119,18 @@ fn route_trouble(route: &RouteView) -> Option<String> {
         None => return None,
     };
     Some(format!(
-        "replication of bucket {} to {} {trouble}",
+        "replication of bucket {} to {} {problem}",
         route.bucket, route.destination
     ))
 }
 
-fn import_trouble(facts: &Facts, import: &ImportView, differences: u64) -> Option<String> {
+fn import_problem(facts: &Facts, import: &ImportView, differences: u64) -> Option<String> {
     let regions = (&facts.region, &facts.first_region);
     let no_worker = facts
         .records
         .iter()
         .find_map(|it| missing_worker(import, &it.processes, regions));
-    let trouble = match no_worker.as_ref().or(import.error.as_ref()) {
+    let problem = match no_worker.as_ref().or(import.error.as_ref()) {
         Some(error) => format!("is waiting: {error}"),
         None if differences > 0 => format!("has {}", count(differences, "open conflict")),
         None if import.problems > 0 => {
@@ -138,5 +138,5 @@ fn import_trouble(facts: &Facts, import: &ImportView, differences: u64) -> Optio
         }
         None => return None,
     };
-    Some(format!("the import of bucket {} {trouble}", import.bucket))
+    Some(format!("the import of bucket {} {problem}", import.bucket))
 }

@@ -17,7 +17,7 @@ impl Facts {
 
     /// Returns the machine of a process, with the port of its admin listener if another process
     /// there has the same role.
-    pub(super) fn place_of(&self, process: &str) -> String {
+    pub(super) fn location_of(&self, process: &str) -> String {
         let Some(row) = self.rows_of(process).next() else {
             return host_in_name(process).to_owned();
         };
@@ -44,7 +44,7 @@ impl Facts {
             (false, true) => "worker",
             (false, false) => "server",
         };
-        format!("the {roles} on {}", self.place_of(process))
+        format!("the {roles} on {}", self.location_of(process))
     }
 
     /// Returns the storage node that shares a machine with this database server.

@@ -69,18 +69,20 @@ pub(super) fn failing_workers(facts: &Facts) -> Vec<Finding> {
         }
     }
     let groups = by_error.iter();
-    groups.map(|(error, names)| failed(names, error)).collect()
+    groups
+        .map(|(error, names)| failure_finding(names, error))
+        .collect()
 }
 
-fn failed(names: &[&str], error: &str) -> Finding {
-    let (who, subject) = match names {
+fn failure_finding(names: &[&str], error: &str) -> Finding {
+    let (workers_named, subject) = match names {
         [name] => (format!("worker {name}"), worker_subject(name)),
         _ => (format!("workers {}", listed(names)), Subject::default()),
     };
     Finding::new(
         Warning,
         Code::WorkerFailing,
-        format!("{who} failed: {error}"),
+        format!("{workers_named} failed: {error}"),
         "Background work is delayed. It is retried within a minute.",
         "If this persists, correct the cause named above. `holdfast admin worker list` shows more.",
     )
@@ -114,7 +116,7 @@ fn missing_keys_elsewhere(facts: &Facts) -> Vec<Finding> {
             "Requests for encrypted objects fail there, and so do those with an encrypted secret.",
             format!(
                 "Give the process on {} the same master keys as the others, and restart it.",
-                facts.place_of(name)
+                facts.location_of(name)
             ),
         );
         finding.about(Subject {

@@ -9,25 +9,25 @@ use super::facts::Facts;
 const SHOWN: usize = 3;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    let Some(passed) = facts.background.as_ref().map(|it| &it.passed_denies) else {
+    let Some(bypassed) = facts.background.as_ref().map(|it| &it.passed_denies) else {
         return Vec::new();
     };
     let rules = finding(
-        &passed.rules,
+        &bypassed.rules,
         "Keys that the author is certainly denied are not copied. If the author is unknown, or the Deny depends on \
          an address or a time, the rule still copies the objects that the Deny protects.",
         "If the rule is intended, put the bucket's replication configuration again with a key that may copy these \
          objects, and run `holdfast admin link retry BUCKET`. Otherwise narrow or disable the rule.",
     );
     let notifications = finding(
-        &passed.notifications,
+        &bypassed.notifications,
         "Events of keys that the author is certainly denied become dead letters. If the author is unknown, or the \
          Deny depends on an address or a time, the webhook still gets the names that the Deny hides.",
         "If the rule is intended, put the bucket's notification configuration again with a key that may list these \
          objects. Otherwise narrow or remove the rule.",
     );
     let forks = finding(
-        &passed.forks,
+        &bypassed.forks,
         "Users who are denied the base can read its objects in the fork.",
         "Run `holdfast admin fork denies FORK keep`, or with `drop` if that is intended.",
     );

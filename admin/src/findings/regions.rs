@@ -105,7 +105,7 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
         "region {region} is offline: none of its storage nodes responds ({})",
         listed(&nodes)
     );
-    let others = other_casualties(facts, region);
+    let others = other_offline_parts(facts, region);
     if !others.is_empty() {
         cause.push_str(&format!("; also offline there: {}", listed(&others)));
     }
@@ -154,7 +154,7 @@ fn offline(facts: &Facts, region: &Region) -> Finding {
 }
 
 /// Lists the offline processes and database servers of a region.
-fn other_casualties(facts: &Facts, region: &Region) -> Vec<String> {
+fn other_offline_parts(facts: &Facts, region: &Region) -> Vec<String> {
     let processes = facts.process_statuses().into_iter();
     let processes = processes.filter(|it| !it.online && it.region == region.as_str());
     let processes = processes.map(|it| format!("{} at {}", it.roles.join(" and "), it.address));

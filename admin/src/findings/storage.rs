@@ -165,17 +165,17 @@ fn drives(facts: &Facts) -> Vec<Finding> {
         let is_low = drive.reason.starts_with(Drive::LOW_INODES);
         let inodes =
             (is_low && drive.state == DriveState::Online).then_some(DriveProblem::LowInodes);
-        for trouble in [damage, inodes, DriveProblem::of(drive)]
+        for problem in [damage, inodes, DriveProblem::of(drive)]
             .into_iter()
             .flatten()
         {
             groups
-                .entry((trouble, &drive.node))
+                .entry((problem, &drive.node))
                 .or_default()
                 .push(drive);
         }
     }
-    let groups = groups.into_iter().map(|((trouble, _), mut drives)| {
+    let groups = groups.into_iter().map(|((problem, _), mut drives)| {
         // The next step names the first drive, which should be one that is not replaced yet.
         let is_replaced = |it: &Drive| {
             facts
@@ -184,7 +184,7 @@ fn drives(facts: &Facts) -> Vec<Finding> {
                 .any(|rows| rows.draining.contains(&it.id))
         };
         drives.sort_by_key(|drive| (is_replaced(drive), &drive.path));
-        drive_group(facts, trouble, &drives)
+        drive_group(facts, problem, &drives)
     });
     groups.collect()
 }
@@ -206,7 +206,7 @@ impl DriveProblem {
 }
 
 /// Builds the finding for drives with the same problem. `drives` must not be empty.
-fn drive_group(facts: &Facts, trouble: DriveProblem, drives: &[&Drive]) -> Finding {
+fn drive_group(facts: &Facts, problem: DriveProblem, drives: &[&Drive]) -> Finding {
     let first = drives[0];
     let folders: Vec<String> = drives.iter().map(|drive| drive.path.clone()).collect();
     let (host, node_option) = match facts.is_cluster {
@@ -240,7 +240,7 @@ fn drive_group(facts: &Facts, trouble: DriveProblem, drives: &[&Drive]) -> Findi
         "Delete files or grow the file system to get more inodes, or add a drive with \
          `holdfast admin drive add PATH{node_option}`.{path_rule}"
     );
-    let offline = |first_aid: &str| {
+    let offline = |first_step: &str| {
         let is_draining = |it: &&Drive| {
             facts
                 .records
@@ -255,14 +255,14 @@ fn drive_group(facts: &Facts, trouble: DriveProblem, drives: &[&Drive]) -> Findi
             ),
             false => (
                 repair_start(facts, drives, false),
-                format!("{first_aid} If the disk is dead, {replace}"),
+                format!("{first_step} If the disk is dead, {replace}"),
             ),
         };
         let risk = format!("{}{repair}", readability(facts, &first.region));
         Finding::new(Warning, Code::DriveOffline, &state, risk, next_step)
     };
     let no_writes = "Stored data can be read, but no new data is written there.";
-    let finding = match trouble {
+    let finding = match problem {
         DriveProblem::Missing => offline("Mount the disk again."),
         DriveProblem::Faulty if first.reason.starts_with("foreign") => offline(
             "Another drive is mounted there. Put each disk back at its own path, and wipe none.",

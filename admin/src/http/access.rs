@@ -54,10 +54,10 @@ impl Conditions for Caller {
 }
 
 /// Authorizes a request before its handler runs.
-pub(crate) fn authorize(route: &Route, request: &Checked) -> Result<(), AdminError> {
-    let caller = match (&request.caller, request.openness) {
+pub(crate) fn authorize(route: &Route, request: &VerifiedRequest) -> Result<(), AdminError> {
+    let caller = match (&request.caller, request.unsigned_access) {
         (Some(caller), _) => caller,
-        (None, UnsignedAccess::Whole | UnsignedAccess::Word) => return Ok(()),
+        (None, UnsignedAccess::Full | UnsignedAccess::Summary) => return Ok(()),
         (None, UnsignedAccess::Signed) => {
             return Err(AdminError::denied("the request is not signed"));
         }
@@ -93,13 +93,13 @@ pub(crate) const fn is_for_s3_only(identity: &Identity) -> bool {
 fn authorize_caller(route: &Route, caller: &Caller) -> Result<(), AdminError> {
     let (identity, action) = (&*caller.identity, route.action);
     let denied = |reason: &str| AdminError::denied(format!("{}: {reason}", identity.arn()));
-    let refusal = |reason: String| {
+    let refuse = |reason: String| {
         let error = denied(&reason);
         caller.trail.refusal(action, RESOURCE, reason);
         error
     };
     if !identity.account.id.is_first() {
-        return Err(refusal(format!(
+        return Err(refuse(format!(
             "{action} is only for the first account; use a key of that account"
         )));
     }
@@ -110,7 +110,7 @@ fn authorize_caller(route: &Route, caller: &Caller) -> Result<(), AdminError> {
         return Err(denied(&reason));
     }
     if route.options.needs_all_rights && !has_all_rights(identity) {
-        return Err(refusal(format!(
+        return Err(refuse(format!(
             "{action} could be used to gain any right or to lock others out, so it needs all rights; \
              use the root key, or a user with AdministratorAccess and no Deny"
         )));
@@ -125,14 +125,14 @@ pub(crate) fn has_all_rights(identity: &Identity) -> bool {
 
 /// The body and the caller of a request, as verified before routing.
 #[derive(Clone)]
-pub(crate) struct Checked {
+pub(crate) struct VerifiedRequest {
     pub(crate) body: Bytes,
-    pub(crate) openness: UnsignedAccess,
+    pub(crate) unsigned_access: UnsignedAccess,
     /// `None` only for a probe that needs no signature.
     pub(crate) caller: Option<Caller>,
 }
 
-impl Checked {
+impl VerifiedRequest {
     /// Parses the body as JSON.
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, AdminError> {
         serde_json::from_slice(&self.body)

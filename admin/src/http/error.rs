@@ -35,7 +35,7 @@ impl AdminError {
         Self::new(StatusCode::NOT_FOUND, "NotFound", message)
     }
 
-    pub(crate) fn exists(message: impl Into<String>) -> Self {
+    pub(crate) fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "Conflict", message)
     }
 
@@ -72,7 +72,7 @@ impl AdminError {
 
     /// Records the error in the audit trail. Only the message of a 403 is recorded, because other
     /// messages may quote the body, which can hold a secret.
-    pub(crate) fn note(&self, trail: &Trail) {
+    pub(crate) fn audit(&self, trail: &Trail) {
         trail.error(self.code);
         if self.status == StatusCode::FORBIDDEN {
             trail.refusal_unless_decided(|| self.message.clone());
@@ -138,7 +138,7 @@ impl From<MetadataError> for AdminError {
                 Self::new(StatusCode::GONE, "CursorTooOld", message)
             }
             (ErrorKind::NotFound, _) => Self::not_found(message),
-            (ErrorKind::Conflict, _) => Self::exists(message),
+            (ErrorKind::Conflict, _) => Self::conflict(message),
             (ErrorKind::Unavailable | ErrorKind::OutcomeUnknown, _) => Self::unavailable(message),
             (ErrorKind::Refused | ErrorKind::Corrupt, _) => {
                 tracing::error!("a metadata operation failed in an admin request: {error}");

@@ -48,18 +48,20 @@ use crate::http::auth::MAX_BODY_LEN;
 use crate::http::error::AdminError;
 use crate::http::listener::AdminService;
 use crate::http::open::{UnsignedAccess, has_parameter};
-use crate::http::origin::{FORWARDED, Origin, name_client};
-use crate::http::peer::{LIVES_MS, Unanswered, ask_over};
+use crate::http::origin::{FORWARDED, Origin, add_forwarded_header};
+use crate::http::peer::{ForwardError, HEARTBEAT_TIMEOUT_MS, send_over};
 use crate::http::response::{json, with_common_headers};
 use crate::http::router::needs_worker;
-use crate::http::server::{Api, note_request};
+use crate::http::server::{Api, audit_request};
 use crate::maintenance::verification;
 use crate::maintenance::workers::lease_holder;
 use crate::metrics;
 use crate::settings::https::Https;
 use crate::settings::master_keys::keeper::MasterKeys;
 use crate::status::outcomes::clocks::{REFUSING_MS, clock_ms};
-use crate::status::probes::{health_answer, metrics_answer, observed, ready_answer, routine};
+use crate::status::probes::{
+    health_response, metrics_response, observed, readiness_response, routine,
+};
 use crate::status::readiness::{readiness, with_audit, with_hold};
 use crate::status::writability::PolicyCache;
 
@@ -98,13 +100,18 @@ pub struct LocalWorker {
 }
 
 impl GatewayFront {
-    async fn answer(&self, mut head: Parts, body: Body) -> Result<Response<Body>, AdminError> {
+    async fn dispatch(&self, mut head: Parts, body: Body) -> Result<Response<Body>, AdminError> {
         let origin = Origin::of_connection(&head);
-        let openness = self.facts.metrics_readers.openness(&head, origin).await;
+        let unsigned_access = self
+            .facts
+            .metrics_readers
+            .unsigned_access(&head, origin)
+            .await;
         if let Some(local) = &self.worker {
             // The worker's metrics include the gateway's. Readiness is the gateway's, because balancers route S3 by it.
             let path = head.uri.path();
-            let is_signed_probe = path == GetReadiness::PATH && openness == UnsignedAccess::Signed;
+            let is_signed_probe =
+                path == GetReadiness::PATH && unsigned_access == UnsignedAccess::Signed;
             // A backup's file belongs on the machine that the operator sent the request to.
             let is_local = [GetMetrics::PATH, TakeBackup::PATH].contains(&path);
             if head.headers.contains_key(FORWARDED) || is_local || is_signed_probe {
@@ -122,24 +129,24 @@ impl GatewayFront {
             }
             return Ok(self.catalog.handle(Request::from_parts(head, body)).await);
         }
-        let own = match (head.uri.path(), openness) {
-            (GetHealth::PATH, UnsignedAccess::Whole) if head.uri.query() == Some(REPORT_QUERY) => {
+        let own = match (head.uri.path(), unsigned_access) {
+            (GetHealth::PATH, UnsignedAccess::Full) if head.uri.query() == Some(REPORT_QUERY) => {
                 let (id, service) = (self.id, self.facts.requests.public_report());
                 routine(json(StatusCode::OK, &PeerReport { id, service }))
             }
-            (GetHealth::PATH, UnsignedAccess::Whole) => match has_parameter(&head, "balancer") {
-                true => health_answer(&self.balancer.view(&head)),
-                false => health_answer(&HealthView::RUNNING),
+            (GetHealth::PATH, UnsignedAccess::Full) => match has_parameter(&head, "balancer") {
+                true => health_response(&self.balancer.view(&head)),
+                false => health_response(&HealthView::RUNNING),
             },
-            (GetReadiness::PATH, UnsignedAccess::Whole | UnsignedAccess::Word) => {
+            (GetReadiness::PATH, UnsignedAccess::Full | UnsignedAccess::Summary) => {
                 let has = |name| has_parameter(&head, name);
                 let observer = has("findings").then(|| self.observer());
                 let (readiness, _) = self.readiness_and_layout(self.metadata.can_commit()).await;
                 let sources = (&self.facts.requests, &self.metadata);
                 let readiness = observed(readiness, sources, has("writes")).await;
-                ready_answer(readiness, openness, has("writes"), observer).await
+                readiness_response(readiness, unsigned_access, has("writes"), observer).await
             }
-            (GetMetrics::PATH, UnsignedAccess::Whole) => metrics_answer(metrics::gateway_page(
+            (GetMetrics::PATH, UnsignedAccess::Full) => metrics_response(metrics::gateway_page(
                 &self.facts,
                 &self.metrics,
                 &self.blobs,
@@ -148,9 +155,12 @@ impl GatewayFront {
             _ => {
                 let body = Limited::new(body, MAX_BODY_LEN).collect().await;
                 let body = body.map_err(|error| AdminError::invalid(error.to_string()))?;
-                name_client(&self.metadata, &self.facts.root_access_key, &mut head).await?;
+                add_forwarded_header(&self.metadata, &self.facts.root_access_key, &mut head)
+                    .await?;
                 let is_probe = crate::http::open::is_probe(&head);
-                let mut response = self.ask_a_worker(head.clone(), body.to_bytes()).await?;
+                let mut response = self
+                    .forward_to_worker(head.clone(), body.to_bytes())
+                    .await?;
                 if head.method == Method::GET && head.uri.path() == ListWorkers::PATH {
                     return self.with_leased_workers(&head, response).await;
                 }
@@ -195,9 +205,10 @@ impl GatewayFront {
         // A gateway that is cut off from the leader must stay in its load balancer for the reads
         // that it can still serve.
         let (reads, writes) = match self.metadata.healthy() {
-            Err(why) if self.metadata.serves_local_reads() => {
-                (Ok(()), Err(format!("{why}; strong reads are refused too")))
-            }
+            Err(cause) if self.metadata.serves_local_reads() => (
+                Ok(()),
+                Err(format!("{cause}; strong reads are refused too")),
+            ),
             healthy => (healthy, commits),
         };
         let layout = writability.layout;
@@ -224,7 +235,11 @@ impl GatewayFront {
     /// - An order to run a background task goes to all workers, because any of them may hold the
     ///   lease.
     /// - Requests about webhooks and repair go to the holder of the corresponding lease.
-    async fn ask_a_worker(&self, head: Parts, body: Bytes) -> Result<Response<Body>, AdminError> {
+    async fn forward_to_worker(
+        &self,
+        head: Parts,
+        body: Bytes,
+    ) -> Result<Response<Body>, AdminError> {
         let own = (&self.facts.region, &self.facts.first_region);
         let route = Route::find(&head.method, head.uri.path());
         let choice = route.map_or(WorkerChoice::Any, |route| route.options.worker);
@@ -239,61 +254,61 @@ impl GatewayFront {
             signed_ms(&head),
         );
         let is_for_all = choice == WorkerChoice::All;
-        let is_of_one = choice == WorkerChoice::Verifier;
-        let (mut unreached, mut told, mut may_know) = (String::new(), None, false);
+        let is_verification = choice == WorkerChoice::Verifier;
+        let (mut unreached, mut first_response, mut may_know) = (String::new(), None, false);
         for seen in workers {
-            if told.is_some() && seen.seen_ms_ago > LIVES_MS {
+            if first_response.is_some() && seen.seen_ms_ago > HEARTBEAT_TIMEOUT_MS {
                 break;
             }
             let (address, name) = (seen.process.peer_url(), seen.process.name);
-            let answer = match self.worker.as_ref().filter(|it| it.id == seen.process.id) {
+            let result = match self.worker.as_ref().filter(|it| it.id == seen.process.id) {
                 Some(local) => {
                     let request = Request::from_parts(head.clone(), Full::new(body.clone()));
                     Ok(local.api.handle(request).await)
                 }
-                None => ask(&self.facts.https, &address, &head, body.clone()).await,
+                None => forward(&self.facts.https, &address, &head, body.clone()).await,
             };
-            match answer {
+            match result {
                 Ok(response) if is_for_all => {
-                    told.get_or_insert(response);
+                    first_response.get_or_insert(response);
                 }
-                Ok(response) if is_of_one => {
+                Ok(response) if is_verification => {
                     let (response, knows) = verification::knows(response).await?;
                     if knows {
                         return Ok(response);
                     }
-                    told.get_or_insert(response);
+                    first_response.get_or_insert(response);
                 }
                 Ok(response) => return Ok(response),
-                Err(Unanswered::NotAsked(why)) => {
-                    may_know |= is_of_one && seen.seen_ms_ago <= LIVES_MS;
-                    unreached.push_str(&format!("; {name} at {address}: {why}"));
+                Err(ForwardError::NotSent(cause)) => {
+                    may_know |= is_verification && seen.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS;
+                    unreached.push_str(&format!("; {name} at {address}: {cause}"));
                 }
-                Err(Unanswered::Asked(why)) => {
+                Err(ForwardError::Sent(cause)) => {
                     return Err(AdminError::new(
                         StatusCode::BAD_GATEWAY,
                         "BadGateway",
                         format!(
-                            "the worker ({name}) received the request but did not respond ({why}): check \
+                            "the worker ({name}) received the request but did not respond ({cause}): check \
                              whether it took effect before you repeat it"
                         ),
                     ));
                 }
             }
         }
-        if let Some(response) = told.filter(|_| !may_know) {
+        if let Some(response) = first_response.filter(|_| !may_know) {
             return Ok(response);
         }
-        let why = if unreached.is_empty() {
+        let cause = if unreached.is_empty() {
             "; no worker is registered, so start one".to_owned()
         } else {
             unreached
         };
-        let what = match may_know {
+        let problem = match may_know {
             true => "a worker that may have begun a verification can't be reached",
             false => "this request needs a worker, and none can be reached",
         };
-        Err(AdminError::unavailable(format!("{what}{why}")))
+        Err(AdminError::unavailable(format!("{problem}{cause}")))
     }
 }
 
@@ -323,7 +338,7 @@ fn workers(
 ) -> Vec<SeenProcess> {
     processes.retain(|it| it.process.role == ProcessRole::Worker);
     processes.sort_by_key(|it| {
-        let silent_ms = (it.seen_ms_ago > LIVES_MS).then_some(it.seen_ms_ago);
+        let silent_ms = (it.seen_ms_ago > HEARTBEAT_TIMEOUT_MS).then_some(it.seen_ms_ago);
         let is_far = it.process.region.as_ref().unwrap_or(first) != own;
         let is_other = preferred != Some(it.process.name.as_str());
         let times = clock_ms(it).zip(signed_ms);
@@ -334,14 +349,14 @@ fn workers(
 }
 
 /// Forwards a request. An HTTPS listener is verified by its peer certificate.
-async fn ask(
+async fn forward(
     https: &Https,
     address: &str,
     head: &Parts,
     body: Bytes,
-) -> Result<Response<Body>, Unanswered> {
+) -> Result<Response<Body>, ForwardError> {
     let wire = address.starts_with("https:").then(|| https.peer_wire());
-    ask_over(wire.flatten(), address, head, body).await
+    send_over(wire.flatten(), address, head, body).await
 }
 
 #[async_trait]
@@ -350,7 +365,7 @@ impl AdminService for GatewayFront {
         let id = request.extensions().get().copied();
         let id = id.unwrap_or_else(RequestId::generate);
         let (mut head, body) = request.into_parts();
-        match self.answer(head.clone(), body).await {
+        match self.dispatch(head.clone(), body).await {
             Ok(mut response) => {
                 let no_store = HeaderValue::from_static("no-store");
                 response.headers_mut().insert(CACHE_CONTROL, no_store);
@@ -362,8 +377,8 @@ impl AdminService for GatewayFront {
                 // Audit the request here, because possibly no worker did. The response is already
                 // an error, so a failure of the log is ignored.
                 if let Ok(entry) = self.audit().begin(AuditService::Admin, &mut head, id) {
-                    note_request(entry.trail(), &head);
-                    error.note(entry.trail());
+                    audit_request(entry.trail(), &head);
+                    error.audit(entry.trail());
                     entry
                         .finish(response.status(), response.headers())
                         .await

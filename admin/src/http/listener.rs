@@ -32,14 +32,14 @@ pub fn serve_admin(
     limits: Limits,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Stopped> {
-    let (service, stop) = (Arc::new(Served(service)), stop.cancelled_owned());
+    let (service, stop) = (Arc::new(ListenerService(service)), stop.cancelled_owned());
     let listener: Listener = listener.into();
     Box::pin(serve(listener, transport, service, limits, stop))
 }
 
-struct Served(Arc<dyn AdminService>);
+struct ListenerService(Arc<dyn AdminService>);
 
-impl HttpService for Served {
+impl HttpService for ListenerService {
     type Body = Body;
 
     const FAVORS_LOOPBACK: bool = true;

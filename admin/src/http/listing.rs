@@ -71,14 +71,14 @@ impl Caller {
         action: &str,
         name: &str,
         bucket: Option<&BucketContext>,
-        then: impl FnOnce(&Decision<'_>) -> T,
+        inspect: impl FnOnce(&Decision<'_>) -> T,
     ) -> T {
         let (principal, resource) = (
             Principal::Signed(Arc::clone(&self.identity)),
             arn::bucket(name),
         );
         let conditions = AnyPrefix(self, bucket);
-        then(&evaluate(&Query {
+        inspect(&evaluate(&Query {
             principal: &principal,
             action,
             resource: &resource,

@@ -38,39 +38,49 @@ pub struct MetricsReaders {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnsignedAccess {
     /// The full response.
-    Whole,
+    Full,
     /// Only the verdict, without the reasons.
-    Word,
+    Summary,
     /// Nothing: the signature must be checked first.
     Signed,
 }
 
 impl MetricsReaders {
     /// Returns how much of the response a request may get before its signature is checked.
-    pub(crate) async fn openness(&self, head: &Parts, origin: Option<Origin>) -> UnsignedAccess {
+    pub(crate) async fn unsigned_access(
+        &self,
+        head: &Parts,
+        origin: Option<Origin>,
+    ) -> UnsignedAccess {
         if ![Method::GET, Method::HEAD].contains(&head.method) {
             return UnsignedAccess::Signed;
         }
         let peer = origin.and_then(Origin::client);
         let is_here = peer.is_some_and(|peer| peer.is_loopback());
         match head.uri.path() {
-            GetHealth::PATH => UnsignedAccess::Whole,
-            GetReadiness::PATH if is_here => UnsignedAccess::Whole,
-            GetReadiness::PATH if has_parameter(head, "findings") && self.lists(peer) => {
-                UnsignedAccess::Whole
+            GetHealth::PATH => UnsignedAccess::Full,
+            GetReadiness::PATH if is_here => UnsignedAccess::Full,
+            GetReadiness::PATH
+                if has_parameter(head, "findings") && self.is_listed_network(peer) =>
+            {
+                UnsignedAccess::Full
             }
-            GetReadiness::PATH if !head.headers.contains_key(AUTHORIZATION) => UnsignedAccess::Word,
-            GetMetrics::PATH if is_here || self.admit(peer, head).await => UnsignedAccess::Whole,
+            GetReadiness::PATH if !head.headers.contains_key(AUTHORIZATION) => {
+                UnsignedAccess::Summary
+            }
+            GetMetrics::PATH if is_here || self.may_read_metrics(peer, head).await => {
+                UnsignedAccess::Full
+            }
             _ => UnsignedAccess::Signed,
         }
     }
 
-    fn lists(&self, peer: Option<IpAddr>) -> bool {
+    fn is_listed_network(&self, peer: Option<IpAddr>) -> bool {
         peer.is_some_and(|peer| self.networks.contains(peer))
     }
 
-    async fn admit(&self, peer: Option<IpAddr>, head: &Parts) -> bool {
-        if self.lists(peer) {
+    async fn may_read_metrics(&self, peer: Option<IpAddr>, head: &Parts) -> bool {
+        if self.is_listed_network(peer) {
             return true;
         }
         let (Some(file), Some(sent)) = (&self.token_file, bearer_token(head)) else {

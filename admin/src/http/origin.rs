@@ -72,7 +72,7 @@ impl Origin {
 }
 
 /// Names the client in a request that is about to be forwarded. Replaces any such header that the client sent.
-pub(crate) async fn name_client(
+pub(crate) async fn add_forwarded_header(
     metadata: &Metadata,
     root_access_key: &str,
     head: &mut Parts,

@@ -16,26 +16,26 @@ use http_body_util::Full;
 use hyper_util::client::legacy::Client;
 
 /// The reason why a worker gave no response, worded for the operator.
-pub(crate) enum Unanswered {
+pub(crate) enum ForwardError {
     /// The request did not reach the worker, so another worker may be tried.
-    NotAsked(String),
+    NotSent(String),
     /// The request was sent, so the worker may have executed it.
-    Asked(String),
+    Sent(String),
 }
 
 /// Sends a request over `peer_wire`, or without it over an ordinary client connection.
-pub(crate) async fn ask_over(
+pub(crate) async fn send_over(
     peer_wire: Option<Wire>,
     address: &str,
     head: &Parts,
     body: Bytes,
-) -> Result<Response<Body>, Unanswered> {
-    let not_asked = |error: &dyn std::fmt::Display| Unanswered::NotAsked(error.to_string());
-    let url = HttpUrl::parse(address).map_err(|error| not_asked(&error))?;
+) -> Result<Response<Body>, ForwardError> {
+    let not_sent = |error: &dyn std::fmt::Display| ForwardError::NotSent(error.to_string());
+    let url = HttpUrl::parse(address).map_err(|error| not_sent(&error))?;
     let (wire, scheme) = if let Some(wire) = peer_wire {
         (wire, Scheme::HTTPS)
     } else if url.is_tls() {
-        let wire = Wire::tls(url.host()).map_err(|error| not_asked(&error))?;
+        let wire = Wire::tls(url.host()).map_err(|error| not_sent(&error))?;
         (wire, Scheme::HTTPS)
     } else {
         (Wire::Plain, Scheme::HTTP)
@@ -47,7 +47,7 @@ pub(crate) async fn ask_over(
     let uri = |path: &str| {
         let uri = Uri::builder().scheme(scheme.clone());
         let uri = uri.authority(url.authority()).path_and_query(path);
-        uri.build().map_err(|error| not_asked(&error))
+        uri.build().map_err(|error| not_sent(&error))
     };
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::new(Full::new(body));
@@ -58,23 +58,23 @@ pub(crate) async fn ask_over(
     request.headers_mut().remove(TRANSFER_ENCODING);
     let client: Client<Connector, Full<Bytes>> = holdfast_net::client::pool().build(connector);
     // Check health first, because the kernel accepts connections even for a frozen process.
-    let looked = tokio::time::timeout(AWAKE, client.get(uri(GetHealth::PATH)?)).await;
-    looked
-        .map_err(|_| Unanswered::NotAsked("not responding".to_owned()))?
+    let health = tokio::time::timeout(HEALTH_TIMEOUT, client.get(uri(GetHealth::PATH)?)).await;
+    health
+        .map_err(|_| ForwardError::NotSent("not responding".to_owned()))?
         .map_err(|error| match std::error::Error::source(&error) {
             // The error itself says only "client error (Connect)".
-            Some(cause) => not_asked(&cause),
-            None => not_asked(&error),
+            Some(cause) => not_sent(&cause),
+            None => not_sent(&error),
         })?;
-    let answer = tokio::time::timeout(DEADLINE, client.request(request)).await;
-    let late = |_| Unanswered::Asked(format!("timed out after {} s", DEADLINE.as_secs()));
-    let answer = answer
-        .map_err(late)?
+    let response = tokio::time::timeout(DEADLINE, client.request(request)).await;
+    let timed_out = |_| ForwardError::Sent(format!("timed out after {} s", DEADLINE.as_secs()));
+    let response = response
+        .map_err(timed_out)?
         .map_err(|error| match error.is_connect() {
-            true => not_asked(&error),
-            false => Unanswered::Asked(error.to_string()),
+            true => not_sent(&error),
+            false => ForwardError::Sent(error.to_string()),
         })?;
-    Ok(answer.map(Body::new))
+    Ok(response.map(Body::new))
 }
 
 fn bracketed(host: &str) -> String {
@@ -86,10 +86,10 @@ fn bracketed(host: &str) -> String {
 }
 
 /// Timeout for a worker's health check, which costs it no work.
-const AWAKE: Duration = Duration::from_secs(3);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A process that has sent no heartbeat for this long is considered stopped.
-pub(crate) const LIVES_MS: u64 = 20_000;
+pub(crate) const HEARTBEAT_TIMEOUT_MS: u64 = 20_000;
 
 /// Timeout of a forwarded request. The slowest admin request is a backup of the metadata.
 const DEADLINE: Duration = Duration::from_secs(3600);

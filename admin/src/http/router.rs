@@ -154,7 +154,7 @@ where
         if let Some((bucket, caller)) = incoming.bucket().zip(incoming.checked.caller.as_ref()) {
             guard_audit_log(&catalog, caller, bucket).await?;
         }
-        incoming.note_arguments(route.query);
+        incoming.audit_arguments(route.query);
         match watch_commits(handler(&scope, incoming)).await {
             (reply, true) => reply.map_err(AdminError::after_commit),
             (reply, false) => reply,

@@ -15,7 +15,7 @@ use http::{Request, Response};
 use tower::ServiceExt as _;
 
 use crate::catalog::Catalog;
-use crate::http::access::{Caller, Checked};
+use crate::http::access::{Caller, VerifiedRequest};
 use crate::http::auth::{authenticate, verified_body};
 use crate::http::error::AdminError;
 use crate::http::listener::AdminService;
@@ -79,10 +79,10 @@ impl Api {
     {
         let (method, path) = (head.method.clone(), head.uri.path().to_owned());
         let trail = Trail::of(&head);
-        note_request(&trail, &head);
-        let answer = self.answer(head, body, &trail).await;
-        let response = answer.unwrap_or_else(|error| {
-            error.note(&trail);
+        audit_request(&trail, &head);
+        let result = self.authenticate_and_route(head, body, &trail).await;
+        let response = result.unwrap_or_else(|error| {
+            error.audit(&trail);
             if error.status.is_server_error() {
                 tracing::error!(%request_id, %method, path, code = error.code, "admin request failed: {}", error.message);
             } else {
@@ -96,7 +96,7 @@ impl Api {
 
     /// Authenticates a request and then routes it, so that only authenticated clients learn which
     /// routes exist.
-    async fn answer<B>(
+    async fn authenticate_and_route<B>(
         &self,
         mut head: Parts,
         body: B,
@@ -111,8 +111,12 @@ impl Api {
         if let Some(origin) = origin {
             trail.client(origin.address, origin.is_tls);
         }
-        let openness = catalog.facts.metrics_readers.openness(&head, origin).await;
-        let (caller, body) = if openness == UnsignedAccess::Signed {
+        let unsigned_access = catalog
+            .facts
+            .metrics_readers
+            .unsigned_access(&head, origin)
+            .await;
+        let (caller, body) = if unsigned_access == UnsignedAccess::Signed {
             let unknown = origin.and_then(Origin::unknown_client);
             let authenticated = authenticate(&catalog.verifier, &head).await;
             let (identity, payload) = authenticated.map_err(|mut error| {
@@ -134,9 +138,9 @@ impl Api {
         } else {
             (None, Bytes::new())
         };
-        head.extensions.insert(Checked {
+        head.extensions.insert(VerifiedRequest {
             body,
-            openness,
+            unsigned_access,
             caller,
         });
         let request = Request::from_parts(head, Body::empty());
@@ -157,7 +161,7 @@ impl AdminService for Api {
 
 /// Records the operation, bucket and claimed key of a request in the audit trail, before
 /// authentication.
-pub(crate) fn note_request(trail: &Trail, head: &Parts) {
+pub(crate) fn audit_request(trail: &Trail, head: &Parts) {
     if let Some(route) = Route::find(&head.method, head.uri.path()) {
         trail.operation(
             AuditService::Admin,

@@ -60,7 +60,7 @@ pub(crate) async fn find(catalog: &Catalog, account: &str) -> Reply<AccountRecor
 async fn view(catalog: &Catalog, account: AccountRecord) -> Reply<AccountLimitsView> {
     let (of, id) = (RateLimited::Account, account.id.to_string());
     let AccountUsage { quota, used } = catalog.metadata.account_usage(account.id).await?;
-    let rate = catalog.rate_limit_now(of, &id, catalog.metadata.rate_limit(of, &id).await?);
+    let rate = catalog.rate_limit_state(of, &id, catalog.metadata.rate_limit(of, &id).await?);
     Ok(AccountLimitsView {
         name: account.name,
         id,

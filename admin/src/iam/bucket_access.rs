@@ -81,7 +81,7 @@ async fn change(
             Err(error) => return Err(error.into()),
         }
     }
-    Err(AdminError::exists(format!(
+    Err(AdminError::conflict(format!(
         "the policy of bucket {name} was changed concurrently; repeat the request"
     )))
 }
@@ -158,7 +158,7 @@ fn block_after(
     request: &BucketAccessRequest,
 ) -> Reply<PublicAccessBlock> {
     let block = bucket.access.block;
-    let with = |is_on| PublicAccessBlock {
+    let with_policy_block = |is_on| PublicAccessBlock {
         block_public_policy: is_on,
         restrict_public_buckets: is_on,
         ..block
@@ -166,7 +166,7 @@ fn block_after(
     if request.publish.is_empty() {
         let was_last = !old.prefixes.is_empty() && new.prefixes.is_empty();
         return Ok(if was_last && !new.is_rest_public() {
-            with(true)
+            with_policy_block(true)
         } else {
             block
         });
@@ -180,7 +180,7 @@ fn block_after(
             bucket.bucket.name
         )));
     }
-    Ok(with(false))
+    Ok(with_policy_block(false))
 }
 
 fn steps(
@@ -191,15 +191,15 @@ fn steps(
 ) -> BucketAccessChange {
     let old = bucket.access.block;
     // The block must not keep a prefix from being unpublished while other public statements stay.
-    let meanwhile = PublicAccessBlock {
+    let interim = PublicAccessBlock {
         block_public_policy: block.block_public_policy && !keeps_rest,
         ..block
     };
     let policy = bucket.policy_text.clone();
     let mut steps = vec![BucketAccessChange::Expect { policy, block: old }];
-    steps.extend((meanwhile != old).then_some(BucketAccessChange::Block(Some(meanwhile))));
+    steps.extend((interim != old).then_some(BucketAccessChange::Block(Some(interim))));
     steps.push(BucketAccessChange::Policy(text));
-    steps.extend((block != meanwhile).then_some(BucketAccessChange::Block(Some(block))));
+    steps.extend((block != interim).then_some(BucketAccessChange::Block(Some(block))));
     BucketAccessChange::All(steps)
 }
 

@@ -9,7 +9,7 @@ use holdfast_identity::limits::POLICY_VERSIONS;
 use holdfast_metadata::model::AccessKey;
 
 use super::roles::put_provider;
-use super::whole_list;
+use super::single_page;
 use crate::catalog::Catalog;
 use crate::http::route::{Call, Reply, handlers};
 use crate::iam::roles::role_update;
@@ -29,7 +29,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
     let account = call.params.account.as_deref();
     let mut session = catalog.iam_session(call.caller()?, account).await?;
     let mut warnings = Vec::new();
-    let mut key = make(&session, &request, &mut warnings).await?;
+    let mut key = apply_change(&session, &request, &mut warnings).await?;
     if let IamRequest::CreateAccount { name, without_key } = &request {
         session = session.in_account(name).await?;
         if let Some(unwanted) = key.take_if(|_| *without_key) {
@@ -62,7 +62,7 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
 }
 
 /// Applies the change, and returns the access key that it created, if any.
-async fn make(
+async fn apply_change(
     iam: &Session,
     request: &IamRequest,
     warnings: &mut Vec<String>,
@@ -190,7 +190,7 @@ async fn delete_policy(iam: &Session, policy: &str) -> Reply<()> {
 
 /// Deletes all versions except the default version and the newest `keep` others.
 async fn delete_old_versions(iam: &Session, arn: &str, keep: usize) -> Reply<()> {
-    let mut versions = iam.list_policy_versions(arn, &whole_list()).await?.items;
+    let mut versions = iam.list_policy_versions(arn, &single_page()).await?.items;
     versions.retain(|it| !it.is_default);
     for old in versions.iter().skip(keep) {
         iam.delete_policy_version(arn, old.version.number).await?;

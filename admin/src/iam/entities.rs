@@ -8,7 +8,7 @@ use holdfast_admin_api::iam::roles::RoleSettings;
 use holdfast_iam::{Entity as _, Holder, KeyStatus, PageRequest, PolicyScope, Session};
 use holdfast_identity::arn;
 
-use super::{map_page, whole_list};
+use super::{map_page, single_page};
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, handlers};
@@ -92,12 +92,12 @@ async fn entity(session: &Session, kind: EntityKind, name: &str) -> Reply<Entity
         EntityKind::User => {
             let it = session.get_user(name).await?;
             let mut user = view(it.arn(), it.name, it.id, it.created_ms);
-            let groups = session.list_groups_for_user(name, &whole_list()).await?;
+            let groups = session.list_groups_for_user(name, &single_page()).await?;
             user.groups = map_page(groups, |group| group.name).items;
             with_policies(session, Holder::User(name), user).await
         }
         EntityKind::Group => {
-            let (mut page, mut members) = (whole_list(), Vec::new());
+            let (mut page, mut members) = (single_page(), Vec::new());
             let it = loop {
                 let (group, users) = session.get_group(name, &page).await?;
                 members.extend(users.items.into_iter().map(|user| user.name));
@@ -145,7 +145,7 @@ async fn with_policies(
     holder: Holder<'_>,
     mut view: EntityView,
 ) -> Reply<EntityView> {
-    let page = whole_list();
+    let page = single_page();
     view.policies = session.list_attached_policies(holder, &page).await?.items;
     for name in session.list_inline_policies(holder, &page).await?.items {
         let policy = session.get_inline_policy(holder, &name).await?;
@@ -158,7 +158,7 @@ async fn keys(catalog: &Catalog, call: &Call<api::ListIamKeys>) -> Reply<IamKeys
     let (account, user) = (call.params.account.as_deref(), call.params.user.as_deref());
     let session = catalog.iam_session(call.caller()?, account).await?;
     let now_ms = catalog.clock.now_ms();
-    let (mut page, mut keys) = (whole_list(), Vec::new());
+    let (mut page, mut keys) = (single_page(), Vec::new());
     loop {
         let found = session.list_access_keys(user, &page).await?;
         for key in found.items {

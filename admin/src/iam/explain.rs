@@ -116,7 +116,7 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
             .map(Arc::new);
     }
     if found.is_none() && may_be("key") {
-        found = of_key(catalog, session, name).await?;
+        found = key_identity(catalog, session, name).await?;
     }
     if found.is_none()
         && may_be("account")
@@ -142,16 +142,20 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
     Ok(Principal::Signed(found))
 }
 
-async fn of_key(catalog: &Catalog, session: &Session, id: &str) -> Reply<Option<Arc<Identity>>> {
+async fn key_identity(
+    catalog: &Catalog,
+    session: &Session,
+    id: &str,
+) -> Reply<Option<Arc<Identity>>> {
     // Text that can't be a key's id, such as a NUL, must not reach the database.
     if id.contains(char::is_control) {
         return Ok(None);
     }
     let Some(key) = catalog.metadata.key(id).await? else {
-        return of_session(catalog, session, id).await;
+        return session_identity(catalog, session, id).await;
     };
-    let inside = session.in_account(&key.account.to_string()).await?;
-    inside.access_key_last_used(id).await?;
+    let in_account = session.in_account(&key.account.to_string()).await?;
+    in_account.access_key_last_used(id).await?;
     match catalog
         .metadata
         .request_context(Some(id), None)
@@ -170,7 +174,11 @@ async fn of_key(catalog: &Catalog, session: &Session, id: &str) -> Reply<Option<
     }
 }
 
-async fn of_session(catalog: &Catalog, iam: &Session, id: &str) -> Reply<Option<Arc<Identity>>> {
+async fn session_identity(
+    catalog: &Catalog,
+    iam: &Session,
+    id: &str,
+) -> Reply<Option<Arc<Identity>>> {
     let Some(caller) = catalog
         .metadata
         .request_context(Some(id), None)
@@ -183,10 +191,10 @@ async fn of_session(catalog: &Catalog, iam: &Session, id: &str) -> Reply<Option<
         access_key: Some(id),
         ..SessionSelector::default()
     };
-    let inside = iam
+    let in_account = iam
         .in_account(&caller.identity.account.id.to_string())
         .await?;
-    inside
+    in_account
         .list_sessions(selector, &PageRequest::default())
         .await?;
     Ok(Some(Arc::clone(&caller.identity)))

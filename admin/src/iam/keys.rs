@@ -22,7 +22,7 @@ handlers!(Catalog: list, create, delete);
 
 impl Catalog {
     pub(crate) async fn key_view(&self, key: AccessKey, limit: RateLimit) -> Reply<KeyView> {
-        let rate = self.rate_limit_now(RateLimited::Key, &key.access_key, limit);
+        let rate = self.rate_limit_state(RateLimited::Key, &key.access_key, limit);
         let user = match &key.user {
             // The id is shown if the user was deleted after the key was read.
             Some(id) => {
@@ -93,15 +93,15 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
     }
     let policy =
         policy.map(|policy| serde_json::to_string(&policy).expect("a policy is plain data"));
-    let by = &call.identity()?.access_key_id;
-    let maker = catalog
+    let creator = &call.identity()?.access_key_id;
+    let bounds = catalog
         .iam_session(call.caller()?, None)
         .await?
         .key_bounds()
         .await?;
     let row = AccessKey {
         policy,
-        expires_ms: maker.expires_ms,
+        expires_ms: bounds.expires_ms,
         ..AccessKey::root(
             &pair.access_key,
             &pair.secret_key,
@@ -111,7 +111,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
     };
     match catalog.metadata.create_key(row).await {
         Ok(()) => {
-            tracing::info!(access_key = pair.access_key, %by, "created an access key");
+            tracing::info!(access_key = pair.access_key, by = %creator, "created an access key");
             call.caller()?
                 .trail
                 .detail(format!("created access key {}", pair.access_key));
@@ -120,7 +120,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
                 secret_key: pair.secret_key,
             })
         }
-        Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
+        Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
             "access key {} already exists",
             pair.access_key
         ))),
@@ -137,7 +137,7 @@ async fn refuse_readers_of_backups(
         let object = backup.place.strip_prefix("s3://").unwrap_or_default();
         let bucket = object.split('/').next().unwrap_or_default();
         if !bucket.is_empty() && policy.reads(bucket) {
-            return Err(AdminError::exists(format!(
+            return Err(AdminError::conflict(format!(
                 "the bucket {bucket} holds a backup of the metadata, which contains the secrets \
                  of all keys: limit the key to other buckets with --bucket, or delete {} and \
                  then run `holdfast admin metadata backups forget {}`",
@@ -153,7 +153,7 @@ async fn delete(catalog: &Catalog, call: &Call<api::DeleteKey>) -> Reply<Deleted
     let access_key = call.params.key.as_str();
     let key = catalog.metadata.key(access_key).await?;
     if key.is_some_and(|key| is_root(&key, &catalog.facts.root_access_key)) {
-        return Err(AdminError::exists(
+        return Err(AdminError::conflict(
             "this is the root key, which is recreated at every start: change it with \
              HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY",
         ));

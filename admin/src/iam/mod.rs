@@ -71,7 +71,7 @@ impl Catalog {
 }
 
 /// Returns the page request for a list that IAM's limits keep within one page.
-fn whole_list() -> PageRequest {
+fn single_page() -> PageRequest {
     PageRequest {
         max_items: Some(1000),
         ..PageRequest::default()

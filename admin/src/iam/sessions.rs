@@ -54,17 +54,17 @@ fn temporary_session_view(record: SessionRecord) -> SessionView {
 }
 
 async fn list(catalog: &Catalog, call: &Call<api::ListSessions>) -> Reply<SessionsView> {
-    let asked = &call.params;
+    let request = &call.params;
     let iam = catalog
-        .iam_session(call.caller()?, asked.account.as_deref())
+        .iam_session(call.caller()?, request.account.as_deref())
         .await?;
     let selector = SessionSelector {
-        access_key: asked.access_key.as_deref(),
-        role: asked.role.as_deref(),
-        subject: asked.subject.as_deref(),
+        access_key: request.access_key.as_deref(),
+        role: request.role.as_deref(),
+        subject: request.subject.as_deref(),
     };
     let page = PageRequest {
-        marker: asked.after.clone(),
+        marker: request.after.clone(),
         ..PageRequest::default()
     };
     let page = iam.list_sessions(selector, &page).await?;
@@ -75,10 +75,10 @@ async fn list(catalog: &Catalog, call: &Call<api::ListSessions>) -> Reply<Sessio
 }
 
 async fn revoke(catalog: &Catalog, call: &Call<api::RevokeSessions>) -> Reply<RevokedView> {
-    let asked: RevokeRequest = call.body()?;
+    let request: RevokeRequest = call.body()?;
     let [access_key, role, subject] =
-        [&asked.access_key, &asked.role, &asked.subject].map(Option::as_deref);
-    if asked.all == access_key.or(role).or(subject).is_some() {
+        [&request.access_key, &request.role, &request.subject].map(Option::as_deref);
+    if request.all == access_key.or(role).or(subject).is_some() {
         return Err(AdminError::invalid(
             "give an access key, a role or a subject, or else `all`",
         ));

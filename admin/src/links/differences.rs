@@ -126,7 +126,7 @@ fn view((side, record): Entry<'_>) -> LinkDifferenceView {
 
 async fn resolve(catalog: &Catalog, call: &Call<api::ResolveDifferences>) -> Reply<ResolvedView> {
     let (name, request) = (&call.params.name, call.body()?);
-    call.note_body();
+    call.audit_body();
     let mut sides = sides(catalog, name).await?;
     sides.retain(|it| it.is_import || !request.only_import);
     sides.retain(|it| request.destination.is_none() || it.destination == request.destination);

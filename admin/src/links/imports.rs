@@ -74,7 +74,7 @@ async fn import_of(admin: &Admin, bucket: &Bucket) -> Reply<Import> {
 async fn late_writes(admin: &Admin, call: &Call<api::FindLateWrites>) -> Reply<LateWritesView> {
     let import = import_of(admin, &find_bucket(admin, &call.params.name).await?).await?;
     if import.job.phase != ImportPhase::Finished {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "the import of bucket {0} is not finished: `holdfast admin import verify {0}` finds the source's changes",
             import.name
         )));
@@ -117,7 +117,7 @@ async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<Previe
 
 async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedView> {
     let (name, new) = (&call.params.name, call.body()?);
-    call.note_body();
+    call.audit_body();
     let link = registry::require(admin, &new.link).await?.name;
     let notes = admin
         .links
@@ -132,7 +132,7 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
         )
         .await?;
     // An import worker in another process finds the change at its next poll.
-    let _runs_here = admin.upkeep.workers.wake(IMPORT);
+    let _is_local = admin.upkeep.workers.wake(IMPORT);
     tracing::info!(bucket = name, link = new.link, "started an import");
     Ok(StartedView { notes })
 }
@@ -172,7 +172,7 @@ async fn list(admin: &Admin, call: &Call<api::ListImports>) -> Reply<ImportsView
 
 async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<ImportView> {
     let (bucket, order) = (find_bucket(admin, &call.params.name).await?, call.body()?);
-    call.note_body();
+    call.audit_body();
     let metadata = &admin.metadata;
     loop {
         let import = import_of(admin, &bucket).await?;
@@ -212,7 +212,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
             begun => {
                 begun?;
                 // An import worker in another process finds the change at its next poll.
-                let _runs_here = admin.upkeep.workers.wake(IMPORT);
+                let _is_local = admin.upkeep.workers.wake(IMPORT);
                 return Ok(import_view(import));
             }
         }
@@ -227,7 +227,7 @@ async fn add_keys(admin: &Admin, import: Import, keys: Vec<String>) -> Reply<Imp
         )));
     }
     if import.job.phase == ImportPhase::Finishing || import.job.phase.is_detached() {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "the import of bucket {} is ending or has ended: copy these keys with a client",
             import.name
         )));

@@ -146,7 +146,7 @@ async fn add(admin: &Admin, call: &Call<api::AddLink>) -> Reply<LinkView> {
     let old = find(admin, name).await?.map(|it| it.settings);
     let (settings, secret) = resolve_fields(call.body()?, old.clone())?;
     if old.is_some_and(|old| old.url != settings.url || old.access_key != settings.access_key) {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "link {name} has another address or key: choose another name, or use `holdfast admin link update`"
         )));
     }

@@ -21,7 +21,7 @@ handlers!(Admin: release_volume);
 async fn release_volume(admin: &Admin, call: &Call<api::ReleaseVolume>) -> Reply<VolumeView> {
     let link = &registry::require(admin, &call.params.name).await?.name;
     let request = call.body()?;
-    call.note_body();
+    call.audit_body();
     if request.retire {
         if request.start || !request.buckets.is_empty() {
             return Err(AdminError::invalid(
@@ -106,7 +106,7 @@ pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) ->
     let (view, mut planned) = forecast(admin, link, request).await?;
     if !view.obstacles.is_empty() {
         let obstacles = view.obstacles.join("; ");
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "the release did not start: {obstacles}"
         )));
     }
@@ -116,7 +116,7 @@ pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) ->
     for import in planned {
         match admin.metadata.begin_import_phase(&import).await {
             Err(MetadataError::SourceChanged) => {
-                return Err(AdminError::exists(format!(
+                return Err(AdminError::conflict(format!(
                     "the import of bucket {} has changed during the checks: repeat the release",
                     import.name
                 )));

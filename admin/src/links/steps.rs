@@ -13,7 +13,7 @@ use crate::state::Admin;
 /// Maps a refusal to a conflict, because it depends on the store's state.
 pub(super) fn conflict(error: TransferError) -> AdminError {
     match error {
-        TransferError::Refused(reason) => AdminError::exists(reason),
+        TransferError::Refused(reason) => AdminError::conflict(reason),
         other => other.into(),
     }
 }
@@ -44,7 +44,7 @@ async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply
     let down = admin.metadata.regions_down().await?;
     let is_down = |region: &Region| down.iter().any(|(name, _)| name == region);
     if job.phase == ImportPhase::Copying && is_down(&job.region) {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "region {0} is declared down, so copies there would not count: use an endpoint in another region, or run \
              `holdfast admin region up {0}`",
             job.region
@@ -61,7 +61,7 @@ async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply
             && !is_down(&region)
             && RegionState::of(&region, &drives) == RegionState::Offline
         {
-            return Err(AdminError::exists(format!(
+            return Err(AdminError::conflict(format!(
                 "region {region} is offline, and may have the only copies of objects in bucket {0}: wait until it is back, \
                  or run `holdfast admin region down {region}` and then `import sync {0}` in another region",
                 bucket.name

@@ -51,11 +51,13 @@ async fn list(admin: &Admin, _: &Call<api::ListBackups>) -> Reply<BackupsView> {
 }
 
 async fn take(admin: &Admin, call: &Call<api::TakeBackup>) -> Reply<BackupView> {
-    let asked: TakeBackup = call.body()?;
-    let keep = asked.keep_seconds.map_or(BACKUP_KEPT, Duration::from_secs);
-    let taken = admin.backups.take(backup_target(&asked)?, keep).await?;
-    tracing::info!(place = taken.place, "backed up the metadata");
-    Ok(taken)
+    let request: TakeBackup = call.body()?;
+    let keep = request
+        .keep_seconds
+        .map_or(BACKUP_KEPT, Duration::from_secs);
+    let backup = admin.backups.take(backup_target(&request)?, keep).await?;
+    tracing::info!(place = backup.place, "backed up the metadata");
+    Ok(backup)
 }
 
 async fn forget(admin: &Admin, call: &Call<api::ForgetBackup>) -> Reply<DoneView> {

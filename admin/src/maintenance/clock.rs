@@ -7,7 +7,7 @@ use holdfast_metadata::cluster::clock_guard::ClockStatus;
 use crate::http::route::{Call, Reply, handlers};
 use crate::state::Admin;
 
-handlers!(Admin: look, confirm);
+handlers!(Admin: show, confirm);
 
 pub(crate) fn clock_view(status: ClockStatus) -> ClockView {
     ClockView {
@@ -19,7 +19,7 @@ pub(crate) fn clock_view(status: ClockStatus) -> ClockView {
     }
 }
 
-async fn look(admin: &Admin, _: &Call<api::GetClock>) -> Reply<ClockView> {
+async fn show(admin: &Admin, _: &Call<api::GetClock>) -> Reply<ClockView> {
     Ok(clock_view(admin.metadata.clock_status()))
 }
 

@@ -17,7 +17,7 @@ use holdfast_workers::recovery::drill::DRILL;
 use holdfast_workers::runner::WorkerTable;
 use holdfast_workers::{DrainHandle, Draining, Orders, RepairHandle, WorkerStatus, told_draining};
 
-use crate::maintenance::orders::{CommandError, REPAIR, RemovalMode, SCRUB, WorkerOrder};
+use crate::maintenance::orders::{CommandError, REPAIR, RemovalMode, SCRUB, WorkerCommand};
 use crate::storage::drives::set::DriveSet;
 
 /// The background workers and the set of drives of this process.
@@ -95,19 +95,19 @@ fn worker_view(worker: WorkerStatus) -> WorkerView {
     }
 }
 
-fn drain_view(one: Draining, eta: Option<Duration>) -> DrainView {
-    let is_counted = one.counted_ms > 0;
-    let total = one.first.bytes.max(one.left.bytes);
+fn drain_view(drain_state: Draining, eta: Option<Duration>) -> DrainView {
+    let is_counted = drain_state.counted_ms > 0;
+    let total = drain_state.first.bytes.max(drain_state.left.bytes);
     DrainView {
-        fragments_left: is_counted.then_some(one.left.fragments),
+        fragments_left: is_counted.then_some(drain_state.left.fragments),
         progress: ProgressView {
-            done: total.saturating_sub(one.left.bytes),
+            done: total.saturating_sub(drain_state.left.bytes),
             total,
             unit: "bytes".to_owned(),
             eta_seconds: eta.map(|eta| eta.as_secs()),
         },
-        drained: one.is_drained(),
-        obstacle: one.obstacle,
+        drained: drain_state.is_drained(),
+        obstacle: drain_state.obstacle,
     }
 }
 
@@ -119,21 +119,27 @@ impl Maintenance {
 
     /// Sends a command to all workers with one name. Pace and pause settings persist across
     /// restarts.
-    pub(crate) async fn order(&self, worker: &str, order: WorkerOrder) -> Result<(), CommandError> {
+    pub(crate) async fn order(
+        &self,
+        worker: &str,
+        order: WorkerCommand,
+    ) -> Result<(), CommandError> {
         let unknown = || CommandError::NotFound(format!("there is no worker {worker}"));
         let (pace, paused) = match order {
-            WorkerOrder::Run if worker == SCRUB => return self.drives.host.request_scrub().await,
-            WorkerOrder::Run if worker == DRILL => {
+            WorkerCommand::Run if worker == SCRUB => return self.drives.host.request_scrub().await,
+            WorkerCommand::Run if worker == DRILL => {
                 let saved = self.metadata.request_drill().await;
                 saved.map_err(|error| {
                     CommandError::Failed(format!("can't request a drill: {error}"))
                 })?;
                 return self.workers.wake(worker).then_some(()).ok_or_else(unknown);
             }
-            WorkerOrder::Run => return self.workers.wake(worker).then_some(()).ok_or_else(unknown),
-            WorkerOrder::Pace(percent) => (Some(percent), None),
-            WorkerOrder::Pause => (None, Some(true)),
-            WorkerOrder::Resume => (None, Some(false)),
+            WorkerCommand::Run => {
+                return self.workers.wake(worker).then_some(()).ok_or_else(unknown);
+            }
+            WorkerCommand::Pace(percent) => (Some(percent), None),
+            WorkerCommand::Pause => (None, Some(true)),
+            WorkerCommand::Resume => (None, Some(false)),
         };
         let _save = self.workers.begin_save();
         let given = self.workers.order(worker, |orders| {
@@ -162,7 +168,7 @@ impl Maintenance {
         let worker = self.workers.list();
         let worker = worker.into_iter().find(|worker| worker.name == REPAIR);
         let now_ms = self.clock.now_ms();
-        let total: u64 = status.by_spares.values().map(|owed| owed.bytes).sum();
+        let total: u64 = status.by_spares.values().map(|pending| pending.bytes).sum();
         let state = worker
             .as_ref()
             .map_or("stopped", |worker| worker.state.as_str());
@@ -173,12 +179,12 @@ impl Maintenance {
             by_spares: status
                 .by_spares
                 .iter()
-                .map(|(spares, owed)| {
+                .map(|(spares, pending)| {
                     let view = OwedView {
-                        blobs: owed.blobs,
-                        fragments: owed.fragments,
-                        bytes: owed.bytes,
-                        oldest_seconds: now_ms.saturating_sub(owed.oldest_ms) / 1000,
+                        blobs: pending.blobs,
+                        fragments: pending.fragments,
+                        bytes: pending.bytes,
+                        oldest_seconds: now_ms.saturating_sub(pending.oldest_ms) / 1000,
                     };
                     (*spares, view)
                 })
@@ -207,15 +213,15 @@ impl Maintenance {
     /// metadata, because the drain worker learns of a drain a little later and may run in another
     /// process.
     pub(crate) async fn draining(&self) -> BTreeMap<DriveId, DrainView> {
-        let mut known = self.drained_here();
+        let mut known = self.local_drain_progress();
         let Ok(records) = self.metadata.drive_records().await else {
             return known;
         };
         if known.is_empty() {
-            let told = told_draining(&self.metadata).await.unwrap_or_default();
-            let told = told.into_iter();
-            known = told
-                .map(|(drive, one)| (drive, drain_view(one, None)))
+            let reported = told_draining(&self.metadata).await.unwrap_or_default();
+            let reported = reported.into_iter();
+            known = reported
+                .map(|(drive, drain_state)| (drive, drain_view(drain_state, None)))
                 .collect();
         }
         let wanted = records.iter().filter(|it| it.duty == DriveDuty::Draining);
@@ -227,20 +233,20 @@ impl Maintenance {
     }
 
     /// Returns the drain progress that this process's own worker knows.
-    fn drained_here(&self) -> BTreeMap<DriveId, DrainView> {
+    fn local_drain_progress(&self) -> BTreeMap<DriveId, DrainView> {
         let drain = self.workers.list().into_iter();
         let eta = drain
             .filter(|worker| worker.name == "drain")
             .find_map(|worker| worker.eta);
         let all = self.drain.status().into_iter();
-        all.map(|(drive, one)| (drive, drain_view(one, eta)))
+        all.map(|(drive, drain_state)| (drive, drain_view(drain_state, eta)))
             .collect()
     }
 
     /// Formats an empty folder as a drive and starts to use it.
     pub(crate) async fn add_drive(&self, new: AddDrive) -> Result<AddedView, CommandError> {
         let drives = Arc::clone(&self.drives);
-        finish(async move { drives.add(&new).await }).await
+        run_to_completion(async move { drives.add(&new).await }).await
     }
 
     /// Changes the class of an empty drive.
@@ -250,7 +256,7 @@ impl Maintenance {
         change: holdfast_admin_api::storage::drives::SetDriveClass,
     ) -> Result<(), CommandError> {
         let drives = Arc::clone(&self.drives);
-        finish(async move { drives.set_class(drive, change).await }).await
+        run_to_completion(async move { drives.set_class(drive, change).await }).await
     }
 
     /// Starts to drain drives. If `is_wanted` is false, returns them to use instead.
@@ -260,7 +266,7 @@ impl Maintenance {
         is_wanted: bool,
     ) -> Result<(), CommandError> {
         let drives = Arc::clone(&self.drives);
-        finish(async move { drives.drain(&ids, is_wanted).await }).await
+        run_to_completion(async move { drives.drain(&ids, is_wanted).await }).await
     }
 
     /// Formats an empty folder as a drive that replaces `old`.
@@ -270,23 +276,23 @@ impl Maintenance {
         new: AddDrive,
     ) -> Result<AddedView, CommandError> {
         let drives = Arc::clone(&self.drives);
-        finish(async move { drives.replace(old, &new).await }).await
+        run_to_completion(async move { drives.replace(old, &new).await }).await
     }
 
     /// Removes a drive permanently.
     pub(crate) async fn remove_drive(
         &self,
         drive: DriveId,
-        how: RemovalMode,
+        mode: RemovalMode,
     ) -> Result<RemovedView, CommandError> {
         let drives = Arc::clone(&self.drives);
-        finish(async move { drives.remove(drive, how).await }).await
+        run_to_completion(async move { drives.remove(drive, mode).await }).await
     }
 }
 
 /// Runs a change of the drives in its own task, so that it is not interrupted if the client
 /// disconnects.
-async fn finish<T: Send + 'static>(
+async fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = Result<T, CommandError>> + Send + 'static,
 ) -> Result<T, CommandError> {
     let done = tokio::spawn(change).await;

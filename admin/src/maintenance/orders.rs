@@ -10,7 +10,7 @@ pub(crate) const SCRUB: &str = "scrub";
 
 /// A command to all workers with one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WorkerOrder {
+pub(crate) enum WorkerCommand {
     /// Work for this share of the time, 1 to 100 percent. `None` restores the default pace.
     Pace(Option<u8>),
     /// Pause until resumed.
@@ -27,7 +27,7 @@ pub(crate) enum RemovalMode {
     /// The drive was drained.
     Drained,
     /// The drive is dead. Only report the effect of its loss.
-    TellLoss,
+    PreviewLoss,
     /// The drive is dead, and the operator accepts its loss.
     Lost,
 }
@@ -52,10 +52,10 @@ pub enum CommandError {
 impl From<CommandError> for AdminError {
     fn from(error: CommandError) -> Self {
         match error {
-            CommandError::NotFound(why) => Self::not_found(why),
-            CommandError::Invalid(why) => Self::invalid(why),
-            CommandError::Conflict(why) => Self::exists(why),
-            CommandError::Failed(why) => Self::unavailable(why),
+            CommandError::NotFound(message) => Self::not_found(message),
+            CommandError::Invalid(message) => Self::invalid(message),
+            CommandError::Conflict(message) => Self::conflict(message),
+            CommandError::Failed(message) => Self::unavailable(message),
         }
     }
 }

@@ -18,14 +18,14 @@ use crate::http::listing::KeyFilter;
 use crate::http::route::{Call, Reply, handlers};
 use crate::state::Admin;
 
-handlers!(Admin: look, begin, stop);
+handlers!(Admin: show, begin, stop);
 
 /// Buffers a worker's response, and returns it with whether that worker knows of a verification.
-pub(crate) async fn knows(answer: Response<Body>) -> Result<(Response<Body>, bool), AdminError> {
-    let (head, body) = answer.into_parts();
+pub(crate) async fn knows(response: Response<Body>) -> Result<(Response<Body>, bool), AdminError> {
+    let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|error| {
-        let why = format!("the worker's response was interrupted: {error}");
-        AdminError::unavailable(why)
+        let message = format!("the worker's response was interrupted: {error}");
+        AdminError::unavailable(message)
     })?;
     let body = body.to_bytes();
     let view = serde_json::from_slice::<VerifyView>(&body);
@@ -55,9 +55,9 @@ async fn filtered(mut view: VerifyView, mut filter: KeyFilter<'_>) -> Reply<Veri
     Ok(view)
 }
 
-async fn look(admin: &Admin, call: &Call<api::GetVerification>) -> Reply<VerifyView> {
+async fn show(admin: &Admin, call: &Call<api::GetVerification>) -> Reply<VerifyView> {
     filtered(
-        admin.verification.look(),
+        admin.verification.status(),
         call.caller()?.key_filter(&admin.metadata),
     )
     .await
@@ -67,7 +67,7 @@ async fn begin(admin: &Admin, call: &Call<api::StartVerification>) -> Reply<Veri
     let BeginVerify { depth } = call.body_or_default()?;
     let workers = admin.upkeep.workers.clone();
     let begun = admin.verification.begin(depth, workers).ok_or_else(|| {
-        AdminError::exists(
+        AdminError::conflict(
             "a verification is already running: follow it with `holdfast admin verify --last`, \
              or stop it with --stop",
         )
@@ -90,7 +90,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_worker_that_has_begun_none_knows_of_none() {
-        let answer = |state: &str| {
+        let response = |state: &str| {
             let view = format!(
                 r#"{{"state": "{state}", "depth": "deep", "phase": "", "done": 0, "total": 0, "is_total_estimated": false,
                 "left_seconds": null, "broken": 0, "degraded": 0, "error": null, "report": null}}"#
@@ -98,9 +98,9 @@ mod tests {
             Response::new(Body::from(view))
         };
         for (state, is_known) in [("never", false), ("running", true), ("ended", true)] {
-            let (answer, knows) = knows(answer(state)).await.unwrap();
+            let (response, knows) = knows(response(state)).await.unwrap();
             assert_eq!(knows, is_known, "{state}");
-            let body = answer.into_body().collect().await.unwrap().to_bytes();
+            let body = response.into_body().collect().await.unwrap().to_bytes();
             let view: VerifyView = serde_json::from_slice(&body).unwrap();
             assert_eq!(view.state != VerifyState::Never, is_known);
         }

@@ -8,7 +8,7 @@ use holdfast_workers::recovery::drill::DRILL;
 
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, done, handlers};
-use crate::maintenance::orders::WorkerOrder;
+use crate::maintenance::orders::WorkerCommand;
 use crate::state::Admin;
 
 handlers!(Admin: list, pace, pause, resume, run, repair);
@@ -36,20 +36,32 @@ async fn list(admin: &Admin, _: &Call<api::ListWorkers>) -> Reply<WorkersView> {
 
 async fn pace(admin: &Admin, call: &Call<api::SetWorkerPace>) -> Reply<DoneView> {
     let SetPace { percent } = call.body()?;
-    let words = match percent {
+    let result = match percent {
         Some(percent @ 1..=100) => format!("works {percent} % of the time"),
         Some(_) => return Err(AdminError::invalid("`percent` must be 1 to 100")),
         None => "works at its default pace".to_owned(),
     };
-    order(admin, &call.params.name, WorkerOrder::Pace(percent), &words).await
+    order(
+        admin,
+        &call.params.name,
+        WorkerCommand::Pace(percent),
+        &result,
+    )
+    .await
 }
 
 async fn pause(admin: &Admin, call: &Call<api::PauseWorker>) -> Reply<DoneView> {
-    order(admin, &call.params.name, WorkerOrder::Pause, "is paused").await
+    order(admin, &call.params.name, WorkerCommand::Pause, "is paused").await
 }
 
 async fn resume(admin: &Admin, call: &Call<api::ResumeWorker>) -> Reply<DoneView> {
-    order(admin, &call.params.name, WorkerOrder::Resume, "is resumed").await
+    order(
+        admin,
+        &call.params.name,
+        WorkerCommand::Resume,
+        "is resumed",
+    )
+    .await
 }
 
 async fn run(admin: &Admin, call: &Call<api::RunWorker>) -> Reply<DoneView> {
@@ -63,17 +75,17 @@ async fn run(admin: &Admin, call: &Call<api::RunWorker>) -> Reply<DoneView> {
         }
         false => "starts a pass now".to_owned(),
     };
-    order(admin, name, WorkerOrder::Run, &message).await
+    order(admin, name, WorkerCommand::Run, &message).await
 }
 
-async fn order(admin: &Admin, name: &str, order: WorkerOrder, words: &str) -> Reply<DoneView> {
+async fn order(admin: &Admin, name: &str, order: WorkerCommand, result: &str) -> Reply<DoneView> {
     admin.upkeep.order(name, order).await?;
     tracing::info!(
         worker = name,
         ?order,
         "an operator sent a command to a worker"
     );
-    done(format!("{name} {words}"))
+    done(format!("{name} {result}"))
 }
 
 async fn repair(admin: &Admin, _: &Call<api::GetRepair>) -> Reply<RepairView> {

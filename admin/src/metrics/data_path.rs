@@ -4,7 +4,7 @@ use holdfast_erasure::{Blobs, Counters};
 
 use super::page::{Page, Row, counter, gauge, label};
 
-const DONE: [Row<Counters>; 8] = [
+const ACTIVITY: [Row<Counters>; 8] = [
     counter(
         "holdfast_blobs_put_total",
         "Blobs made durable on their write quorum.",
@@ -68,7 +68,7 @@ const TRAFFIC: [Row<u64>; 1] = [counter(
 )];
 
 pub(super) fn show(blobs: &Blobs, page: &mut Page) {
-    page.show(&DONE, blobs.counters());
+    page.show(&ACTIVITY, blobs.counters());
     let traffic = blobs.traffic().into_iter().flat_map(|between| {
         let own = between.own_zone.unwrap_or_default();
         let zones = [label("zone", own), label("node_zone", between.node_zone)].join(",");
@@ -80,13 +80,13 @@ pub(super) fn show(blobs: &Blobs, page: &mut Page) {
     });
     page.show_each(&TRAFFIC, traffic);
     let memory = blobs.memory_use();
-    let of = |what, used_bytes| (label("for", what), (used_bytes, memory.limit_bytes));
+    let sample = |kind, used_bytes| (label("for", kind), (used_bytes, memory.limit_bytes));
     page.show_each(
         &MEMORY,
         [
-            of("reads", memory.reads_bytes),
-            of("writes", memory.writes_bytes),
-            of("documents", memory.documents_bytes),
+            sample("reads", memory.reads_bytes),
+            sample("writes", memory.writes_bytes),
+            sample("documents", memory.documents_bytes),
         ],
     );
 }

@@ -9,7 +9,7 @@ use crate::state::Admin;
 const STATES: [Row<bool>; 1] = [gauge(
     "holdfast_drive_state",
     "1 for the drive's current `state`, 0 for the others.",
-    |is_so| u64::from(*is_so),
+    |is_current| u64::from(*is_current),
 )];
 
 const INFO: [Row<()>; 1] = [gauge(
@@ -31,7 +31,7 @@ const SPACE: [Row<Drive>; 2] = [
     ),
 ];
 
-const DONE: [Row<DriveStats>; 17] = [
+const ACTIVITY: [Row<DriveStats>; 17] = [
     counter(
         "holdfast_drive_read_bytes_total",
         "Bytes of fragments read.",
@@ -171,10 +171,10 @@ pub(super) fn show(
     page: &mut Page,
 ) {
     show_states(admin.drives.drives(), page);
-    let done = stats.iter();
+    let counters = stats.iter();
     page.show_each(
-        &DONE,
-        done.map(|(drive, done, _)| (label("drive", drive), *done)),
+        &ACTIVITY,
+        counters.map(|(drive, counters, _)| (label("drive", drive), *counters)),
     );
     let now_ms = admin.clock.now_ms();
     let scrubs = stats.into_iter().map(|(drive, _, scrub)| (drive, scrub));
@@ -187,6 +187,6 @@ pub(super) fn show(
     let drains = admin.upkeep.drain.status().into_iter();
     page.show_each(
         &DRAINS,
-        drains.map(|(drive, one)| (label("drive", drive), one.left.bytes)),
+        drains.map(|(drive, drain)| (label("drive", drive), drain.left.bytes)),
     );
 }

@@ -6,7 +6,7 @@ use holdfast_workers::{LifecycleReport, ReencodeStatus};
 use super::page::{Page, Row, counter, gauge, label, seconds_since};
 use crate::state::Admin;
 
-const DONE: [Row<u64>; 1] = [counter(
+const ACTION_COUNTS: [Row<u64>; 1] = [counter(
     "holdfast_lifecycle_actions_total",
     "Lifecycle checks of versions and uploads, by `action`: `expire`, `put_marker`, `remove_marker`, `remove_noncurrent`, `transition`, `abort_upload`, `held_by_lock`, `none`.",
     |count| *count,
@@ -91,8 +91,8 @@ const REENCODE: [Row<ReencodeStatus>; 7] = [
 
 pub(super) fn show(admin: &Admin, page: &mut Page) {
     let report = admin.metrics.lifecycle.borrow().clone();
-    let done = ACTIONS.map(|(turn, action)| (label("action", action), report.count(turn)));
-    page.show_each(&DONE, done);
+    let done = ACTIONS.map(|(outcome, action)| (label("action", action), report.count(outcome)));
+    page.show_each(&ACTION_COUNTS, done);
     page.show(&BACKLOG, (report, admin.clock.now_ms()));
     page.show(&REENCODE, admin.metrics.reencode.status());
 }

@@ -19,7 +19,7 @@ pub(super) enum Kind {
 }
 
 pub(super) enum Read<T> {
-    Whole(fn(&T) -> u64),
+    Integer(fn(&T) -> u64),
     /// The function returns `None` while the value is unknown, and the sample is then omitted.
     IfKnown(fn(&T) -> Option<f64>),
 }
@@ -33,7 +33,7 @@ pub(super) const fn counter<T>(
         name,
         help,
         kind: Kind::Counter,
-        read: Read::Whole(read),
+        read: Read::Integer(read),
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) const fn gauge<T>(
         name,
         help,
         kind: Kind::Gauge,
-        read: Read::Whole(read),
+        read: Read::Integer(read),
     }
 }
 
@@ -70,17 +70,17 @@ pub(super) struct Page(pub(super) String);
 
 impl Page {
     /// Adds each metric of a table, read from one source.
-    pub(super) fn show<T>(&mut self, table: &[Row<T>], from: T) {
-        self.show_each(table, [(String::new(), from)]);
+    pub(super) fn show<T>(&mut self, table: &[Row<T>], source: T) {
+        self.show_each(table, [(String::new(), source)]);
     }
 
     /// Adds each metric of a table, with one sample per source. Each source comes with its labels.
     pub(super) fn show_each<T>(
         &mut self,
         table: &[Row<T>],
-        from: impl IntoIterator<Item = (String, T)>,
+        source: impl IntoIterator<Item = (String, T)>,
     ) {
-        let from: Vec<(String, T)> = from.into_iter().collect();
+        let source: Vec<(String, T)> = source.into_iter().collect();
         for row in table {
             let kind = match row.kind {
                 Kind::Counter => "counter",
@@ -89,11 +89,11 @@ impl Page {
             // Write the header even without samples, so that the metric can be discovered.
             self.line(format_args!("# HELP {} {}", row.name, row.help));
             self.line(format_args!("# TYPE {} {kind}", row.name));
-            for (labels, from) in &from {
+            for (labels, source) in &source {
                 match row.read {
-                    Read::Whole(read) => self.sample(row.name, labels, read(from)),
+                    Read::Integer(read) => self.sample(row.name, labels, read(source)),
                     Read::IfKnown(read) => {
-                        if let Some(value) = read(from) {
+                        if let Some(value) = read(source) {
                             self.sample(row.name, labels, value);
                         }
                     }

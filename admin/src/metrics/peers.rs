@@ -13,8 +13,8 @@ const CERTIFICATES: [Row<u64>; 1] = [gauge(
 pub(super) fn show(certificates: Option<Vec<(Option<String>, u64)>>, page: &mut Page) {
     let certificates = certificates.unwrap_or_default().into_iter();
     let certificates = certificates.map(|(node, left)| {
-        let of = node.map_or_else(String::new, |node| label("node", node));
-        (of, left)
+        let labels = node.map_or_else(String::new, |node| label("node", node));
+        (labels, left)
     });
     page.show_each(&CERTIFICATES, certificates);
 }

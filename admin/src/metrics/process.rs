@@ -88,7 +88,7 @@ mod tests {
     fn the_process_says_what_it_takes() {
         let value = |at: usize| match PROCESS[at].read {
             Read::IfKnown(read) => read(&SystemTime::now()).unwrap(),
-            Read::Whole(_) => unreachable!("all of these may be unknown"),
+            Read::Integer(_) => unreachable!("all of these may be unknown"),
         };
         assert!(value(0) > 1.7e9, "a start");
         assert!(value(1) > 0.0, "CPU time");

@@ -101,7 +101,7 @@ pub(super) async fn replication(
             .collect(),
     };
     if let Some(limit) = call.params.limit.as_deref() {
-        view.shorten(page_limit(Some(limit), MOST, MOST)?);
+        view.shorten(page_limit(Some(limit), MAX_PAGE, MAX_PAGE)?);
     }
     Ok(view)
 }
@@ -115,8 +115,8 @@ pub(super) async fn pending(
         Some(name) => parse_region(&name)?,
         None => admin.facts.region.clone(),
     };
-    let limit = page_limit(call.params.limit.as_deref(), MOST, MOST)?;
-    let after = listed(call.params.after.as_deref())?;
+    let limit = page_limit(call.params.limit.as_deref(), MAX_PAGE, MAX_PAGE)?;
+    let after = parse_pending_cursor(call.params.after.as_deref())?;
     let pending = admin
         .metadata
         .pending_versions(&region, after.as_ref(), limit);
@@ -130,8 +130,8 @@ pub(super) async fn pending(
 
 /// Lists one page of the versions that were lost with forgotten regions.
 pub(super) async fn lost(admin: &Admin, call: &Call<api::ListLostVersions>) -> Reply<PendingView> {
-    let limit = page_limit(call.params.limit.as_deref(), MOST, MOST)?;
-    let after = listed(call.params.after.as_deref())?;
+    let limit = page_limit(call.params.limit.as_deref(), MAX_PAGE, MAX_PAGE)?;
+    let after = parse_pending_cursor(call.params.after.as_deref())?;
     let lost = admin.metadata.lost_versions(after.as_ref(), limit);
     page(
         lost.await?,
@@ -149,9 +149,12 @@ pub(super) async fn restore(
 ) -> Reply<RestoredView> {
     let bucket = call.params.bucket.clone();
     let protection = safe_points::protection(call.params.old_access.as_deref() == Some("true"));
-    let after = listed(call.params.after.as_deref())?;
-    let found = admin.metadata.lost_versions(after.as_ref(), FEW).await?;
-    let next = next_place(&found, FEW);
+    let after = parse_pending_cursor(call.params.after.as_deref())?;
+    let found = admin
+        .metadata
+        .lost_versions(after.as_ref(), MAX_RESTORE_PAGE)
+        .await?;
+    let next = next_cursor(&found, MAX_RESTORE_PAGE);
     let mut keys = BTreeMap::<_, Vec<_>>::new();
     for version in found {
         if version.is_current && bucket.as_ref().is_none_or(|it| *it == version.bucket) {
@@ -185,13 +188,13 @@ pub(super) async fn restore(
 }
 
 /// Returns the cursor of the next page if this page is full.
-fn next_place(found: &[PendingVersion], limit: usize) -> Option<String> {
+fn next_cursor(found: &[PendingVersion], limit: usize) -> Option<String> {
     let last = found.last().filter(|_| found.len() == limit);
     last.map(|last| format!("{}.{}", last.place.0, last.place.1))
 }
 
-fn listed(after: Option<&str>) -> Result<Option<PendingCursor>, AdminError> {
-    place(after, |blob, uid| {
+fn parse_pending_cursor(after: Option<&str>) -> Result<Option<PendingCursor>, AdminError> {
+    parse_cursor(after, |blob, uid| {
         Some((blob.parse().ok()?, uid.parse().ok()?))
     })
 }
@@ -201,8 +204,8 @@ async fn page(
     limit: usize,
     mut filter: KeyFilter<'_>,
 ) -> Reply<PendingView> {
-    let next = next_place(&found, limit);
-    let mut versions: Vec<_> = found.into_iter().map(shown).collect();
+    let next = next_cursor(&found, limit);
+    let mut versions: Vec<_> = found.into_iter().map(pending_version_view).collect();
     for it in &mut versions {
         filter.hide(&it.bucket, [&mut it.key]).await?;
     }
@@ -210,15 +213,15 @@ async fn page(
 }
 
 /// Parses a cursor, which is two fields separated by a dot.
-fn place<T>(
+fn parse_cursor<T>(
     after: Option<&str>,
     read: impl Fn(&str, &str) -> Option<T>,
 ) -> Result<Option<T>, AdminError> {
     let Some(after) = after else {
         return Ok(None);
     };
-    let place = after.split_once('.').and_then(|(a, b)| read(a, b));
-    place.map(Some).ok_or_else(|| {
+    let cursor = after.split_once('.').and_then(|(a, b)| read(a, b));
+    cursor.map(Some).ok_or_else(|| {
         AdminError::invalid(format!(
             "`{after}` is not a valid `after`: use the `next` of the previous page"
         ))
@@ -227,7 +230,7 @@ fn place<T>(
 
 /// Lists one batch of a bucket's versions that exist only in the region:
 /// `?bucket=NAME&after=CURSOR`.
-pub(super) async fn alone(
+pub(super) async fn only_in_region(
     admin: &Admin,
     call: &Call<api::ListVersionsOnlyInRegion>,
 ) -> Reply<AloneView> {
@@ -241,7 +244,7 @@ pub(super) async fn alone(
         }
         bucket => bucket?,
     };
-    let after = place(call.params.after.as_deref(), |key, sequence| {
+    let after = parse_cursor(call.params.after.as_deref(), |key, sequence| {
         Some((hex::decode(key).ok()?, sequence.parse().ok()?))
     })?;
     call.caller()?
@@ -268,7 +271,7 @@ pub(super) async fn alone(
     })
 }
 
-fn shown(version: PendingVersion) -> PendingVersionView {
+fn pending_version_view(version: PendingVersion) -> PendingVersionView {
     PendingVersionView {
         bucket: version.bucket,
         key: String::from_utf8_lossy(&version.key).into_owned(),
@@ -280,9 +283,9 @@ fn shown(version: PendingVersion) -> PendingVersionView {
 }
 
 /// Maximum number of versions per page.
-const MOST: usize = 1000;
+const MAX_PAGE: usize = 1000;
 /// Maximum number of versions per page of a restore, which writes each version.
-const FEW: usize = 100;
+const MAX_RESTORE_PAGE: usize = 100;
 
 fn demand_usage_view(usage: DemandUsage) -> DemandUsageView {
     DemandUsageView {

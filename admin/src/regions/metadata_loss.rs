@@ -174,9 +174,9 @@ impl MetadataCopies {
             ));
         }
         servers.retain(|server| {
-            let mut gone = self.down.iter().chain([lost]);
+            let mut unavailable = self.down.iter().chain([lost]);
             matches!(server.role, DatabaseRole::Leader | DatabaseRole::Standby)
-                && gone.all(|it| server.region.as_deref() != Some(it.as_str()))
+                && unavailable.all(|it| server.region.as_deref() != Some(it.as_str()))
         });
         let survives = format!(
             "the database would survive the loss of region {lost} on {}",

@@ -20,7 +20,7 @@ use crate::state::Admin;
 handlers!(Admin: show, down, up);
 
 async fn show(admin: &Admin, call: &Call<api::GetRegionOutage>) -> Reply<OutageView> {
-    let region = known(admin, &call.params.name).await?;
+    let region = existing_region(admin, &call.params.name).await?;
     let metadata = Some(MetadataCopies::read(admin).await?.region_loss(&region));
     Ok(OutageView {
         metadata,
@@ -35,7 +35,7 @@ async fn outage(admin: &Admin, region: Region) -> Reply<OutageView> {
         let page = admin.metadata.buckets("", after.as_deref(), PAGE).await?;
         buckets.extend(
             page.iter()
-                .filter_map(|bucket| promise(bucket, &policies, &region)),
+                .filter_map(|bucket| outage_behavior(bucket, &policies, &region)),
         );
         after = page.get(PAGE - 1).map(|last| last.name.clone());
         if after.is_none() {
@@ -53,7 +53,7 @@ async fn outage(admin: &Admin, region: Region) -> Reply<OutageView> {
 }
 
 async fn down(admin: &Admin, call: &Call<api::DeclareRegionDown>) -> Reply<OutageView> {
-    let region = known(admin, &call.params.name).await?;
+    let region = existing_region(admin, &call.params.name).await?;
     let RegionDown { buckets } = call.body_or_default()?;
     for bucket in buckets.keys() {
         admin
@@ -76,7 +76,7 @@ async fn down(admin: &Admin, call: &Call<api::DeclareRegionDown>) -> Reply<Outag
 }
 
 async fn up(admin: &Admin, call: &Call<api::DeclareRegionUp>) -> Reply<DoneView> {
-    let region = known(admin, &call.params.name).await?;
+    let region = existing_region(admin, &call.params.name).await?;
     admin.metadata.region_up(&region).await?;
     tracing::info!(%region, "declared a region up");
     done(format!(
@@ -88,7 +88,7 @@ async fn up(admin: &Admin, call: &Call<api::DeclareRegionUp>) -> Reply<DoneView>
 /// Returns how a bucket's writes behave without `region`, or `None` if they never wait for it. Each
 /// of the `policies` can be an object's storage class, which adds its regions and commit mode to
 /// the bucket's.
-fn promise(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<PromiseView> {
+fn outage_behavior(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<PromiseView> {
     let of_bucket = policies.iter().find(|policy| policy.name == bucket.policy);
     let waits = |class: &&Policy| {
         let both = || of_bucket.into_iter().chain([*class]);
@@ -109,7 +109,7 @@ fn promise(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<Prom
     })
 }
 
-async fn known(admin: &Admin, name: &str) -> Result<Region, AdminError> {
+async fn existing_region(admin: &Admin, name: &str) -> Result<Region, AdminError> {
     let region = parse_region(name)?;
     match admin.regions().await?.contains(&region) {
         true => Ok(region),

@@ -28,7 +28,7 @@ async fn name(catalog: &Catalog, call: &Call<api::NameSafePoint>) -> Reply<Snaps
 }
 
 async fn recover(catalog: &Catalog, call: &Call<api::RecoverObjects>) -> Reply<RecoveredView> {
-    call.note_body();
+    call.audit_body();
     let (bucket, request) = (
         find_bucket(catalog, &call.params.bucket).await?,
         call.body()?,

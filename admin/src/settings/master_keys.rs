@@ -34,22 +34,22 @@ use crate::state::Admin;
 handlers!(Admin: list, rotate, retire, encrypt_secrets);
 
 async fn list(admin: &Admin, _: &Call<api::ListMasterKeys>) -> Reply<MasterKeysView> {
-    all(admin).await
+    list_keys(admin).await
 }
 
 async fn encrypt_secrets(admin: &Admin, _: &Call<api::EncryptSecrets>) -> Reply<MasterKeysView> {
     admin.metadata.enable_secret_encryption().await?;
     while admin.metadata.reseal_secrets().await? > 0 {}
     match admin.metadata.secrets_report().await?.plain {
-        Some((count, reason)) => Err(AdminError::exists(secrets::plain(count, reason))),
-        None => all(admin).await,
+        Some((count, reason)) => Err(AdminError::conflict(secrets::plain(count, reason))),
+        None => list_keys(admin).await,
     }
 }
 
-async fn all(admin: &Admin) -> Reply<MasterKeysView> {
-    let here = admin.master_keys.keys();
+async fn list_keys(admin: &Admin) -> Reply<MasterKeysView> {
+    let local_keys = admin.master_keys.keys();
     let wrapping = admin.master_keys.keyring().wrapping().ok();
-    let newest = here.iter().position(|key| {
+    let newest = local_keys.iter().position(|key| {
         let wrapping = wrapping.as_ref();
         wrapping.is_some_and(|wrapping| wrapping.id() == key.id())
     });
@@ -58,20 +58,20 @@ async fn all(admin: &Admin) -> Reply<MasterKeysView> {
         .into_iter()
         .map(|known| (known.key.clone(), known))
         .collect();
-    let mut keys = Vec::with_capacity(here.len());
-    for (place, key) in here.iter().enumerate() {
+    let mut keys = Vec::with_capacity(local_keys.len());
+    for (index, key) in local_keys.iter().enumerate() {
         let known = uses.remove(key.id().as_str());
         let state = match &known {
             Some(known) if known.retired => "retired",
-            _ if newest == Some(place) => "newest",
-            _ if newest.is_none_or(|newest| place < newest) => "waiting",
+            _ if newest == Some(index) => "newest",
+            _ if newest.is_none_or(|newest| index < newest) => "waiting",
             _ => "opens",
         };
-        let made = (key.created_ms() > 0).then(|| key.created_ms());
+        let created_ms = (key.created_ms() > 0).then(|| key.created_ms());
         keys.push(master_key(
             key.id().to_string(),
             state,
-            made,
+            created_ms,
             known.as_ref(),
         ));
     }
@@ -84,13 +84,13 @@ async fn all(admin: &Admin) -> Reply<MasterKeysView> {
         keys.push(master_key(id, state, None, Some(&known)));
     }
     if admin.master_keys.is_in_cluster() {
-        note_who_lacks(&mut keys, &admin.metadata.processes().await?);
+        mark_missing_in_processes(&mut keys, &admin.metadata.processes().await?);
     }
     Ok(MasterKeysView { keys })
 }
 
 /// Records for each key which processes lack it, and adds the keys that only other processes have.
-fn note_who_lacks(keys: &mut Vec<MasterKeyView>, processes: &[SeenProcess]) {
+fn mark_missing_in_processes(keys: &mut Vec<MasterKeyView>, processes: &[SeenProcess]) {
     let processes = processes.iter().filter(|seen| seen.may_serve());
     let processes: Vec<&ClusterProcess> = processes.map(|seen| &seen.process).collect();
     for id in processes
@@ -152,7 +152,7 @@ impl From<KeyChangeError> for AdminError {
     fn from(error: KeyChangeError) -> Self {
         let message = error.to_string();
         match error {
-            KeyChangeError::Refused(_) => Self::exists(message),
+            KeyChangeError::Refused(_) => Self::conflict(message),
             KeyChangeError::NoSuchKey(_) => Self::not_found(message),
             KeyChangeError::Failed(_) => Self::internal(message),
         }

@@ -46,7 +46,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateFork>) -> Reply<ForkVi
         point,
         drop_denies,
     } = call.body()?;
-    call.note_body();
+    call.audit_body();
     buckets::parse_name(&name)?;
     let point = Point::parse(&point)?;
     find_bucket(catalog, &base).await?;
@@ -55,7 +55,7 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateFork>) -> Reply<ForkVi
         .create_fork(&name, &base, point.clone(), choice(drop_denies));
     match created.await {
         Err(MetadataError::BucketExists) => {
-            return Err(AdminError::exists(format!(
+            return Err(AdminError::conflict(format!(
                 "there is already a bucket {name}: choose another name for the fork"
             )));
         }
@@ -75,7 +75,7 @@ const fn choice(drop_denies: bool) -> BaseDenies {
 
 async fn set_denies(catalog: &Catalog, call: &Call<api::SetForkDenies>) -> Reply<DoneView> {
     let ForkDenies { drop_denies } = call.body()?;
-    call.note_body();
+    call.audit_body();
     let name = find_bucket(catalog, &call.params.name).await?.name;
     catalog
         .metadata
@@ -103,7 +103,7 @@ async fn show(catalog: &Catalog, call: &Call<api::GetFork>) -> Reply<ForkView> {
 async fn detach(catalog: &Catalog, call: &Call<api::DetachFork>) -> Reply<DoneView> {
     let name = find_bucket(catalog, &call.params.name).await?.name;
     if let Some(deny) = deny_passed_by_fork(catalog.metadata.clone(), &name).await? {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "{deny}, and a detached fork can't get its base's Denies. First run `holdfast admin fork denies {name} keep`, \
              or with `drop` if that is intended"
         )));

@@ -61,9 +61,9 @@ async fn check_drives(catalog: &Catalog, bucket: &Bucket, regions: &[Region]) ->
     let drives = records.iter().filter_map(|record| record.drive.as_ref());
     let drives: Vec<Drive> = drives.map(as_if_well).collect();
     for region in regions {
-        if let Some(why) = shortfall(&policy, region, &drives, Writes::Whole) {
+        if let Some(shortfall_text) = shortfall(&policy, region, &drives, Writes::Whole) {
             return Err(AdminError::invalid(format!(
-                "region {region} can't hold the objects of bucket {}: {why}; add drives there first",
+                "region {region} can't hold the objects of bucket {}: {shortfall_text}; add drives there first",
                 bucket.name
             )));
         }

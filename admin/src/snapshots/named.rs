@@ -51,7 +51,7 @@ pub(crate) async fn read(
 
 async fn create(catalog: &Catalog, call: &Call<api::CreateSnapshot>) -> Reply<SnapshotsView> {
     let mut request = call.body()?;
-    call.note_body();
+    call.audit_body();
     let name = SnapshotName::parse(&request.name)?;
     request.buckets.sort();
     request.buckets.dedup();

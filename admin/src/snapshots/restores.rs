@@ -52,7 +52,7 @@ async fn filtered(mut view: RestoreView, mut filter: KeyFilter<'_>) -> Reply<Res
 }
 
 async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<RestoreView> {
-    call.note_body();
+    call.audit_body();
     let bucket = find_bucket(catalog, &call.params.bucket).await?;
     check_mirror(catalog, &bucket).await?;
     let bucket = bucket.name;
@@ -85,7 +85,7 @@ async fn check_mirror(catalog: &Catalog, bucket: &Bucket) -> Reply<()> {
     if routes.iter().any(|it| it.plan.is_mirror())
         && (!metadata.regions_down().await?.is_empty() || metadata.count_lost_versions().await? > 0)
     {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "a region is declared down or objects were lost with one, and the mirror of bucket {0} would replace their \
              copies at the source: run `holdfast admin import stop {0}` first, and keep the source",
             bucket.name

@@ -44,16 +44,21 @@ impl Facts {
         let rows = self.records.as_ref().map_or(&[][..], |it| &it.processes);
         let mut all: Vec<ProcessStatus> = Vec::new();
         for row in without_replaced(rows) {
-            let one = process_status(row, &self.first_region);
+            let status_of_row = process_status(row, &self.first_region);
             let same = all.iter_mut().find(|it| {
-                (&it.name, &it.address, it.online) == (&one.name, &one.address, one.online)
+                (&it.name, &it.address, it.online)
+                    == (
+                        &status_of_row.name,
+                        &status_of_row.address,
+                        status_of_row.online,
+                    )
             });
             match same {
                 Some(same) => {
-                    same.roles.extend(one.roles);
+                    same.roles.extend(status_of_row.roles);
                     same.roles.sort();
                 }
-                None => all.push(one),
+                None => all.push(status_of_row),
             }
         }
         all.sort_by(|a, b| {

@@ -25,7 +25,7 @@ use holdfast_types::{Clock as _, Region, SystemClock};
 use parking_lot::Mutex;
 
 use self::streak::Streak;
-use crate::http::peer::LIVES_MS;
+use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::status::sampled::Sampled;
 
 const LONGEST_WINDOW: Duration = Duration::from_secs(60);
@@ -130,14 +130,14 @@ impl RequestHealth {
     /// fail.
     pub(crate) fn observed(&self, mut readiness: Readiness) -> Readiness {
         let state = self.state.lock();
-        let failed = |place: &str, it: &RequestFailure| {
+        let failed = |scope: &str, it: &RequestFailure| {
             format!(
-                "writes have failed {place} for {} s: {}",
+                "writes have failed {scope} for {} s: {}",
                 it.seconds, it.error
             )
         };
         let silence = state.last_heartbeat.map(|it| it.elapsed());
-        let silence = silence.filter(|it| *it > Duration::from_millis(LIVES_MS));
+        let silence = silence.filter(|it| *it > Duration::from_millis(HEARTBEAT_TIMEOUT_MS));
         let reason = if let Some(own) = state.writes.failure(self.window) {
             Some(failed("here", &own))
         } else if let Some(shared) = &state.region_writes {
@@ -177,7 +177,9 @@ impl RequestHealth {
             clock_ms: Some(SystemClock.now_ms()),
             reads: state.reads.failure(self.window),
             writes: state.writes.failure(self.window),
-            address: address.and_then(|it| it.failure(self.window)).map(of_probe),
+            address: address
+                .and_then(|it| it.failure(self.window))
+                .map(mark_as_probe),
             reaches_address: address.is_some_and(|it| !it.is_open()),
             has_left_balancer: self.has_left_balancer.load(Ordering::Relaxed),
             lacks_master_key: false,
@@ -260,7 +262,7 @@ impl Results {
     fn failure(&self, window: Duration) -> Option<RequestFailure> {
         self.clients
             .failure(window)
-            .or_else(|| self.probes.failure(window).map(of_probe))
+            .or_else(|| self.probes.failure(window).map(mark_as_probe))
     }
 }
 
@@ -285,7 +287,7 @@ pub(crate) fn explains(finding: &Finding, code: Code, region: Option<&str>) -> b
     }
 }
 
-fn of_probe(failure: RequestFailure) -> RequestFailure {
+fn mark_as_probe(failure: RequestFailure) -> RequestFailure {
     RequestFailure {
         is_probe: true,
         ..failure

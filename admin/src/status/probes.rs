@@ -24,7 +24,7 @@ use crate::status::readiness::{readiness, with_audit, with_hold};
 handlers!(Admin: health, ready, metrics);
 
 /// Builds the response to `GET /healthz`.
-pub(crate) fn health_answer(view: &HealthView) -> FullResponse {
+pub(crate) fn health_response(view: &HealthView) -> FullResponse {
     let status = match view.healthy {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
@@ -37,31 +37,31 @@ pub(crate) fn health_answer(view: &HealthView) -> FullResponse {
 pub(crate) async fn observed(
     readiness: Readiness,
     (health, metadata): (&RequestHealth, &Metadata),
-    asked_for_writes: bool,
+    needs_writes: bool,
 ) -> Readiness {
-    let stop = match asked_for_writes && readiness.writes {
+    let stop = match needs_writes && readiness.writes {
         true => sampled_write_stop(&health.write_stop, metadata).await,
         false => None,
     };
     health.observed(with_write_stop(readiness, stop))
 }
 
-/// Builds the response to `GET /readyz`. With `asked_for_writes`, the process must also be ready
+/// Builds the response to `GET /readyz`. With `needs_writes`, the process must also be ready
 /// for writes. `observer` is given if findings were requested.
-pub(crate) async fn ready_answer(
+pub(crate) async fn readiness_response(
     mut readiness: Readiness,
-    openness: UnsignedAccess,
-    asked_for_writes: bool,
+    unsigned_access: UnsignedAccess,
+    needs_writes: bool,
     observer: Option<Observer<'_>>,
 ) -> FullResponse {
     let mut findings = None;
-    if openness == UnsignedAccess::Word {
+    if unsigned_access == UnsignedAccess::Summary {
         readiness.reasons.clear();
     } else if let Some(observer) = observer {
         let facts = observer.gather().await;
         findings = Some(grouped(&facts, evaluate(&facts)));
     }
-    let ready = readiness.reads && (readiness.writes || !asked_for_writes);
+    let ready = readiness.reads && (readiness.writes || !needs_writes);
     let status = if ready {
         StatusCode::OK
     } else {
@@ -78,7 +78,7 @@ pub(crate) async fn ready_answer(
 }
 
 /// Builds the response to `GET /metrics`.
-pub(crate) fn metrics_answer(page: String) -> FullResponse {
+pub(crate) fn metrics_response(page: String) -> FullResponse {
     let mut response = Response::new(Full::new(Bytes::from(page)));
     let text = HeaderValue::from_static(PROMETHEUS_TEXT);
     response.headers_mut().insert(CONTENT_TYPE, text);
@@ -92,16 +92,16 @@ pub(crate) fn routine(mut response: FullResponse) -> FullResponse {
 }
 
 async fn health(_: &Admin, _: &Call<api::GetHealth>) -> Reply<FullResponse> {
-    Ok(health_answer(&HealthView::RUNNING))
+    Ok(health_response(&HealthView::RUNNING))
 }
 
 /// Reports readiness for reads, and with `?writes` also for writes.
 async fn ready(admin: &Admin, call: &Call<api::GetReadiness>) -> Reply<FullResponse> {
     let for_writes = call.params.writes.is_some();
     let sources = (&admin.facts.requests, &admin.metadata);
-    Ok(ready_answer(
+    Ok(readiness_response(
         observed(admin.readiness().await, sources, for_writes).await,
-        call.openness(),
+        call.unsigned_access(),
         for_writes,
         call.params.findings.is_some().then(|| admin.observer()),
     )
@@ -109,7 +109,7 @@ async fn ready(admin: &Admin, call: &Call<api::GetReadiness>) -> Reply<FullRespo
 }
 
 async fn metrics(admin: &Admin, _: &Call<api::GetMetrics>) -> Reply<FullResponse> {
-    Ok(metrics_answer(admin.metrics_page().await?))
+    Ok(metrics_response(admin.metrics_page().await?))
 }
 
 impl IntoResponseOf<HealthView> for FullResponse {

@@ -92,7 +92,7 @@ fn promise(facts: &Facts) -> ProtectionView {
     let in_pools = |it: &&Drive| schemes.iter().any(|scheme| scheme.pool.admits(it));
     let all = drives.iter().filter(in_pools);
     let online = all.clone().filter(|it| it.state.readable()).count();
-    let words = Words {
+    let wording = Wording {
         main: schemes[0].layout,
         is_one_disk: facts.shared_disks == Some(1),
         online,
@@ -125,7 +125,7 @@ fn promise(facts: &Facts) -> ProtectionView {
         None if census.is_none() => exceptions.push(COUNTING.to_owned()),
         Some((..0, _)) => exceptions.push("Some stored objects can't be read now.".to_owned()),
         Some((spares, layout)) if is_weaker(spares.unsigned_abs().into()) => {
-            exceptions.push(words.stored(spares.unsigned_abs().into(), layout));
+            exceptions.push(wording.stored(spares.unsigned_abs().into(), layout));
         }
         _ => {}
     }
@@ -133,7 +133,7 @@ fn promise(facts: &Facts) -> ProtectionView {
         exceptions.push(format!("Objects of the policy {name} survive less."));
     }
     if let Some(spares) = metadata.filter(|it| is_weaker(*it)) {
-        let loss = words.loss(spares);
+        let loss = wording.loss(spares);
         exceptions.push(format!(
             "Without the data folder, the metadata survives {loss}."
         ));
@@ -141,7 +141,7 @@ fn promise(facts: &Facts) -> ProtectionView {
     let headline = match (&new, stopped) {
         (_, Some(journal)) => format!("the store is read-only: {}.", journal.reason),
         (None, _) => "uploads are refused: too few drives are online and have space.".to_owned(),
-        (Some(new), _) => words.new_objects(new, exceptions.is_empty(), journal.is_some()),
+        (Some(new), _) => wording.new_objects(new, exceptions.is_empty(), journal.is_some()),
     };
     exceptions.extend(facts.shared_disks.map(|disks| match disks {
         1 => "All drives are on one disk: if it fails, everything is lost.".to_owned(),
@@ -206,14 +206,14 @@ impl NewObjects {
     }
 }
 
-struct Words {
+struct Wording {
     main: Layout,
     is_one_disk: bool,
     online: usize,
     has_offline: bool,
 }
 
-impl Words {
+impl Wording {
     fn loss(&self, spares: usize) -> String {
         let (online, which) = (self.online, if self.has_offline { "online " } else { "" });
         match spares {

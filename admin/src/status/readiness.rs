@@ -63,12 +63,12 @@ pub(crate) fn readiness(
 ) -> Readiness {
     let count = |drives: &[Drive]| drives.iter().filter(|drive| drive.state.readable()).count();
     let readable = count(drives);
-    let away = drives.len() - readable;
+    let offline = drives.len() - readable;
     let k = usize::from(writability.read_layout.k());
     let m = usize::from(writability.layout.m());
     let healthy = metadata.is_ok() && journal.is_none_or(|journal| !journal.is_outdated);
-    let are_copies_near = readable < k && count(elsewhere) >= k;
-    let reads = healthy && (readable >= k || are_copies_near) && missing_keys.is_empty();
+    let reads_from_copies = readable < k && count(elsewhere) >= k;
+    let reads = healthy && (readable >= k || reads_from_copies) && missing_keys.is_empty();
     let commits = journal.is_none_or(|journal| journal.state != JournalState::Stopped);
     let writes = reads && writability.is_writable && commits && metadata_writes.is_ok();
 
@@ -88,7 +88,7 @@ pub(crate) fn readiness(
         reasons.push(format!("metadata: writes are refused: {reason}"));
     }
     reasons.extend(missing_keys);
-    if are_copies_near {
+    if reads_from_copies {
         reasons.push(format!(
             "only {readable} drives of this region are readable, so objects are read from their \
              copies in other regions"
@@ -97,16 +97,16 @@ pub(crate) fn readiness(
         reasons.push(format!(
             "reads need {k} drives online, but only {readable} are"
         ));
-    } else if away > m {
+    } else if offline > m {
         reasons.push(format!(
-            "{away} drives are offline: objects that have fragments on more than {m} of them can't \
+            "{offline} drives are offline: objects that have fragments on more than {m} of them can't \
              be read"
         ));
     }
     reasons.extend(writability.reasons);
     if let Some(journal) = journal.filter(|journal| journal.state != JournalState::Whole) {
-        let so = if commits { "" } else { "writes are refused: " };
-        reasons.push(format!("{so}{}", journal.reason));
+        let prefix = if commits { "" } else { "writes are refused: " };
+        reasons.push(format!("{prefix}{}", journal.reason));
     }
     Readiness {
         reads,
@@ -169,9 +169,9 @@ mod tests {
         )
     }
 
-    fn judged(metadata: Result<(), String>, away: usize, away_as: DriveState) -> Readiness {
+    fn judged(metadata: Result<(), String>, offline: usize, away_as: DriveState) -> Readiness {
         let mut states = vec![DriveState::Online; 6];
-        states[..away].fill(away_as);
+        states[..offline].fill(away_as);
         readiness(
             metadata,
             Ok(()),
@@ -344,10 +344,10 @@ mod tests {
 
     #[test]
     fn without_metadata_nothing_is_served() {
-        let away = judged(Err("the file is gone".to_owned()), 0, DriveState::Missing);
+        let offline = judged(Err("the file is gone".to_owned()), 0, DriveState::Missing);
         let reasons = vec!["metadata: the file is gone".to_owned()];
         assert_eq!(
-            away,
+            offline,
             Readiness {
                 reads: false,
                 writes: false,
@@ -359,15 +359,15 @@ mod tests {
     #[test]
     fn a_region_without_drives_reads_what_others_have() {
         let layout = "4+2".parse().unwrap();
-        let (away, there) = (
+        let (offline, there) = (
             drives(&[DriveState::Missing; 6]),
             drives(&[DriveState::Online; 6]),
         );
-        let judged = readiness(Ok(()), Ok(()), vec![], None, layout, &away, &there);
+        let judged = readiness(Ok(()), Ok(()), vec![], None, layout, &offline, &there);
         assert_eq!((judged.reads, judged.writes), (true, false));
         let last = judged.reasons.iter().rev().nth(1).unwrap();
         assert!(last.contains("other regions"), "{judged:?}");
-        let judged = readiness(Ok(()), Ok(()), vec![], None, layout, &away, &there[..3]);
+        let judged = readiness(Ok(()), Ok(()), vec![], None, layout, &offline, &there[..3]);
         assert!(!judged.reads);
     }
 }

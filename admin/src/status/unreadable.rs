@@ -63,7 +63,7 @@ impl AvailabilitySource {
     }
 
     /// Makes a new count due if its inputs have changed.
-    fn note(&self, inputs: (BTreeSet<DriveId>, bool)) {
+    fn expire_if_changed(&self, inputs: (BTreeSet<DriveId>, bool)) {
         let mut known = self.inputs.lock();
         if *known != inputs && self.last.expire() {
             *known = inputs;

@@ -123,13 +123,13 @@ impl KnownPolicies {
     async fn read(metadata: &Metadata, drives: &[Drive]) -> Result<Self, MetadataError> {
         let all = metadata.policies().await?;
         let (here, mut uses) = (metadata.region(), BTreeSet::new());
-        let has_trouble = |policy: &Policy| {
+        let has_problem = |policy: &Policy| {
             let mut others = policy.regions.iter().filter(|it| it.region != *here);
             (policy.name != DEFAULT_POLICY && !can_write(policy, here, drives))
                 || (policy.commit != CommitMode::Async
                     && others.any(|it| !can_write(policy, &it.region, drives)))
         };
-        if all.iter().any(has_trouble) {
+        if all.iter().any(has_problem) {
             let mut page = metadata.buckets("", None, PAGE).await?;
             while let Some(last) = page.last().map(|it| it.name.clone()) {
                 let admitted = page.iter().filter(|it| it.admits(here));
@@ -157,11 +157,11 @@ impl KnownPolicies {
             .iter()
             .chain(self.all.is_empty().then_some(&assumed))
         {
-            if let Some(why) = shortfall(policy, region, drives, Writes::Owing) {
+            if let Some(cause) = shortfall(policy, region, drives, Writes::Owing) {
                 let name = &policy.name;
-                let is_followed = self.uses.iter().any(|it| it.policy == *name);
-                writability.is_writable &= name != DEFAULT_POLICY && !is_followed;
-                writability.reasons.push(format!("policy {name}: {why}"));
+                let is_used = self.uses.iter().any(|it| it.policy == *name);
+                writability.is_writable &= name != DEFAULT_POLICY && !is_used;
+                writability.reasons.push(format!("policy {name}: {cause}"));
             }
         }
         // A balancer must keep a gateway that can still write to some buckets while another region is down.
@@ -198,7 +198,7 @@ impl PolicyUse {
         let policy = policies.iter().find(|it| it.name == self.policy)?;
         let may_miss = match policy.commit {
             CommitMode::Async => return None,
-            CommitMode::SemiSync(least) => self.awaited.len().saturating_sub(least.into()),
+            CommitMode::SemiSync(min) => self.awaited.len().saturating_sub(min.into()),
             CommitMode::Sync => 0,
         };
         let unable = self

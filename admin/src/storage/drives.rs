@@ -15,7 +15,7 @@ use holdfast_admin_api::storage::drives::{
 };
 use holdfast_types::{Drive, DriveId};
 
-pub use self::host::{DriveHost, Taken};
+pub use self::host::{DriveHost, ExistingDrives};
 pub use self::local::LocalDrives;
 pub use self::on_nodes::NodeDrives;
 pub use self::retire::RetireDrives;
@@ -42,14 +42,14 @@ async fn add(admin: &Admin, call: &Call<api::AddDrive>) -> Reply<AddedView> {
 /// Removes a drive. Without a parameter the drive must have been drained. For a dead drive,
 /// `?lost=tell` only reports the effect of the loss, and `?lost=accept` accepts the loss.
 async fn remove(admin: &Admin, call: &Call<api::RemoveDrive>) -> Reply<RemovedView> {
-    let how = match call.params.lost.as_deref() {
+    let mode = match call.params.lost.as_deref() {
         None => RemovalMode::Drained,
-        Some("tell") => RemovalMode::TellLoss,
+        Some("tell") => RemovalMode::PreviewLoss,
         Some("accept") => RemovalMode::Lost,
         Some(_) => return Err(AdminError::invalid("`lost` must be `tell` or `accept`")),
     };
     let drive = drive(&call.params.id)?;
-    let mut view = admin.upkeep.remove_drive(drive, how).await?;
+    let mut view = admin.upkeep.remove_drive(drive, mode).await?;
     admin.reshare_keys().await;
     view.promise = admin.promise_after_removal().await;
     Ok(view)
@@ -91,7 +91,7 @@ fn drive(id: &str) -> Result<DriveId, AdminError> {
 impl Admin {
     /// Returns all drives, including changes that another worker has just made.
     pub(crate) async fn drives_now(&self) -> Vec<Drive> {
-        self.upkeep.drives.host.see_changes().await;
+        self.upkeep.drives.host.reload().await;
         self.drives.drives()
     }
 

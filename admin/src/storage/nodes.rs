@@ -15,7 +15,7 @@ use holdfast_types::Drive;
 
 pub use self::readiness::NodeReadiness;
 pub use self::set::NodeSet;
-use self::set::described;
+use self::set::node_view;
 use crate::http::error::AdminError;
 use crate::http::route::{Call, Reply, done, handlers};
 use crate::maintenance::orders::CommandError;
@@ -26,7 +26,7 @@ handlers!(Admin: list, add, remove, drain, undrain, check_stop);
 async fn list(admin: &Admin, _: &Call<api::ListNodes>) -> Reply<NodesView> {
     let nodes = match &admin.nodes {
         Some(nodes) => nodes.list().await?,
-        None => of_one_process(admin),
+        None => single_server_nodes(admin),
     };
     Ok(NodesView { nodes })
 }
@@ -73,7 +73,7 @@ async fn check_stop(admin: &Admin, call: &Call<api::CheckNodeStop>) -> Reply<Nod
         }
         let mut own = records.iter().filter(|it| it.node == *name);
         if let Some(Drive { region, .. }) = own.find(|it| it.region != set.region) {
-            return Err(AdminError::exists(format!(
+            return Err(AdminError::conflict(format!(
                 "node {name} is in region {region}: ask there, with --endpoint"
             )));
         }
@@ -101,7 +101,7 @@ fn nodes(admin: &Admin) -> Result<&NodeSet, CommandError> {
 }
 
 /// Returns the view of the single node of `holdfast serve`.
-fn of_one_process(admin: &Admin) -> Vec<NodeView> {
+fn single_server_nodes(admin: &Admin) -> Vec<NodeView> {
     let mut nodes: BTreeMap<String, Vec<Drive>> = BTreeMap::new();
     for drive in admin.drives.drives() {
         nodes.entry(drive.node.clone()).or_default().push(drive);
@@ -111,7 +111,7 @@ fn of_one_process(admin: &Admin) -> Vec<NodeView> {
         NodeView {
             version: Some(admin.facts.version.to_owned()),
             online: true,
-            ..described(name, zone.unwrap_or_default(), &drives)
+            ..node_view(name, zone.unwrap_or_default(), &drives)
         }
     };
     nodes.into_iter().map(view).collect()

@@ -43,7 +43,7 @@ async fn create(admin: &Admin, call: &Call<api::CreateStoragePolicy>) -> Reply<P
     let policy = admin.new_policy(&change).await?;
     let name = &policy.name;
     match admin.metadata.create_policy(policy.clone()).await {
-        Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
+        Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
             "there is a policy {name} already: change it with `holdfast admin policy update`"
         ))),
         Err(error) => Err(error.into()),
@@ -65,7 +65,7 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
     let policy = admin.changed_policy(&previous, &change).await?;
     let before: Vec<Region> = previous.regions.into_iter().map(|it| it.region).collect();
     match admin.metadata.update_policy(policy.clone()).await {
-        Err(MetadataError::SourceChanged) => Err(AdminError::exists(format!(
+        Err(MetadataError::SourceChanged) => Err(AdminError::conflict(format!(
             "policy {name} was changed by another request: check it and try again"
         ))),
         Err(error) => Err(error.into()),
@@ -77,7 +77,7 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
             tracing::info!(policy = name, generation, "changed a policy");
             // Wake the census, because the reported protection must include the objects written
             // with the previous layout.
-            let _is_there = admin.upkeep.workers.wake("census");
+            let _is_local = admin.upkeep.workers.wake("census");
             journal_size::fit(&admin.metadata).await;
             admin.reshare_keys().await;
             Ok(PolicyView::from(policy))
@@ -88,7 +88,7 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
 async fn delete(admin: &Admin, call: &Call<api::DeleteStoragePolicy>) -> Reply<DeletedView> {
     let name = call.params.policy.as_str();
     if name == DEFAULT_POLICY {
-        return Err(AdminError::exists(
+        return Err(AdminError::conflict(
             "new buckets use the policy `default`, so it can be changed, not deleted",
         ));
     }
@@ -98,10 +98,10 @@ async fn delete(admin: &Admin, call: &Call<api::DeleteStoragePolicy>) -> Reply<D
             admin.reshare_keys().await;
             deleted(name)
         }
-        PolicyUse::Bucket(bucket) => Err(AdminError::exists(format!(
+        PolicyUse::Bucket(bucket) => Err(AdminError::conflict(format!(
             "bucket {bucket} uses policy {name}: change that first, with `holdfast admin bucket set-policy`"
         ))),
-        PolicyUse::Upload => Err(AdminError::exists(format!(
+        PolicyUse::Upload => Err(AdminError::conflict(format!(
             "open multipart uploads have policy {name} as their storage class: wait until they are \
              completed or aborted"
         ))),
@@ -126,7 +126,7 @@ impl Admin {
                 "a policy can't have the name of a region, because a LocationConstraint would be ambiguous",
             ));
         }
-        self.fits(&policy, change.force).await?;
+        self.check_fits(&policy, change.force).await?;
         Ok(policy)
     }
 
@@ -135,10 +135,11 @@ impl Admin {
         let mut policy = previous.clone();
         apply(&mut policy, change)?;
         policy.generation += 1;
-        self.fits(&policy, change.force).await?;
+        self.check_fits(&policy, change.force).await?;
         if !change.force {
-            self.keeps_writes(previous, &policy)?;
-            self.keeps_writes_elsewhere(previous, &policy).await?;
+            self.check_writes_continue(previous, &policy)?;
+            self.check_writes_in_other_regions(previous, &policy)
+                .await?;
         }
         Ok(policy)
     }
@@ -157,7 +158,7 @@ impl Admin {
 
     /// Checks that the drives in use, if all were healthy, could hold the policy's layouts in this
     /// region and in the regions that the policy names.
-    async fn fits(&self, policy: &Policy, force: bool) -> Result<(), AdminError> {
+    async fn check_fits(&self, policy: &Policy, force: bool) -> Result<(), AdminError> {
         if self.nodes.is_none() && !policy.on_demand.is_empty() {
             return Err(AdminError::invalid(
                 "copies on demand need a cluster with regions, but this store runs as one `holdfast serve` \
@@ -180,11 +181,11 @@ impl Admin {
         for region in std::iter::once(here).chain(policy.copy_regions()) {
             if let Some(shortfall) = shortfall(policy, region, &drives, Writes::Whole) {
                 let there = drives.iter().filter(|it| shortfall.pool.admits(it));
-                let place = match region == here {
+                let scope = match region == here {
                     true => "the store".to_owned(),
                     false => format!("region {region}"),
                 };
-                return Err(too_few_drives(policy, &shortfall, &place, there));
+                return Err(too_few_drives(policy, &shortfall, &scope, there));
             }
         }
         Ok(())
@@ -192,7 +193,7 @@ impl Admin {
 
     /// Refuses a change to a drive class that another region lacks, because that region's gateways
     /// store their uploads locally.
-    async fn keeps_writes_elsewhere(
+    async fn check_writes_in_other_regions(
         &self,
         previous: &Policy,
         policy: &Policy,
@@ -203,10 +204,10 @@ impl Admin {
         let drives: Vec<Drive> = drives.map(as_if_well).collect();
         for region in self.regions().await? {
             if region != self.facts.region
-                && let Some(why) = lacks_new_class(previous, policy, &region, &drives)
+                && let Some(cause) = lacks_new_class(previous, policy, &region, &drives)
             {
                 return Err(AdminError::invalid(format!(
-                    "this change would stop writes in region {region}: {why}; add drives of that class \
+                    "this change would stop writes in region {region}: {cause}; add drives of that class \
                      there first, or use --force"
                 )));
             }
@@ -215,11 +216,11 @@ impl Admin {
     }
 
     /// Refuses a change that stops writes in this region while drives are offline.
-    fn keeps_writes(&self, previous: &Policy, policy: &Policy) -> Result<(), AdminError> {
+    fn check_writes_continue(&self, previous: &Policy, policy: &Policy) -> Result<(), AdminError> {
         let (here, drives) = (&self.facts.region, self.drives.drives());
         match shortfall(policy, here, &drives, Writes::Owing) {
-            Some(why) if can_write(previous, here, &drives) => Err(AdminError::invalid(format!(
-                "this change would stop writes: {why}; bring the other drives back first, or use --force"
+            Some(cause) if can_write(previous, here, &drives) => Err(AdminError::invalid(format!(
+                "this change would stop writes: {cause}; bring the other drives back first, or use --force"
             ))),
             _ => Ok(()),
         }
@@ -232,11 +233,11 @@ impl From<InvalidPolicy> for AdminError {
     }
 }
 
-/// Builds the error for a policy with a layout that does not fit on the `drives` of a `place`.
+/// Builds the error for a policy with a layout that does not fit on the `drives` of a `scope`.
 fn too_few_drives<'a>(
     policy: &Policy,
     shortfall: &Shortfall,
-    place: &str,
+    scope: &str,
     drives: impl Iterator<Item = &'a Drive> + Clone,
 ) -> AdminError {
     let spread = |domain: &str, name: fn(&Drive) -> &str| {
@@ -255,7 +256,7 @@ fn too_few_drives<'a>(
         layout, of_class, ..
     } = shortfall;
     AdminError::invalid(format!(
-        "{layout} needs {} drives{of_class}{needed}, and {place} has {}{present}: add drives first, or use --force",
+        "{layout} needs {} drives{of_class}{needed}, and {scope} has {}{present}: add drives first, or use --force",
         layout.width(),
         count(drives.count() as u64, "drive"),
     ))

@@ -94,7 +94,7 @@ async fn start(catalog: &Catalog, call: &Call<api::StartReencode>) -> Reply<Reen
     let prefix = start.prefix.as_bytes();
     match catalog.metadata.start_reencode(bucket, prefix, kind).await {
         Ok(job) => Ok(reencode_view(catalog, job)),
-        Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
+        Err(MetadataError::Exists(_)) => Err(AdminError::conflict(format!(
             "bucket {bucket} is already being re-encoded: use `status` to see the progress, or \
              `cancel` to stop it"
         ))),
@@ -140,7 +140,7 @@ async fn set_state(
 ) -> Reply<ReencodeView> {
     match catalog.metadata.set_reencode_state(bucket, state).await {
         Ok(job) => view(catalog, caller, job).await,
-        Err(MetadataError::NotFound(_)) => Err(AdminError::exists(format!(
+        Err(MetadataError::NotFound(_)) => Err(AdminError::conflict(format!(
             "bucket {bucket} is not being re-encoded"
         ))),
         Err(error) => Err(error.into()),

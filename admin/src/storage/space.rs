@@ -22,18 +22,18 @@ handlers!(Admin: space);
 const NO_LIMIT: u64 = u64::MAX >> 2;
 
 async fn space(admin: &Admin, call: &Call<api::GetSpace>) -> Reply<SpaceReportView> {
-    let most = match call.params.count_all {
+    let max_rows = match call.params.count_all {
         Some(_) => NO_LIMIT,
         None => MOST_COUNTED,
     };
     let (metadata, facts) = (&admin.metadata, admin.gather_facts().await);
-    let mut uses = Vec::from(in_buckets(metadata, most).await?);
+    let mut uses = Vec::from(in_buckets(metadata, max_rows).await?);
     let histories = history::all(metadata).await?.into_iter();
     uses.push(SNAPSHOTS.shared_by(histories.map(|it| (it.bucket, it.kept.bytes))));
     let has_regions = facts.regions().len() > 1;
-    let regional = for_regions(admin, most).await?.into_iter();
+    let regional = for_regions(admin, max_rows).await?.into_iter();
     uses.extend(regional.filter(|it| has_regions || it.bytes > 0));
-    uses.extend(deleted(metadata, facts.old_copies(), most).await?);
+    uses.extend(deleted(metadata, facts.old_copies(), max_rows).await?);
     uses.push(ORPHANS.not_counted());
     if let Some(to_free) = facts.advice_on_minio_files() {
         uses.push(SpaceUseView {
@@ -47,9 +47,9 @@ async fn space(admin: &Admin, call: &Call<api::GetSpace>) -> Reply<SpaceReportVi
     })
 }
 
-async fn in_buckets(metadata: &Metadata, most: u64) -> Reply<[SpaceUseView; 3]> {
+async fn in_buckets(metadata: &Metadata, max_rows: u64) -> Reply<[SpaceUseView; 3]> {
     let buckets = metadata.bucket_space().await?;
-    let old = metadata.noncurrent_bytes(&buckets, most).await?;
+    let old = metadata.noncurrent_bytes(&buckets, max_rows).await?;
     let old_bytes = BTreeMap::from_iter(old.by_bucket);
     let current = buckets.iter().map(|it| {
         let old_bytes = old_bytes.get(&it.name).copied().unwrap_or(0);
@@ -66,11 +66,11 @@ async fn in_buckets(metadata: &Metadata, most: u64) -> Reply<[SpaceUseView; 3]> 
     ])
 }
 
-async fn for_regions(admin: &Admin, most: u64) -> Reply<[SpaceUseView; 4]> {
+async fn for_regions(admin: &Admin, max_rows: u64) -> Reply<[SpaceUseView; 4]> {
     let (points, loss_points, fallbacks, copies) = tokio::try_join!(
         admin.metadata.safe_points(),
         admin.metadata.loss_points(),
-        admin.metadata.fallback_bytes(most),
+        admin.metadata.fallback_bytes(max_rows),
         admin.metadata.demand_usage(),
     )?;
     // Each point reports the bytes of all points of its bucket.
@@ -96,9 +96,9 @@ async fn for_regions(admin: &Admin, most: u64) -> Reply<[SpaceUseView; 4]> {
 
 /// Divides the deleted data into the part that metadata backups keep, and the part that only awaits
 /// deletion.
-async fn deleted(metadata: &Metadata, moved: OldCopies, most: u64) -> Reply<[SpaceUseView; 3]> {
+async fn deleted(metadata: &Metadata, moved: OldCopies, max_rows: u64) -> Reply<[SpaceUseView; 3]> {
     let (totals, backups, restore_points, reconcile) = tokio::try_join!(
-        metadata.totals_up_to(most),
+        metadata.totals_up_to(max_rows),
         metadata.backups(),
         metadata.restore_points(),
         metadata.reconcile_pending(),

@@ -85,21 +85,21 @@ async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
             "name a `zone`, a `node` or a `drive`; for a whole region see `holdfast admin region plan`",
         ));
     }
-    admin.upkeep.drives.host.see_changes().await;
+    admin.upkeep.drives.host.reload().await;
     let mut drives = admin.drives_of_all_regions();
     let region = unit
         .region
         .as_deref()
         .unwrap_or(admin.facts.region.as_str());
     drives.retain(|drive| drive.region.as_str() == region);
-    let (lost, left): (Vec<Drive>, Vec<Drive>) =
+    let (lost, remaining): (Vec<Drive>, Vec<Drive>) =
         drives.iter().cloned().partition(|it| is_in(it, unit));
     let Some(region) = lost.first().map(|it| it.region.clone()) else {
         return Err(AdminError::not_found(format!(
             "no drive of region {region} is in that zone, on that node, or has that id"
         )));
     };
-    let mut stored = stored_data(&admin.metadata, &region, &lost, &left).await?;
+    let mut stored = stored_data(&admin.metadata, &region, &lost, &remaining).await?;
     let mut filter = call.caller()?.key_filter(&admin.metadata);
     for it in &mut stored.lost {
         filter.hide(&it.bucket, [&mut it.key]).await?;
@@ -111,9 +111,9 @@ async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
     Ok(LossView {
         metadata: Some(MetadataCopies::read(admin).await?.local_loss()),
         drives: lost.len() as u64,
-        offline_drives: left.iter().filter(|it| !it.state.readable()).count() as u64,
+        offline_drives: remaining.iter().filter(|it| !it.state.readable()).count() as u64,
         writes: writable
-            .map(|it| write_effect(it, &region, &left))
+            .map(|it| write_effect(it, &region, &remaining))
             .collect(),
         ..stored
     })
@@ -126,11 +126,11 @@ fn is_in(drive: &Drive, unit: &api::CheckLoss) -> bool {
         && fits(&unit.drive, &drive.id.to_string())
 }
 
-fn write_effect(policy: &Policy, region: &Region, left: &[Drive]) -> WriteEffectView {
+fn write_effect(policy: &Policy, region: &Region, remaining: &[Drive]) -> WriteEffectView {
     let lack = |tolerated, effect| {
         Some((
             effect,
-            shortfall(policy, region, left, tolerated)?.to_string(),
+            shortfall(policy, region, remaining, tolerated)?.to_string(),
         ))
     };
     let (effect, reason) = lack(Writes::Owing, WriteEffect::Stopped)
@@ -147,9 +147,9 @@ async fn stored_data(
     metadata: &Metadata,
     region: &Region,
     lost: &[Drive],
-    left: &[Drive],
+    remaining: &[Drive],
 ) -> Reply<LossView> {
-    let readable: HashSet<DriveId> = left
+    let readable: HashSet<DriveId> = remaining
         .iter()
         .filter(|it| it.state.readable())
         .map(|it| it.id)

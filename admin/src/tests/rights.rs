@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::samples;
 use super::server::{ROOT, Server, Signing, drives, signed, unsigned};
-use crate::http::origin::{FORWARDED, name_client};
+use crate::http::origin::{FORWARDED, add_forwarded_header};
 
 const SECRET: &str = "a-secret-for-tests";
 const OTHER_ACCOUNT: &str = "200000000002";
@@ -235,7 +235,7 @@ async fn forwarded(
     head.extensions
         .insert(client.parse::<SocketAddr>().unwrap());
     head.extensions.insert(scheme);
-    let named = name_client(&server.admin.metadata, "a-replaced-root-key", &mut head);
+    let named = add_forwarded_header(&server.admin.metadata, "a-replaced-root-key", &mut head);
     named.await.unwrap();
     head.extensions.clear();
     Request::from_parts(head, body)

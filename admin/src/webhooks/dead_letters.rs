@@ -50,26 +50,32 @@ pub(super) async fn views(
 async fn retry(admin: &Admin, call: &Call<api::RetryDeadLetters>) -> Reply<LettersDoneView> {
     let name = call.params.webhook.as_str();
     let webhook = admin.webhook(name).await?.consumer();
-    let these = which(&call.body()?)?;
-    let letters = admin.metadata.retry_dead_letters(&webhook, these).await?;
+    let selection = selected_letters(&call.body()?)?;
+    let letters = admin
+        .metadata
+        .retry_dead_letters(&webhook, selection)
+        .await?;
     tracing::info!(
         webhook = name,
         letters,
         "queued dead letters for redelivery"
     );
-    told(name, letters)
+    letters_done(name, letters)
 }
 
 async fn discard(admin: &Admin, call: &Call<api::DiscardDeadLetters>) -> Reply<LettersDoneView> {
     let name = call.params.webhook.as_str();
     let webhook = admin.webhook(name).await?.consumer();
-    let these = which(&call.body()?)?;
-    let letters = admin.metadata.discard_dead_letters(&webhook, these).await?;
+    let selection = selected_letters(&call.body()?)?;
+    let letters = admin
+        .metadata
+        .discard_dead_letters(&webhook, selection)
+        .await?;
     tracing::info!(webhook = name, letters, "discarded dead letters");
-    told(name, letters)
+    letters_done(name, letters)
 }
 
-fn told(webhook: &str, letters: u64) -> Reply<LettersDoneView> {
+fn letters_done(webhook: &str, letters: u64) -> Reply<LettersDoneView> {
     Ok(LettersDoneView {
         webhook: webhook.to_owned(),
         letters,
@@ -91,11 +97,11 @@ fn dead_letter_view(letter: DeadLetter) -> DeadLetterView {
 
 /// Returns the dead letters that a request selects. It must name some or select all explicitly: an
 /// empty list is an error.
-fn which(asked: &LettersAsked) -> Result<Letters, AdminError> {
-    match (asked.all, asked.letters.as_slice()) {
+fn selected_letters(request: &LettersAsked) -> Result<Letters, AdminError> {
+    match (request.all, request.letters.as_slice()) {
         (true, []) => Ok(Letters::After(ChangeCursor::default())),
-        (false, [_, ..]) if asked.letters.len() <= MAX_PAGE => {
-            let cursors = asked.letters.iter().map(|id| cursor(id));
+        (false, [_, ..]) if request.letters.len() <= MAX_PAGE => {
+            let cursors = request.letters.iter().map(|id| cursor(id));
             Ok(Letters::These(cursors.collect::<Result<_, _>>()?))
         }
         _ => Err(AdminError::invalid(format!(
@@ -116,10 +122,10 @@ fn cursor(id: &str) -> Result<ChangeCursor, AdminError> {
             .filter(|n: &u64| i64::try_from(*n).is_ok())
     };
     id.split_once('-')
-        .and_then(|(transaction, of_it)| {
+        .and_then(|(transaction, position)| {
             Some(ChangeCursor {
                 transaction: number(transaction)?,
-                number: number(of_it)?,
+                number: number(position)?,
             })
         })
         .ok_or_else(|| AdminError::invalid(format!("`{id}` is not a dead letter id such as 0-17")))
@@ -161,10 +167,17 @@ mod tests {
     #[test]
     fn nothing_named_is_not_all() {
         let start = ChangeCursor::default();
-        let which = |body: &str| serde_json::from_str(body).ok().map(|asked| which(&asked));
-        assert_eq!(which(r#"{"all": true}"#), Some(Ok(Letters::After(start))));
-        let one = which(r#"{"letters": ["0-1"]}"#);
-        assert_matches!(one, Some(Ok(Letters::These(these))) if these.len() == 1);
+        let selected_letters = |body: &str| {
+            serde_json::from_str(body)
+                .ok()
+                .map(|request| selected_letters(&request))
+        };
+        assert_eq!(
+            selected_letters(r#"{"all": true}"#),
+            Some(Ok(Letters::After(start)))
+        );
+        let one = selected_letters(r#"{"letters": ["0-1"]}"#);
+        assert_matches!(one, Some(Ok(Letters::These(selection))) if selection.len() == 1);
         let many = format!("{{\"letters\": [{}\"0-1\"]}}", "\"0-1\",".repeat(MAX_PAGE));
         for bad in [
             "",
@@ -176,7 +189,7 @@ mod tests {
             r#"{"every": true}"#,
             &many,
         ] {
-            assert!(!matches!(which(bad), Some(Ok(_))), "{bad}");
+            assert!(!matches!(selected_letters(bad), Some(Ok(_))), "{bad}");
         }
     }
 }

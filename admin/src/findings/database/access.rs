@@ -13,7 +13,7 @@ use crate::findings::text::listed;
 
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = connection_failures(facts);
-    findings.extend(emptied(facts));
+    findings.extend(missing_tables(facts));
     findings.extend(lock(facts));
     findings
 }
@@ -46,11 +46,11 @@ fn connection_failure(
     has_leader: bool,
 ) -> Finding {
     let names = listed(&Vec::from_iter(servers.iter().map(|it| it.name.as_str())));
-    let may_pass = matches!(
+    let may_be_transient = matches!(
         failure,
         ConnectFailure::TooManyConnections | ConnectFailure::FileDescriptors
     );
-    let is_outage = !has_leader && (!may_pass || facts.records.is_err());
+    let is_outage = !has_leader && (!may_be_transient || facts.records.is_err());
     let risk = match failure {
         _ if has_leader => {
             "Requests work, but Holdfast could not use that server after a failover."
@@ -106,10 +106,10 @@ fn connection_failure(
 const LOST_DATABASE: &str = "Do not empty any drive. Check that the metadata URL leads to the right server. If the database \
      was lost, rebuild it with `holdfast admin metadata recover-backup --to FILE`, as the runbook \"A lost database\" shows.";
 
-fn emptied(facts: &Facts) -> Option<Finding> {
+fn missing_tables(facts: &Facts) -> Option<Finding> {
     let (leader, vitals) = facts.database.as_ref()?.vitals()?;
     if let Some(tables) = &vitals.hidden_tables {
-        return Some(hidden(tables, &leader.name));
+        return Some(hidden_tables_finding(tables, &leader.name));
     }
     vitals.is_empty.then(|| {
         Finding::new(
@@ -125,7 +125,7 @@ fn emptied(facts: &Facts) -> Option<Finding> {
     })
 }
 
-fn hidden(tables: &HiddenTables, leader: &str) -> Finding {
+fn hidden_tables_finding(tables: &HiddenTables, leader: &str) -> Finding {
     let (schema, role, psql) = (&tables.schema, &tables.role, open_psql(leader));
     let (cause, next_step) = match tables.is_usable {
         false => (

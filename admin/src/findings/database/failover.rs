@@ -141,7 +141,7 @@ pub(super) fn takeover_advice(facts: &Facts) -> Option<String> {
     if first.region == second.region {
         return None;
     }
-    let (left, lost) = match (is_offline(first), is_offline(second)) {
+    let (remaining, lost) = match (is_offline(first), is_offline(second)) {
         (false, false) => return None,
         (false, true) => (first.name.as_str(), second.name.as_str()),
         (true, false) => (second.name.as_str(), first.name.as_str()),
@@ -151,7 +151,7 @@ pub(super) fn takeover_advice(facts: &Facts) -> Option<String> {
     Some(format!(
         "Start the offline servers, or restore the network to them. Two sites that were set up by cluster init do not \
          fail over without a witness. To continue at one, make sure that {lost} is stopped and has not taken over \
-         itself, then run `sudo holdfast-database take-over` on {left}."
+         itself, then run `sudo holdfast-database take-over` on {remaining}."
     ))
 }
 

@@ -89,9 +89,9 @@ impl Servers<'_> {
             return;
         }
         let faults = Vec::from_iter(self.remaining.iter().filter_map(|it| self.fault(it)));
-        let able = (self.remaining.iter())
+        let eligible = (self.remaining.iter())
             .filter(|it| self.fault(it).is_none() && self.is_synchronous(it));
-        let is_enough = able.count() >= needed;
+        let is_enough = eligible.count() >= needed;
         if !is_enough && faults.is_empty() {
             stop.warnings.push(format!(
                 "synchronous_standby_names lists too few other standbys: writes stop until {names} is back, unless a \
@@ -108,8 +108,8 @@ impl Servers<'_> {
     }
 
     fn check_failover(&self, stop: &mut DatabaseStop) {
-        let is_well = |it: &&&ServerProbe| self.fault(it).is_none();
-        let candidates = self.remaining.iter().filter(is_well);
+        let is_healthy = |it: &&&ServerProbe| self.fault(it).is_none();
+        let candidates = self.remaining.iter().filter(is_healthy);
         let states = Vec::from_iter(candidates.map(|it| reported(it, "patroni")));
         let refusal = "no standby would replace the database's leader";
         if states.contains(&Some("paused")) {

@@ -41,12 +41,13 @@ impl Suspect {
 pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     let reports = facts.service_reports();
     for region in facts.regions() {
-        let there = reports.iter().filter(|(_, it)| it.0 == *region);
-        let there: Vec<Reporter<'_>> = there.map(|(name, it)| (name.as_str(), &it.1)).collect();
+        let in_region = reports.iter().filter(|(_, it)| it.0 == *region);
+        let in_region: Vec<Reporter<'_>> =
+            in_region.map(|(name, it)| (name.as_str(), &it.1)).collect();
         let found = [
-            requests(facts, Code::ReadsFailing, &there, region, findings),
-            requests(facts, Code::WritesFailing, &there, region, findings),
-            address(facts, &there, region).filter(|_| !facts.is_offline(region)),
+            requests(facts, Code::ReadsFailing, &in_region, region, findings),
+            requests(facts, Code::WritesFailing, &in_region, region, findings),
+            address(facts, &in_region, region).filter(|_| !facts.is_offline(region)),
         ];
         findings.extend(
             found
@@ -123,18 +124,18 @@ fn requests(
     let is_explained = known
         .iter()
         .any(|it| explains(it, code, Some(region.as_str())));
-    let (mut failures, mut is_news, mut affects_clients) = (Vec::new(), false, false);
+    let (mut failures, mut is_unexplained, mut affects_clients) = (Vec::new(), false, false);
     for &(name, report) in reporters {
         let Some(failure) = failure(code, report) else {
             continue;
         };
         failures.push((name, failure));
         if !(failure.is_probe && is_explained) {
-            is_news = true;
+            is_unexplained = true;
             affects_clients |= !(failure.is_probe && report.has_left_balancer);
         }
     }
-    let commonest = commonest(&failures).filter(|_| is_news)?;
+    let commonest = commonest(&failures).filter(|_| is_unexplained)?;
     let gateways = count_gateways(facts, reporters);
     let all = Vec::from_iter(failures.iter().map(|it| it.1));
     let extent = (!is_everywhere(&all, gateways)).then(|| share(failures.len(), gateways));
@@ -154,7 +155,7 @@ fn requests(
         "{kind} have failed {}",
         describe(facts, &failures, gateways)?
     );
-    let places = Vec::from_iter(failures.iter().map(|it| facts.place_of(it.0)));
+    let places = Vec::from_iter(failures.iter().map(|it| facts.location_of(it.0)));
     let step = next_step(facts, commonest, &listed(&places), extent.is_some());
     Some(Finding {
         extent,
@@ -254,8 +255,8 @@ fn describe(
 ) -> Option<String> {
     let (all, commonest) = (|| failures.iter().map(|it| it.1), commonest(failures)?);
     let places = failures.iter().map(|(name, it)| {
-        let of = if it.is_probe { "probes" } else { "requests" };
-        format!("{} ({} % of {of})", facts.place_of(name), it.percent)
+        let noun = if it.is_probe { "probes" } else { "requests" };
+        format!("{} ({} % of {noun})", facts.location_of(name), it.percent)
     });
     let extent = match gateways {
         0 | 1 => "on".to_owned(),

@@ -248,8 +248,8 @@ fn processes_of_one_host_are_told_apart_by_their_ports() {
     let second = &mut facts.rows().processes[3].process;
     second.name = "process 2 on g1".to_owned();
     second.admin_address = "http://g1:9002".to_owned();
-    assert_eq!(facts.place_of("process 2 on g1"), "g1:9002");
-    assert_eq!(facts.place_of("process 1 on w1"), "w1");
+    assert_eq!(facts.location_of("process 2 on g1"), "g1:9002");
+    assert_eq!(facts.location_of("process 1 on w1"), "w1");
 }
 
 #[test]

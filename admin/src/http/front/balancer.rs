@@ -37,7 +37,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::gather::view_of;
-use super::{GatewayFront, ask};
+use super::{GatewayFront, forward};
 use crate::settings::https::Https;
 use crate::status::outcomes::RequestHealth;
 
@@ -222,7 +222,7 @@ async fn better_peer<'p>(https: &Https, peers: &'p [String], rank: u8) -> Option
 async fn rank_of(https: &Https, address: &str) -> Option<u8> {
     let target = format!("{}?{PEER_QUERY}", GetHealth::PATH);
     let (head, ()) = Request::get(target).body(()).ok()?.into_parts();
-    let response = ask(https, address, &head, Bytes::new()).await.ok()?;
+    let response = forward(https, address, &head, Bytes::new()).await.ok()?;
     view_of::<HealthView>(response).await?.rank
 }
 

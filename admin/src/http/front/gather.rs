@@ -17,10 +17,10 @@ use http::{Request, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{GatewayFront, ask};
+use super::{GatewayFront, forward};
 use crate::http::error::AdminError;
-use crate::http::origin::name_client;
-use crate::http::peer::LIVES_MS;
+use crate::http::origin::add_forwarded_header;
+use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::http::response::json;
 use crate::http::route::Reply;
 use crate::status::cluster::successors::without_replaced;
@@ -75,13 +75,13 @@ impl GatewayFront {
         let mut all =
             own.ok_or_else(|| AdminError::internal("this gateway's response can't be read"))?;
         let mut head = head.clone();
-        name_client(&self.metadata, &self.facts.root_access_key, &mut head).await?;
-        let (addresses, unasked) = self.other_listeners(roles).await?;
-        (0..unasked).for_each(|_| add(&mut all, None));
+        add_forwarded_header(&self.metadata, &self.facts.root_access_key, &mut head).await?;
+        let (addresses, skipped) = self.other_listeners(roles).await?;
+        (0..skipped).for_each(|_| add(&mut all, None));
         let views = addresses.iter().map(|address| async {
             let view = async {
                 view_of(
-                    ask(&self.facts.https, address, &head, Bytes::new())
+                    forward(&self.facts.https, address, &head, Bytes::new())
                         .await
                         .ok()?,
                 )
@@ -105,7 +105,7 @@ impl GatewayFront {
         // looks for. A trace does not wait for them.
         others.retain(|it| {
             roles.contains(&it.process.role)
-                && (it.seen_ms_ago <= LIVES_MS || roles == GATEWAYS)
+                && (it.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS || roles == GATEWAYS)
                 && !own.contains(&Some(it.process.id))
         });
         // Don't contact a process last seen before this one started: a restored database lists the
@@ -113,7 +113,7 @@ impl GatewayFront {
         let running_ms = self.facts.began.elapsed().as_millis() as u64;
         let (recent, old): (Vec<_>, Vec<_>) = others
             .into_iter()
-            .partition(|it| it.seen_ms_ago <= running_ms.max(LIVES_MS));
+            .partition(|it| it.seen_ms_ago <= running_ms.max(HEARTBEAT_TIMEOUT_MS));
         let listeners = recent
             .iter()
             .map(|it| (&it.process.name, it.process.peer_url()));

@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::ask;
+use super::forward;
 use super::gather::view_of;
 use crate::catalog::AdminFacts;
-use crate::http::peer::LIVES_MS;
+use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::status::cluster::successors::without_replaced;
 use crate::status::outcomes::clocks::skews;
 use crate::status::sampled::QUERY_LIMIT;
@@ -55,7 +55,9 @@ pub async fn watch_peers(facts: AdminFacts, metadata: Metadata) {
         }
         let mut requests = Vec::new();
         for row in &gateways {
-            if (!is_current || row.seen_ms_ago > LIVES_MS / 2) && requests.len() < MAX_FETCHED {
+            if (!is_current || row.seen_ms_ago > HEARTBEAT_TIMEOUT_MS / 2)
+                && requests.len() < MAX_FETCHED
+            {
                 requests.push(timeout(QUERY_LIMIT, fetch(&facts, &row.process)));
             }
         }
@@ -70,7 +72,7 @@ fn check_region(facts: &AdminFacts, rows: &[SeenProcess]) {
     let reports = without_replaced(rows).into_iter().filter_map(|row| {
         let process = &row.process;
         let region = process.region.as_ref().unwrap_or(&facts.first_region);
-        let heartbeat = (row.seen_ms_ago <= LIVES_MS).then_some(&process.service);
+        let heartbeat = (row.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS).then_some(&process.service);
         let report = direct.get(&process.name).map(|it| &it.1).or(heartbeat);
         report.filter(|_| process.role == ProcessRole::Gateway && *region == facts.region)
     });
@@ -107,7 +109,7 @@ async fn fetch(
 ) -> Option<(String, (Region, ServiceReport))> {
     let target = format!("{}?{REPORT_QUERY}", GetHealth::PATH);
     let (head, ()) = Request::get(target).body(()).ok()?.into_parts();
-    let response = ask(&facts.https, &gateway.peer_url(), &head, Bytes::new())
+    let response = forward(&facts.https, &gateway.peer_url(), &head, Bytes::new())
         .await
         .ok()?;
     let report: PeerReport = view_of(response).await?;

@@ -14,7 +14,7 @@ use crate::http::error::AdminError;
 use crate::http::listener::AdminService;
 use crate::http::open::{UnsignedAccess, has_parameter};
 use crate::http::response::with_common_headers;
-use crate::status::probes::{health_answer, ready_answer};
+use crate::status::probes::{health_response, readiness_response};
 
 /// An admin service that reports the process as alive but not ready. Without the database no client
 /// can be authenticated, so the details are only in the log.
@@ -40,7 +40,7 @@ impl AdminService for WaitingFront {
         let (head, _) = request.into_parts();
         let response = match head.uri.path() {
             // The S3 port is still closed, so for a balancer this gateway has not started.
-            GetHealth::PATH => health_answer(&HealthView {
+            GetHealth::PATH => health_response(&HealthView {
                 healthy: !has_parameter(&head, "balancer"),
                 rank: None,
             }),
@@ -50,7 +50,7 @@ impl AdminService for WaitingFront {
                     writes: false,
                     reasons: vec![self.reason()],
                 };
-                ready_answer(readiness, UnsignedAccess::Whole, false, None).await
+                readiness_response(readiness, UnsignedAccess::Full, false, None).await
             }
             _ => {
                 let status = StatusCode::SERVICE_UNAVAILABLE;

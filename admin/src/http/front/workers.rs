@@ -10,9 +10,9 @@ use http::request::Parts;
 use http::{Response, StatusCode};
 
 use super::gather::{LIVE_TIMEOUT, view_of};
-use super::{GatewayFront, ask};
+use super::{GatewayFront, forward};
 use crate::http::error::AdminError;
-use crate::http::peer::LIVES_MS;
+use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::http::response::json;
 use crate::http::route::Reply;
 
@@ -34,7 +34,7 @@ impl GatewayFront {
         let mut holders = self.metadata.processes().await?;
         holders.retain(|it| {
             it.process.role == ProcessRole::Worker
-                && it.seen_ms_ago <= LIVES_MS
+                && it.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS
                 && list
                     .workers
                     .iter()
@@ -64,7 +64,7 @@ impl GatewayFront {
 
     async fn workers_at(&self, address: String, head: &Parts) -> Option<Vec<WorkerView>> {
         let list = async {
-            let response = ask(&self.facts.https, &address, head, Bytes::new()).await;
+            let response = forward(&self.facts.https, &address, head, Bytes::new()).await;
             view_of::<WorkersView>(response.ok()?).await
         };
         Some(

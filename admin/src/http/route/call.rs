@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
 use super::Reply;
-use crate::http::access::{Caller, Checked};
+use crate::http::access::{Caller, VerifiedRequest};
 use crate::http::error::AdminError;
 use crate::http::open::UnsignedAccess;
 use crate::http::response::{FullResponse, json};
@@ -19,7 +19,7 @@ use crate::http::response::{FullResponse, json};
 pub(crate) struct Incoming {
     segments: Vec<(String, String)>,
     query: String,
-    pub(crate) checked: Checked,
+    pub(crate) checked: VerifiedRequest,
 }
 
 impl<S: Send + Sync> FromRequest<S> for Incoming {
@@ -27,7 +27,7 @@ impl<S: Send + Sync> FromRequest<S> for Incoming {
 
     async fn from_request(request: Request, state: &S) -> Reply<Self> {
         let mut head = request.into_parts().0;
-        let Some(checked) = head.extensions.remove::<Checked>() else {
+        let Some(checked) = head.extensions.remove::<VerifiedRequest>() else {
             return Err(AdminError::internal(
                 "the request was not authorized before it reached its handler",
             ));
@@ -45,7 +45,7 @@ impl<S: Send + Sync> FromRequest<S> for Incoming {
 
 impl Incoming {
     /// Records the body's fields and the parameters named in `query` in the audit log.
-    pub(crate) fn note_arguments(&self, query: &[&str]) {
+    pub(crate) fn audit_arguments(&self, query: &[&str]) {
         let Some(caller) = self
             .checked
             .caller
@@ -90,7 +90,7 @@ impl Incoming {
 pub(crate) struct Call<E> {
     /// The parameters of the path and the query.
     pub(crate) params: E,
-    checked: Checked,
+    checked: VerifiedRequest,
 }
 
 impl<E: Endpoint> Call<E> {
@@ -116,8 +116,8 @@ impl<E: Endpoint> Call<E> {
     }
 
     /// Returns how much a probe's response may reveal.
-    pub(crate) fn openness(&self) -> UnsignedAccess {
-        self.checked.openness
+    pub(crate) fn unsigned_access(&self) -> UnsignedAccess {
+        self.checked.unsigned_access
     }
 
     pub(crate) fn body(&self) -> Reply<E::Request> {
@@ -126,7 +126,7 @@ impl<E: Endpoint> Call<E> {
 
     /// Records the body in the audit log, for a route that names its target there. The body must
     /// not hold a secret.
-    pub(crate) fn note_body(&self) {
+    pub(crate) fn audit_body(&self) {
         if let Some(caller) = &self.checked.caller {
             caller
                 .trail
@@ -162,13 +162,13 @@ impl<V: Serialize> IntoResponseOf<V> for V {
     }
 }
 
-/// Parses the query parameter `limit`, which is 1 to `most`.
-pub(crate) fn page_limit(limit: Option<&str>, default: usize, most: usize) -> Reply<usize> {
+/// Parses the query parameter `limit`, which is 1 to `max`.
+pub(crate) fn page_limit(limit: Option<&str>, default: usize, max: usize) -> Reply<usize> {
     let Some(text) = limit else {
         return Ok(default);
     };
-    let limit = text.parse().ok().filter(|limit| (1..=most).contains(limit));
-    limit.ok_or_else(|| AdminError::invalid(format!("`limit` must be 1 to {most}")))
+    let limit = text.parse().ok().filter(|limit| (1..=max).contains(limit));
+    limit.ok_or_else(|| AdminError::invalid(format!("`limit` must be 1 to {max}")))
 }
 
 #[cfg(test)]
@@ -194,9 +194,9 @@ mod tests {
             ("/AB%2FC", "AB/C None None"),
             ("/a?after=a%2Db&limit", r#"a Some("a-b") Some("")"#),
         ] {
-            let request = http::Request::get(target).extension(Checked {
+            let request = http::Request::get(target).extension(VerifiedRequest {
                 body: Bytes::new(),
-                openness: UnsignedAccess::Signed,
+                unsigned_access: UnsignedAccess::Signed,
                 caller: None,
             });
             let request = request.body(Body::empty()).unwrap();

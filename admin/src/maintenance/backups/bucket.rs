@@ -30,7 +30,7 @@ pub(super) fn name(
 ) -> Result<NewObject, CommandError> {
     let key = match key {
         Some(key) => key,
-        None => ObjectKey::parse(&timed_name(now_ms)).map_err(not_done)?,
+        None => ObjectKey::parse(&timed_name(now_ms)).map_err(command_error)?,
     };
     Ok(NewObject { bucket, key })
 }
@@ -44,7 +44,7 @@ fn timed_name(now_ms: u64) -> String {
 }
 
 /// Formats a backup's location as `s3://BUCKET/KEY`.
-pub(super) fn place(object: &NewObject) -> String {
+pub(super) fn location(object: &NewObject) -> String {
     format!("s3://{}/{}", object.bucket.as_str(), object.key.as_str())
 }
 
@@ -59,37 +59,37 @@ impl Backups {
         // The image is taken before the upload begins, so it does not contain the backup's own
         // object.
         let image = self.metadata.image(Some(self.cluster), Some(backup.id));
-        let image = image.await.map_err(keeper::not_done)?;
+        let image = image.await.map_err(keeper::command_error)?;
         let request_id = backup.id.simple().to_string();
         let received = Timestamp::from_ms(self.clock.now_ms());
         let context = Arc::new(Request::internal(&request_id, ADMIN_SERVICE, received));
         let put = self.gateway.put_stream(&context, object, chunks(image));
-        let version = put.await.map_err(not_done)?;
-        let slip = self.slip(object, backup, &version).await?;
-        self.post(slip).await.map_err(|why| {
+        let version = put.await.map_err(command_error)?;
+        let manifest = self.manifest(object, backup, &version).await?;
+        self.write_manifest(manifest).await.map_err(|cause| {
             CommandError::Failed(format!(
-                "{} was written, but could not be recovered if the metadata were lost: {why}",
-                place(object)
+                "{} was written, but could not be recovered if the metadata were lost: {cause}",
+                location(object)
             ))
         })?;
-        self.tidy_slips().await;
+        self.prune_manifests().await;
         Ok(version.size)
     }
 
-    async fn slip(
+    async fn manifest(
         &self,
         object: &NewObject,
         backup: &Backup,
         version: &Version,
     ) -> Result<Manifest, CommandError> {
         let slices = self.metadata.slices(version.uid, 0..version.size).await;
-        let slices = slices.map_err(keeper::not_done)?;
+        let slices = slices.map_err(keeper::command_error)?;
         let pieces: Vec<ManifestPiece> = slices.iter().map(piece).collect();
         let len: u64 = pieces.iter().map(|piece| piece.len).sum();
         if len != version.size {
             return Err(CommandError::Failed(format!(
                 "{} was removed meanwhile",
-                place(object)
+                location(object)
             )));
         }
         Ok(Manifest {
@@ -104,19 +104,19 @@ impl Backups {
         })
     }
 
-    async fn post(&self, slip: Manifest) -> Result<(), String> {
+    async fn write_manifest(&self, manifest: Manifest) -> Result<(), String> {
         let shelves = self.shelves();
         let size = journal_size::required(&self.metadata).await;
         let may_lose = size.map_err(|error| error.to_string())?.layout.m();
         let needed = shelves.len().min(usize::from(may_lose) + 1);
-        let posted = tokio::task::spawn_blocking(move || slip.post(&shelves));
-        let (have, failed) = posted.await.map_err(|error| error.to_string())?;
-        for why in &failed {
-            tracing::warn!("can't write a backup's manifest to a drive: {why}");
+        let posted = tokio::task::spawn_blocking(move || manifest.post(&shelves));
+        let (written, failed) = posted.await.map_err(|error| error.to_string())?;
+        for cause in &failed {
+            tracing::warn!("can't write a backup's manifest to a drive: {cause}");
         }
-        if have < needed {
+        if written < needed {
             return Err(format!(
-                "its manifest is on {have} drives, but {needed} are needed: {}",
+                "its manifest is on {written} drives, but {needed} are needed: {}",
                 failed.join("; ")
             ));
         }
@@ -128,33 +128,33 @@ impl Backups {
     ///
     /// A manifest is kept if its state can't be determined. All manifests are kept while a restore
     /// waits for its confirmation, because restored metadata does not know about later backups.
-    pub(super) async fn tidy_slips(&self) {
-        if let Err(error) = self.try_tidy().await {
+    pub(super) async fn prune_manifests(&self) {
+        if let Err(error) = self.try_prune().await {
             tracing::debug!("can't remove old backup manifests: {error}");
         }
     }
 
-    async fn try_tidy(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    async fn try_prune(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         if self.metadata.reconcile_pending().await?.is_some() {
             return Ok(());
         }
         let shelves = self.shelves();
         let read = shelves.clone();
-        let slips = tokio::task::spawn_blocking(move || Manifests::read(&read)).await?;
+        let manifests = tokio::task::spawn_blocking(move || Manifests::read(&read)).await?;
         let pinned = self.metadata.backups().await?;
         let now_ms = self.metadata.trusted_ms();
-        for slip in slips.found {
+        for manifest in manifests.found {
             let is_pinned = pinned
                 .iter()
-                .any(|backup| backup.id == slip.backup && backup.expires_ms > now_ms);
-            let is_needed = is_pinned || self.is_there(&slip).await?;
+                .any(|backup| backup.id == manifest.backup && backup.expires_ms > now_ms);
+            let is_needed = is_pinned || self.is_referenced(&manifest).await?;
             let shelves = shelves.clone();
             tokio::task::spawn_blocking(move || {
                 if is_needed {
                     // A drive that fails now is retried in the next pass.
-                    let _most_have_it = slip.post(&shelves);
+                    let _result = manifest.post(&shelves);
                 } else {
-                    Manifests::remove(&shelves, slip.backup);
+                    Manifests::remove(&shelves, manifest.backup);
                 }
             })
             .await?;
@@ -163,8 +163,8 @@ impl Backups {
     }
 
     /// Returns whether the metadata still references the data of a manifest's object.
-    async fn is_there(&self, slip: &Manifest) -> Result<bool, MetadataError> {
-        let Some(first) = slip.pieces.first() else {
+    async fn is_referenced(&self, manifest: &Manifest) -> Result<bool, MetadataError> {
+        let Some(first) = manifest.pieces.first() else {
             return Ok(false);
         };
         let blob = self.metadata.audit_blob(first.blob).await?;
@@ -201,7 +201,7 @@ fn chunks(image: ImageStream) -> impl Stream<Item = Result<Bytes, S3Error>> + Se
 }
 
 /// Converts an S3 error to the corresponding admin API error.
-fn not_done(error: S3Error) -> CommandError {
+fn command_error(error: S3Error) -> CommandError {
     let text = match error.cause() {
         Some(cause) => format!("{} ({cause})", error.text()),
         None => error.text().to_owned(),

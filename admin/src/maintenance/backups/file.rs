@@ -31,19 +31,19 @@ pub(super) fn check(file: &Path) -> Result<(), CommandError> {
 }
 
 impl Backups {
-    /// Writes the image to a temporary file next to `place`, and renames it once it is complete and
+    /// Writes the image to a temporary file next to `target`, and renames it once it is complete and
     /// durable.
     pub(super) async fn write_file(
         &self,
-        place: &Path,
+        target: &Path,
         backup: &Backup,
     ) -> Result<u64, CommandError> {
         let failed =
-            |error: io::Error| CommandError::Failed(format!("{}: {error}", place.display()));
+            |error: io::Error| CommandError::Failed(format!("{}: {error}", target.display()));
         // The name includes the id because a backup continues after its command is interrupted, so
         // a retry may write concurrently.
-        let partial = place.with_added_extension(format!("{}.partial", backup.id));
-        let path = place.to_owned();
+        let partial = target.with_added_extension(format!("{}.partial", backup.id));
+        let path = target.to_owned();
         let new = spawn_blocking(move || NewFile::create(&path, partial, 0o600)).await;
         let new = new.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;
         let mut file = tokio::fs::File::from_std(new.file.try_clone().map_err(failed)?);
@@ -64,8 +64,8 @@ impl Backups {
         // Only the flush reports a failure of the last write.
         file.flush().await.map_err(failed)?;
         file.sync_all().await.map_err(failed)?;
-        let _turn = RENAMING.lock().await;
-        check(place)?;
+        let _guard = RENAMING.lock().await;
+        check(target)?;
         let named = spawn_blocking(move || new.finish()).await;
         named.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;
         Ok(bytes)

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::{bucket, file};
 use crate::maintenance::control::Maintenance;
-use crate::maintenance::orders::{CommandError, WorkerOrder};
+use crate::maintenance::orders::{CommandError, WorkerCommand};
 use crate::maintenance::verification::live::LiveVerification;
 
 /// Takes backups of the metadata, and confirms a restore.
@@ -55,8 +55,8 @@ impl Backups {
         target: BackupTarget,
         keep: Duration,
     ) -> Result<BackupView, CommandError> {
-        let keeper = self.clone();
-        let taken = tokio::spawn(async move { keeper.take_now(target, keep).await });
+        let backups = self.clone();
+        let taken = tokio::spawn(async move { backups.take_now(target, keep).await });
         taken
             .await
             .map_err(|died| CommandError::Failed(died.to_string()))?
@@ -64,15 +64,23 @@ impl Backups {
 
     /// Lists all recorded backups.
     pub(super) async fn list(&self) -> Result<BackupsView, CommandError> {
-        let backups = self.metadata.backups().await.map_err(not_done)?;
-        let held = self.metadata.held_by(&backups).await.map_err(not_done)?;
-        let pending = self.metadata.reconcile_pending().await.map_err(not_done)?;
+        let backups = self.metadata.backups().await.map_err(command_error)?;
+        let held = self
+            .metadata
+            .held_by(&backups)
+            .await
+            .map_err(command_error)?;
+        let pending = self
+            .metadata
+            .reconcile_pending()
+            .await
+            .map_err(command_error)?;
         let all = backups.iter().zip(held);
         Ok(BackupsView {
             backups: all
                 .map(|(backup, held)| BackupView {
                     holds_bytes: Some(held),
-                    ..shown(backup)
+                    ..backup_view(backup)
                 })
                 .collect(),
             reconcile_pending_since_ms: pending,
@@ -81,8 +89,11 @@ impl Backups {
 
     /// Forgets a backup, so that the data it pinned can be deleted.
     pub(super) async fn forget(&self, id: Uuid) -> Result<(), CommandError> {
-        self.metadata.forget_backup(id).await.map_err(not_done)?;
-        self.tidy_slips().await;
+        self.metadata
+            .forget_backup(id)
+            .await
+            .map_err(command_error)?;
+        self.prune_manifests().await;
         Ok(())
     }
 
@@ -91,13 +102,17 @@ impl Backups {
         &self,
         named: &[String],
     ) -> Result<Option<Vec<RestorePoint>>, CommandError> {
-        let pending = self.metadata.reconcile_pending().await.map_err(not_done)?;
+        let pending = self
+            .metadata
+            .reconcile_pending()
+            .await
+            .map_err(command_error)?;
         let Some(since_ms) = pending else {
             return Ok(None);
         };
-        let look = self.verification.look();
-        let is_compared =
-            look.state == VerifyState::Ended && began_ms(&look).is_some_and(|at| at >= since_ms);
+        let status = self.verification.status();
+        let is_compared = status.state == VerifyState::Ended
+            && began_ms(&status).is_some_and(|at| at >= since_ms);
         if !is_compared {
             return Err(CommandError::Conflict(
                 "the drives have not been compared with the restored metadata: run `holdfast \
@@ -109,9 +124,9 @@ impl Backups {
             .metadata
             .confirm_discarding(named)
             .await
-            .map_err(not_done)?;
+            .map_err(command_error)?;
         // Start the inventory now, so that orphans are found before its next scheduled run.
-        if let Err(error) = self.upkeep.order("inventory", WorkerOrder::Run).await {
+        if let Err(error) = self.upkeep.order("inventory", WorkerCommand::Run).await {
             tracing::debug!("can't start the inventory now, so it runs on its schedule: {error}");
         }
         Ok(confirmed)
@@ -129,27 +144,27 @@ impl Backups {
             }
             BackupTarget::Bucket { bucket, key } => {
                 let object = bucket::name(bucket, key, self.clock.now_ms())?;
-                self.refuse_if_read(object.bucket.as_str()).await?;
-                (bucket::place(&object), ValidatedTarget::Bucket(object))
+                self.refuse_readable_bucket(object.bucket.as_str()).await?;
+                (bucket::location(&object), ValidatedTarget::Bucket(object))
             }
         };
         // Record the backup first, so that no data it may refer to is deleted from now on.
         let begun = self.metadata.begin_backup(&place, keep).await;
-        let mut backup = begun.map_err(not_done)?;
+        let mut backup = begun.map_err(command_error)?;
         let written = match &write {
             ValidatedTarget::File(file) => self.write_file(file, &backup).await,
             ValidatedTarget::Bucket(object) => self.write_object(object, &backup).await,
         };
         match written {
             Ok(bytes) => {
-                let noted = self.metadata.finish_backup(backup.id, bytes).await;
-                noted.map_err(not_done)?;
+                let finished = self.metadata.finish_backup(backup.id, bytes).await;
+                finished.map_err(command_error)?;
                 backup.bytes = bytes;
-                Ok(shown(&backup))
+                Ok(backup_view(&backup))
             }
             Err(error) => {
                 // Ignore a failure: a leftover record only delays the deletion of garbage.
-                let _pinned = self.metadata.forget_backup(backup.id).await;
+                let _result = self.metadata.forget_backup(backup.id).await;
                 Err(error)
             }
         }
@@ -157,10 +172,10 @@ impl Backups {
 
     /// Refuses a bucket that a limited key can read, because a backup contains the secrets of all
     /// keys.
-    async fn refuse_if_read(&self, bucket: &str) -> Result<(), CommandError> {
+    async fn refuse_readable_bucket(&self, bucket: &str) -> Result<(), CommandError> {
         // Only root keys are checked. The gateway refuses backups to every other principal, and
         // older gateways know only these keys.
-        let keys = self.metadata.keys().await.map_err(not_done)?;
+        let keys = self.metadata.keys().await.map_err(command_error)?;
         for key in keys.iter().filter(|key| key.has_root_owner()) {
             // A policy that can't be parsed allows nothing.
             let policy = key.policy.as_deref().map(serde_json::from_str::<KeyPolicy>);
@@ -183,11 +198,11 @@ enum ValidatedTarget {
     Bucket(NewObject),
 }
 
-fn began_ms(look: &VerifyView) -> Option<u64> {
-    look.report.as_ref()?.get("began_ms")?.as_u64()
+fn began_ms(status: &VerifyView) -> Option<u64> {
+    status.report.as_ref()?.get("began_ms")?.as_u64()
 }
 
-fn shown(backup: &Backup) -> BackupView {
+fn backup_view(backup: &Backup) -> BackupView {
     BackupView {
         id: backup.id.simple().to_string(),
         taken_ms: backup.taken_ms,
@@ -198,7 +213,7 @@ fn shown(backup: &Backup) -> BackupView {
     }
 }
 
-pub(super) fn not_done(error: MetadataError) -> CommandError {
+pub(super) fn command_error(error: MetadataError) -> CommandError {
     match error {
         MetadataError::NotFound(_) => CommandError::NotFound("there is no such backup".to_owned()),
         MetadataError::Exists(_) => CommandError::Conflict(

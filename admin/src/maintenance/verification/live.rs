@@ -66,9 +66,9 @@ impl LiveVerification {
         let shared = Arc::clone(&self.0);
         let work = async move {
             let result = verifier.run(depth, &watch, &stop).await;
-            tell(&result);
+            log_result(&result);
             if result.as_ref().is_ok_and(|report| !report.is_whole()) {
-                let _are_here = ["repair", "census"].map(|name| workers.wake(name));
+                let _are_local = ["repair", "census"].map(|name| workers.wake(name));
             }
             // Release the verifier before publishing the result, because a caller that waits for
             // the result may then close the store.
@@ -85,7 +85,7 @@ impl LiveVerification {
     }
 
     /// Returns the state of the running verification, or else of the last one.
-    pub(crate) fn look(&self) -> VerifyView {
+    pub(crate) fn status(&self) -> VerifyView {
         self.0.lock().view()
     }
 
@@ -146,7 +146,7 @@ impl Inner {
     }
 }
 
-fn tell(result: &Result<Report, VerifyError>) {
+fn log_result(result: &Result<Report, VerifyError>) {
     match result {
         Ok(report) if report.is_clean() => tracing::info!(
             versions = report.looked.versions,

@@ -11,7 +11,7 @@ use holdfast_net::server::{Replacement, Tls, TlsPair};
 use super::Expiry;
 use crate::catalog::Catalog;
 use crate::http::error::AdminError;
-use crate::http::peer::LIVES_MS;
+use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::http::route::{Call, Reply, handlers};
 
 handlers!(Catalog: show, set);
@@ -34,7 +34,8 @@ fn servers(catalog: &Catalog, mut rows: Vec<SeenProcess>) -> Vec<HttpsServerView
     }
     rows.retain(|it| {
         let is_https = it.process.admin_address.starts_with("https:");
-        it.seen_ms_ago <= LIVES_MS && (is_https || it.process.role == ProcessRole::Gateway)
+        it.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS
+            && (is_https || it.process.role == ProcessRole::Gateway)
     });
     // The name ends with the host, which distinguishes listeners on loopback.
     let listener = |it: &SeenProcess| {

@@ -20,7 +20,7 @@ use crate::http::auth::MAX_BODY_LEN;
 use crate::http::error::AdminError;
 use crate::http::listener::AdminService;
 use crate::http::origin::FORWARDED;
-use crate::http::peer::{Unanswered, ask_over};
+use crate::http::peer::{ForwardError, send_over};
 
 impl Https {
     /// Lets other processes fetch the replacement from the listener of `service`.
@@ -78,9 +78,9 @@ impl Https {
     async fn fetch(&self, address: &str) -> Result<Replacement, String> {
         let wire = self.peer_wire().ok_or("this needs [peers] certs")?;
         let request = Request::get(PATH).body(()).map_err(|it| it.to_string())?;
-        let response = ask_over(Some(wire), address, &request.into_parts().0, Bytes::new()).await;
-        let response =
-            response.map_err(|(Unanswered::NotAsked(why) | Unanswered::Asked(why))| why)?;
+        let response = send_over(Some(wire), address, &request.into_parts().0, Bytes::new()).await;
+        let response = response
+            .map_err(|(ForwardError::NotSent(cause) | ForwardError::Sent(cause))| cause)?;
         if !response.status().is_success() {
             return Err(format!("refused with {}", response.status()));
         }

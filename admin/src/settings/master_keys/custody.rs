@@ -22,20 +22,20 @@ use holdfast_types::{ClusterId, DriveId};
 
 use super::error::MasterKeysError;
 use super::file;
-use super::holder::{Holder, in_parallel};
-use super::plan::{Plan, Shape};
+use super::holder::{ShareDrive, in_parallel};
+use super::plan::{SharePlan, StoreShape};
 use super::share::{SetHeader, ids};
-use super::survey::{Coverage, Survey, merge};
+use super::survey::{Coverage, ShareScan, merge};
 
 /// The state of the store during a pass.
 #[derive(Clone, Default)]
-pub(super) struct Conditions {
-    pub(super) shape: Shape,
+pub(super) struct StoreState {
+    pub(super) shape: StoreShape,
     /// The store's drives that may be online.
-    pub(super) holders: Vec<Holder>,
+    pub(super) holders: Vec<ShareDrive>,
     /// Drives that the metadata does not know, such as after a restore. They are read but never
     /// written.
-    pub(super) strangers: Vec<Holder>,
+    pub(super) strangers: Vec<ShareDrive>,
     pub(super) known: Vec<MasterKeyUse>,
     /// Whether older releases, which need the key files, are locked out.
     pub(super) is_upgraded: bool,
@@ -56,27 +56,27 @@ pub(super) struct KeyStorage {
 
 /// One pass of a [`KeyStorage`]. All its steps block on the disks.
 pub(super) struct Pass<'a> {
-    pub(super) custody: &'a mut KeyStorage,
-    conditions: &'a Conditions,
-    survey: Survey,
-    pub(super) plan: Plan,
+    pub(super) storage: &'a mut KeyStorage,
+    store: &'a StoreState,
+    scan: ShareScan,
+    pub(super) plan: SharePlan,
 }
 
 impl KeyStorage {
     /// Begins a pass by adding the keys found in the file and on the drives.
     pub(super) fn gather<'a>(
         &'a mut self,
-        conditions: &'a Conditions,
+        store: &'a StoreState,
     ) -> Result<Pass<'a>, MasterKeysError> {
-        let all = [&conditions.strangers[..], &conditions.holders[..]].concat();
-        let survey = Survey::take(self.cluster, &all);
-        let known = |key: &MasterKey| conditions.use_of(key.id().as_str());
+        let all = [&store.strangers[..], &store.holders[..]].concat();
+        let scan = ShareScan::take(self.cluster, &all);
+        let known = |key: &MasterKey| store.use_of(key.id().as_str());
         let is_retired = |key: &MasterKey| known(key).is_some_and(|it| it.retired);
         // A retired key is taken only from the file, where it serves an old backup, or from the set
         // that it was then added to.
         let mut found = vec![file::read(&self.file)?];
         let mut unfinished = Vec::new();
-        for set in &survey.sets {
+        for set in &scan.sets {
             let Some(mut keys) = set.keys.clone() else {
                 continue;
             };
@@ -86,7 +86,7 @@ impl KeyStorage {
             }
             found.push(keys);
         }
-        for drive in survey.drives.values() {
+        for drive in scan.drives.values() {
             let keys = drive.copy.iter().filter(|it| !is_retired(it));
             found.push(keys.cloned().collect());
         }
@@ -102,12 +102,12 @@ impl KeyStorage {
             }
         }
         self.keys.sort_by_key(is_retired);
-        let newest = survey.sets.first().map(|it| &it.header);
+        let newest = scan.sets.first().map(|it| &it.header);
         Ok(Pass {
-            plan: Plan::new(&conditions.shape, newest),
-            custody: self,
-            conditions,
-            survey,
+            plan: SharePlan::new(&store.shape, newest),
+            storage: self,
+            store,
+            scan,
         })
     }
 
@@ -116,7 +116,7 @@ impl KeyStorage {
     }
 }
 
-impl Conditions {
+impl StoreState {
     fn use_of(&self, key: &str) -> Option<&MasterKeyUse> {
         self.known.iter().find(|it| it.key == key)
     }
@@ -126,28 +126,28 @@ impl Pass<'_> {
     /// Returns whether some shares belong to a key that the store uses but lacks. The missing
     /// shares may be on offline drives.
     pub(super) fn awaits_drives(&self) -> bool {
-        let mut keys = self.survey.sets.iter().flat_map(|it| &it.header.keys);
+        let mut keys = self.scan.sets.iter().flat_map(|it| &it.header.keys);
         keys.any(|key| {
-            !self.custody.has(key) && self.conditions.use_of(key).is_some_and(|it| !it.retired)
+            !self.storage.has(key) && self.store.use_of(key).is_some_and(|it| !it.retired)
         })
     }
 
     /// Ensures that the drives hold a set with all keys. Returns the set if it survives the
     /// promised loss. A weaker set is generated only if `may_fall_short`.
     pub(super) fn share(&self, may_fall_short: bool) -> Option<SetHeader> {
-        let mut holders = self.conditions.holders.clone();
-        holders.retain(|it| self.survey.drives.contains_key(&it.id));
+        let mut holders = self.store.holders.clone();
+        holders.retain(|it| self.scan.drives.contains_key(&it.id));
         holders.sort_by_key(|it| it.id);
         holders.truncate(u8::MAX.into());
         loop {
-            let wanted = self.wanted(holders.iter().map(|it| it.id).collect());
+            let wanted = self.new_header(holders.iter().map(|it| it.id).collect());
             let is_enough = holders.len() >= wanted.threshold + wanted.may_lose;
             if holders.len() < wanted.threshold || !(is_enough || may_fall_short) {
                 return None;
             }
-            let (set, results) = match self.fitting(&wanted, is_enough) {
+            let (set, results) = match self.matching_set(&wanted, is_enough) {
                 Some(set) => (set, in_parallel(&holders, |it| it.sync(&set.file_name()))),
-                None => (&wanted, self.draw(&wanted, &holders)),
+                None => (&wanted, self.write_new_set(&wanted, &holders)),
             };
             if results.iter().all(Result::is_ok) {
                 return is_enough.then(|| set.clone());
@@ -158,29 +158,25 @@ impl Pass<'_> {
         }
     }
 
-    fn wanted(&self, drives: BTreeSet<DriveId>) -> SetHeader {
-        let newest = self
-            .survey
-            .sets
-            .first()
-            .map_or(0, |it| it.header.generation);
-        let on_one_disk = self.survey.most_on_one_disk(&drives);
+    fn new_header(&self, drives: BTreeSet<DriveId>) -> SetHeader {
+        let newest = self.scan.sets.first().map_or(0, |it| it.header.generation);
+        let on_one_disk = self.scan.most_on_one_disk(&drives);
         SetHeader {
-            cluster: self.custody.cluster,
+            cluster: self.storage.cluster,
             // Using the clock orders this set after any set on offline drives.
-            generation: newest.saturating_add(1).max(self.conditions.now_ms),
+            generation: newest.saturating_add(1).max(self.store.now_ms),
             id: uuid::Uuid::now_v7(),
             threshold: self.plan.threshold(drives.len(), on_one_disk),
             may_lose: self.plan.may_lose,
-            keys: ids(&self.custody.keys),
+            keys: ids(&self.storage.keys),
             drives: drives.into_iter().collect(),
         }
     }
 
     /// Returns an existing set that is as good as `wanted`. A set with additional drives no longer
     /// fits once a new set `is_enough`.
-    fn fitting(&self, wanted: &SetHeader, is_enough: bool) -> Option<&SetHeader> {
-        let mut sets = self.survey.sets.iter().filter(|it| it.keys.is_some());
+    fn matching_set(&self, wanted: &SetHeader, is_enough: bool) -> Option<&SetHeader> {
+        let mut sets = self.scan.sets.iter().filter(|it| it.keys.is_some());
         let found = sets.find(|set| {
             let it = &set.header;
             (it.threshold, it.may_lose, &it.keys)
@@ -192,8 +188,8 @@ impl Pass<'_> {
     }
 
     /// Generates and writes a set, and removes it again if any drive fails.
-    fn draw(&self, set: &SetHeader, holders: &[Holder]) -> Vec<io::Result<()>> {
-        let shares = Vec::from_iter(holders.iter().zip(set.split(&self.custody.keys)));
+    fn write_new_set(&self, set: &SetHeader, holders: &[ShareDrive]) -> Vec<io::Result<()>> {
+        let shares = Vec::from_iter(holders.iter().zip(set.split(&self.storage.keys)));
         let results = in_parallel(&shares, |(holder, share)| holder.write(share));
         if results.iter().all(Result::is_ok) {
             let (drives, threshold) = (holders.len(), set.threshold);
@@ -208,8 +204,8 @@ impl Pass<'_> {
     /// Erases the shares and copies that `current`, the result of [`Pass::share`], replaces, and
     /// updates the key file.
     pub(super) fn finish(&self, current: Option<&SetHeader>) -> Result<(), MasterKeysError> {
-        let (custody, file) = (&*self.custody, &self.custody.file);
-        let is_safe = current.is_some() || custody.keys.is_empty();
+        let (storage, file) = (&*self.storage, &self.storage.file);
+        let is_safe = current.is_some() || storage.keys.is_empty();
         if is_safe {
             self.erase_from_drives(current);
         }
@@ -219,13 +215,13 @@ impl Pass<'_> {
             return Ok(());
         }
         let is_on_drive = self.is_file_on_drive();
-        if is_on_drive && is_safe && self.conditions.is_upgraded {
+        if is_on_drive && is_safe && self.store.is_upgraded {
             return file::erase(file).map_err(|it| MasterKeysError::Write(file.clone(), it));
         }
         // An offline drive may be on the data folder's disk, so create the file only when all
         // drives are online.
-        let is_sure = self.online().len() == self.conditions.shape.drives;
-        if !in_file.is_empty() || (!is_on_drive && is_sure) {
+        let all_online = self.online().len() == self.store.shape.drives;
+        if !in_file.is_empty() || (!is_on_drive && all_online) {
             self.write_file(in_file)?;
         }
         Ok(())
@@ -239,7 +235,7 @@ impl Pass<'_> {
             keys,
             supplied,
             ..
-        } = &*self.custody;
+        } = &*self.storage;
         let also_supplied = in_file.extract_if(.., |it| supplied.contains(it.id().as_str()));
         let all = Vec::from_iter(keys.iter().cloned().chain(also_supplied));
         if ids(&in_file) == ids(keys) {
@@ -251,29 +247,29 @@ impl Pass<'_> {
     fn erase_from_drives(&self, current: Option<&SetHeader>) {
         let is_obsolete = |set: &&SetHeader| {
             let is_abandoned =
-                |key: &str| self.conditions.use_of(key).is_none() && self.survey.is_useless(set);
+                |key: &str| self.store.use_of(key).is_none() && self.scan.is_useless(set);
             Some(*set) != current
                 && set
                     .keys
                     .iter()
                     .all(|it| self.is_covered(it) || is_abandoned(it))
         };
-        let sets = self.survey.sets.iter().map(|it| &it.header);
+        let sets = self.scan.sets.iter().map(|it| &it.header);
         let obsolete = Vec::from_iter(sets.filter(is_obsolete));
         let supplied = obsolete.iter().flat_map(|it| &it.keys);
-        for key in BTreeSet::from_iter(supplied.filter(|it| self.custody.supplied.contains(*it))) {
+        for key in BTreeSet::from_iter(supplied.filter(|it| self.storage.supplied.contains(*it))) {
             tracing::warn!(
                 "master key {key} comes from the environment now, so its shares are erased: keep supplying it"
             );
         }
         let names = Vec::from_iter(obsolete.iter().map(|it| it.file_name()));
-        let drives = Vec::from_iter(self.online().iter().map(|it| &self.survey.drives[it]));
+        let drives = Vec::from_iter(self.online().iter().map(|it| &self.scan.drives[it]));
         in_parallel(&drives, |drive| {
             for name in drive.names.iter().filter(|it| names.contains(it)) {
                 succeeded(&drive.holder, &drive.holder.remove(name));
             }
             let is_covered = ids(&drive.copy).iter().all(|it| self.is_covered(it));
-            if self.conditions.is_upgraded && !drive.copy.is_empty() && is_covered {
+            if self.store.is_upgraded && !drive.copy.is_empty() && is_covered {
                 succeeded(&drive.holder, &drive.holder.erase_copy());
             }
         });
@@ -282,21 +278,21 @@ impl Pass<'_> {
     /// Returns whether a share or copy of this key can be erased without loss. A key that was given
     /// up as lost may still protect objects.
     fn is_covered(&self, key: &str) -> bool {
-        let known = self.conditions.use_of(key);
-        self.custody.has(key) || known.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
+        let known = self.store.use_of(key);
+        self.storage.has(key) || known.is_some_and(|it| it.retired && it.blobs + it.secrets == 0)
     }
 
     fn online(&self) -> BTreeSet<DriveId> {
-        let holders = self.conditions.holders.iter().map(|it| it.id);
+        let holders = self.store.holders.iter().map(|it| it.id);
         holders
-            .filter(|it| self.survey.drives.contains_key(it))
+            .filter(|it| self.scan.drives.contains_key(it))
             .collect()
     }
 
     /// Returns the data folder's disk, or `None` if the operator has linked or mounted the key file
     /// from elsewhere.
     fn file_disk(&self) -> Option<DiskId> {
-        let file = &self.custody.file;
+        let file = &self.storage.file;
         let disk = disk_of(file.parent()?).ok()?;
         let is_elsewhere =
             file.is_symlink() || disk_of(file).is_ok_and(|it| !it.shares_disk_with(&disk));
@@ -307,25 +303,25 @@ impl Pass<'_> {
     /// already has enough shares, the file makes no difference.
     fn is_file_on_drive(&self) -> bool {
         let online = self.online();
-        let threshold = self.wanted(online.clone()).threshold;
+        let threshold = self.new_header(online.clone()).threshold;
         self.file_disk().is_some_and(|disk| {
-            self.custody.is_file_beside_drive
-                || (1..threshold).contains(&self.survey.count_on(&disk, &online))
+            self.storage.is_file_beside_drive
+                || (1..threshold).contains(&self.scan.count_on(&disk, &online))
         })
     }
 
     /// Reads the drives again, and returns how well they cover the keys after the pass.
     pub(super) fn coverage(&self) -> Coverage {
-        let survey = Survey::take(self.custody.cluster, &self.conditions.holders);
-        let mut coverage = survey.coverage(&self.custody.keys);
-        coverage.is_revealed |= self.custody.file.exists() && self.is_file_on_drive();
+        let scan = ShareScan::take(self.storage.cluster, &self.store.holders);
+        let mut coverage = scan.coverage(&self.storage.keys);
+        coverage.is_revealed |= self.storage.file.exists() && self.is_file_on_drive();
         coverage
     }
 }
 
 /// Returns whether a drive operation succeeded. A failure is only logged, because the store must
 /// work with a full or broken drive.
-fn succeeded(holder: &Holder, result: &io::Result<()>) -> bool {
+fn succeeded(holder: &ShareDrive, result: &io::Result<()>) -> bool {
     if let Err(error) = result {
         let drive = holder.path.display();
         tracing::warn!("can't update the shares of the master keys on {drive}: {error}");

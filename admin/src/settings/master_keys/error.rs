@@ -54,7 +54,7 @@ pub enum MasterKeysError {
 }
 
 /// Formats an error with its chain of causes.
-pub(super) fn whole(error: &dyn std::error::Error) -> String {
+pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes
         .map(ToString::to_string)

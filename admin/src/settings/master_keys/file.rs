@@ -91,7 +91,7 @@ pub(super) fn erase(file: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::error::whole;
+    use super::super::error::error_chain;
     use super::*;
 
     #[test]
@@ -150,7 +150,7 @@ mod tests {
             line.replace(secret, "AAAA"),
         ] {
             fs::write(&file, text).unwrap();
-            let error = whole(&read(&file).unwrap_err());
+            let error = error_chain(&read(&file).unwrap_err());
             assert!(
                 !error.contains(secret) && error.contains("master-keys"),
                 "{error}"

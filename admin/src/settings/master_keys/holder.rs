@@ -28,7 +28,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A drive that may hold shares.
 #[derive(Clone)]
-pub(super) struct Holder {
+pub(super) struct ShareDrive {
     pub(super) id: DriveId,
     pub(super) path: PathBuf,
     pub(super) disk: Arc<dyn Disk>,
@@ -36,7 +36,7 @@ pub(super) struct Holder {
 
 /// The shares and keys found on one drive.
 pub(super) struct Contents {
-    pub(super) holder: Holder,
+    pub(super) holder: ShareDrive,
     pub(super) disk: Option<DiskId>,
     /// The names of the drive's share files, including unreadable files.
     pub(super) names: Vec<String>,
@@ -45,14 +45,14 @@ pub(super) struct Contents {
     pub(super) copy: Vec<MasterKey>,
 }
 
-impl From<FoundDrive> for Holder {
+impl From<FoundDrive> for ShareDrive {
     fn from(FoundDrive { id, path }: FoundDrive) -> Self {
         let disk = Arc::new(RealDisk::new(&path));
         Self { id, path, disk }
     }
 }
 
-impl Holder {
+impl ShareDrive {
     pub(super) fn read(&self) -> io::Result<Contents> {
         let holder = self.clone();
         self.on_volume(move |volume| {

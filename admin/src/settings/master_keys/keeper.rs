@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 pub use self::alone::KeyLocations;
 use super::custody::KeyStorage;
-use super::error::{KeyChangeError, MasterKeysError, VARIABLE, failed, whole};
+use super::error::{KeyChangeError, MasterKeysError, VARIABLE, error_chain, failed};
 use super::file::{read, write};
 use super::plan::ShapeSource;
 use super::survey::Coverage;
@@ -37,7 +37,7 @@ pub struct MasterKeys {
     clock: Arc<dyn Clock>,
     /// The storage of a single server's keys. `None` in a cluster. A change holds the lock until
     /// its disk I/O has ended, even if its request is dropped.
-    custody: Option<Arc<Mutex<KeyStorage>>>,
+    storage: Option<Arc<Mutex<KeyStorage>>>,
     /// The result of the last pass.
     pub(super) coverage: Arc<parking_lot::Mutex<Coverage>>,
     /// The drives that have been offline long enough to count as lost.
@@ -60,16 +60,16 @@ impl MasterKeys {
         metadata: &Metadata,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, MasterKeysError> {
-        let (from_environment, mut keys) = given(environment_keys()?, &file)?;
+        let (from_environment, mut keys) = configured_keys(environment_keys()?, &file)?;
         if keys.is_empty() && metadata.master_keys().await?.is_empty() {
-            keys.push(make(&file, clock)?);
+            keys.push(create_first_key(&file, clock)?);
         }
         let keyring = Keyring::shared(keys);
         metadata.use_keyring(keyring.clone());
         Ok(Self {
             keyring,
             file,
-            custody: None,
+            storage: None,
             coverage: Arc::default(),
             lost_drives: parking_lot::Mutex::default(),
             from_environment,
@@ -95,7 +95,7 @@ impl MasterKeys {
         };
         for key in &in_use.missing {
             if !missing.borrow().contains(key) {
-                tracing::error!("{}", is_missing(key));
+                tracing::error!("{}", missing_key_message(key));
             }
         }
         missing.send_replace(in_use.missing);
@@ -111,7 +111,7 @@ impl MasterKeys {
         missing
             .iter()
             .flatten()
-            .map(|key| is_missing(key))
+            .map(|key| missing_key_message(key))
             .collect()
     }
 
@@ -140,7 +140,7 @@ impl MasterKeys {
         &self,
         server: &dyn ShapeSource,
     ) -> Result<MasterKeyId, KeyChangeError> {
-        let _one_at_a_time = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         if self.is_in_cluster() {
             return Err(KeyChangeError::Refused(format!(
                 "in a cluster, each gateway and worker has its own copy of the master keys. \
@@ -164,7 +164,7 @@ impl MasterKeys {
         server: &dyn ShapeSource,
         id: &MasterKeyId,
     ) -> Result<(), KeyChangeError> {
-        let _one_at_a_time = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         if self.keyring.wrapping().is_ok_and(|key| key.id() == id) {
             return Err(KeyChangeError::Refused(format!(
                 "{id} is the newest master key: create another first with `holdfast admin \
@@ -197,7 +197,7 @@ impl MasterKeys {
             Err(error) => return Err(failed(&error)),
         }
         let forgotten = self.forget(server, id.clone()).await;
-        forgotten.map_err(|error| KeyChangeError::Failed(whole(&error)))?;
+        forgotten.map_err(|error| KeyChangeError::Failed(error_chain(&error)))?;
         self.keyring.remove(id);
         tracing::info!(%id, "a master key was retired");
         Ok(())
@@ -249,7 +249,7 @@ impl MasterKeys {
 
 /// Returns the ids of the environment's keys, and all keys from the environment and the file,
 /// newest first.
-fn given(
+fn configured_keys(
     mut keys: Vec<MasterKey>,
     file: &Path,
 ) -> Result<(BTreeSet<MasterKeyId>, Vec<MasterKey>), MasterKeysError> {
@@ -264,7 +264,7 @@ pub(super) fn environment_keys() -> Result<Vec<MasterKey>, MasterKeysError> {
 }
 
 /// Creates the first key and saves it in the file.
-fn make(file: &Path, clock: &Arc<dyn Clock>) -> Result<MasterKey, MasterKeysError> {
+fn create_first_key(file: &Path, clock: &Arc<dyn Clock>) -> Result<MasterKey, MasterKeysError> {
     let keys = [MasterKey::random(clock.now_ms())];
     write(file, &keys).map_err(|error| MasterKeysError::Make(file.to_owned(), error))?;
     tracing::info!(
@@ -276,7 +276,7 @@ fn make(file: &Path, clock: &Arc<dyn Clock>) -> Result<MasterKey, MasterKeysErro
     Ok(key)
 }
 
-fn is_missing(key: &str) -> String {
+fn missing_key_message(key: &str) -> String {
     format!(
         "master key {key} is in use, but this process does not have it: add it to {VARIABLE} or \
          to the master key file, and restart"
@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(keys.len(), 2);
         assert_eq!((keys[0].id(), keys[1].id()), (a.id(), b.id()));
         assert!(from_variable("").unwrap().is_empty());
-        let error = whole(&from_variable("hush").unwrap_err());
+        let error = error_chain(&from_variable("hush").unwrap_err());
         assert!(
             error.contains(VARIABLE) && !error.contains("hush"),
             "{error}"

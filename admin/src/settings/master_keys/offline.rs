@@ -9,10 +9,10 @@ use zeroize::Zeroizing;
 
 use super::error::MasterKeysError;
 use super::file;
-use super::holder::Holder;
+use super::holder::ShareDrive;
 use super::keeper::environment_keys;
 use super::share::ids;
-use super::survey::{Survey, merge};
+use super::survey::{ShareScan, merge};
 
 /// The keys in a store's key file and on its drives.
 pub struct StoredKeys {
@@ -31,16 +31,16 @@ impl StoredKeys {
         file: &Path,
         drives: Option<(ClusterId, Vec<FoundDrive>)>,
     ) -> Result<Self, MasterKeysError> {
-        let survey = drives.map_or_else(Survey::default, |(cluster, drives)| {
-            Survey::take(
+        let scan = drives.map_or_else(ShareScan::default, |(cluster, drives)| {
+            ShareScan::take(
                 cluster,
-                &Vec::from_iter(drives.into_iter().map(Holder::from)),
+                &Vec::from_iter(drives.into_iter().map(ShareDrive::from)),
             )
         });
         let mut keys = file::read(file)?;
-        let newest = survey.sets.first().map(|it| it.header.keys.clone());
-        let rebuilt = survey.sets.into_iter().filter_map(|it| it.keys);
-        for more in rebuilt.chain(survey.drives.into_values().map(|it| it.copy)) {
+        let newest = scan.sets.first().map(|it| it.header.keys.clone());
+        let rebuilt = scan.sets.into_iter().filter_map(|it| it.keys);
+        for more in rebuilt.chain(scan.drives.into_values().map(|it| it.copy)) {
             merge(&mut keys, more);
         }
         let mut incomplete = newest.unwrap_or_default();

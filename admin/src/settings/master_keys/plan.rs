@@ -14,7 +14,7 @@ use super::share::SetHeader;
 
 /// The drives and layouts that determine which losses the keys must survive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct StoreShape {
     /// Number of drives in the store, online or not.
     pub(super) drives: usize,
     /// Number of drives that have been offline so long that repair treats them as lost.
@@ -28,19 +28,19 @@ pub(crate) struct Shape {
 #[async_trait]
 pub(crate) trait ShapeSource: Sync {
     /// Returns the store's current shape and its readable drives.
-    async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError>;
+    async fn shape_for_keys(&self) -> Result<(StoreShape, Vec<FoundDrive>), MetadataError>;
 }
 
-/// The requirements of a [`Shape`] for the shares.
+/// The requirements of a [`StoreShape`] for the shares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(super) struct SharePlan {
     pub(super) may_lose: usize,
     /// Whether a single drive must be enough to rebuild the keys.
-    pub(super) is_whole: bool,
+    pub(super) needs_single_drive: bool,
 }
 
-impl Plan {
-    pub(super) fn new(shape: &Shape, newest: Option<&SetHeader>) -> Self {
+impl SharePlan {
+    pub(super) fn new(shape: &StoreShape, newest: Option<&SetHeader>) -> Self {
         let stored = (shape.stored_parity).unwrap_or(newest.map_or(0, |it| it.may_lose));
         // The K of stored objects is not known, and a guess must not put a whole key on a drive.
         let stored_k = newest.map_or(2, |it| it.threshold.min(2));
@@ -51,7 +51,7 @@ impl Plan {
         let is_everywhere = |(k, m): &(usize, usize)| *k == 1 && m + 1 + shape.lost >= shape.drives;
         Self {
             may_lose: layouts.iter().map(survives).max().unwrap_or(0),
-            is_whole: layouts.iter().any(is_everywhere),
+            needs_single_drive: layouts.iter().any(is_everywhere),
         }
     }
 
@@ -60,13 +60,13 @@ impl Plan {
     /// The threshold hides the keys from that disk only if the keys survive the loss of the disk
     /// plus the promised loss. The disk may be the system disk and no longer hold objects.
     pub(super) fn threshold(self, holders: usize, on_one_disk: usize) -> usize {
-        let most = holders.saturating_sub(self.may_lose);
-        let above_a_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= most);
+        let max = holders.saturating_sub(self.may_lose);
+        let above_a_disk = Some(on_one_disk + 1).filter(|it| it + on_one_disk <= max);
         let wanted = (self.may_lose + 1).max(above_a_disk.unwrap_or(0));
-        if self.is_whole {
+        if self.needs_single_drive {
             1
         } else {
-            wanted.min(most).max(2)
+            wanted.min(max).max(2)
         }
     }
 }
@@ -98,14 +98,14 @@ pub(super) async fn promised_layouts(
 mod tests {
     use super::*;
 
-    fn plan(layout: Layout, drives: usize, lost: usize) -> Plan {
-        let shape = Shape {
+    fn plan(layout: Layout, drives: usize, lost: usize) -> SharePlan {
+        let shape = StoreShape {
             drives,
             lost,
             layouts: vec![layout],
             stored_parity: Some(layout.m().into()),
         };
-        Plan::new(&shape, None)
+        SharePlan::new(&shape, None)
     }
 
     #[test]

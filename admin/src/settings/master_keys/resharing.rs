@@ -14,8 +14,8 @@ use holdfast_storage_node::folders::FoundDrive;
 use holdfast_types::{Drive, DriveId, Layout};
 use tokio::time::Instant;
 
-use super::error::{VARIABLE, whole};
-use super::plan::{Shape, ShapeSource, promised_layouts};
+use super::error::{VARIABLE, error_chain};
+use super::plan::{ShapeSource, StoreShape, promised_layouts};
 use crate::state::Admin;
 
 /// Interval for checking the drives' states and the census, which are in memory.
@@ -77,7 +77,7 @@ impl Admin {
         let warn = |error| {
             tracing::warn!(
                 "can't update the shares of the master keys: {}",
-                whole(&error)
+                error_chain(&error)
             )
         };
         done.map_err(warn).unwrap_or(false)
@@ -123,7 +123,7 @@ impl Admin {
 
 #[async_trait]
 impl ShapeSource for Admin {
-    async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError> {
+    async fn shape_for_keys(&self) -> Result<(StoreShape, Vec<FoundDrive>), MetadataError> {
         let (records, mut drives) = (self.metadata.drive_records().await?, self.drives.drives());
         // A drive that was replaced or drained is not expected back.
         drives.retain(|drive| {
@@ -141,7 +141,7 @@ impl ShapeSource for Admin {
         let layouts = promised_layouts(&self.metadata, stored.and_then(|it| it.0)).await?;
         let lost = self.master_keys.lost_drives.lock().clone();
         let is_lost = |it: &&Drive| !it.state.readable() && lost.contains(&it.id);
-        let shape = Shape {
+        let shape = StoreShape {
             drives: drives.len(),
             lost: drives.iter().filter(is_lost).count(),
             layouts,

@@ -7,11 +7,11 @@ use holdfast_sealing::MasterKey;
 use holdfast_storage_node::folders::DiskId;
 use holdfast_types::{ClusterId, DriveId};
 
-use super::holder::{Contents, Holder, in_parallel};
+use super::holder::{Contents, ShareDrive, in_parallel};
 use super::share::{SetHeader, ids};
 
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct ShareScan {
     /// The drives that responded.
     pub(super) drives: BTreeMap<DriveId, Contents>,
     /// The sets that were found, newest first.
@@ -26,10 +26,10 @@ pub(super) struct Set {
     pub(super) keys: Option<Vec<MasterKey>>,
 }
 
-impl Survey {
+impl ShareScan {
     /// Reads the shares of all `holders`. Blocks on disk I/O.
-    pub(super) fn take(cluster: ClusterId, holders: &[Holder]) -> Self {
-        let read = in_parallel(holders, Holder::read).into_iter().flatten();
+    pub(super) fn take(cluster: ClusterId, holders: &[ShareDrive]) -> Self {
+        let read = in_parallel(holders, ShareDrive::read).into_iter().flatten();
         let drives: BTreeMap<DriveId, Contents> = read.map(|it| (it.holder.id, it)).collect();
         let shares = || {
             let drives = drives.iter();
@@ -72,8 +72,8 @@ impl Survey {
     /// Returns the largest number of `drives` that are on one disk.
     pub(super) fn most_on_one_disk(&self, drives: &BTreeSet<DriveId>) -> usize {
         let disks = self.drives.values().filter_map(|it| it.disk.as_ref());
-        let most = disks.map(|disk| self.count_on(disk, drives)).max();
-        most.unwrap_or(0).max(drives.len().min(1))
+        let max = disks.map(|disk| self.count_on(disk, drives)).max();
+        max.unwrap_or(0).max(drives.len().min(1))
     }
 
     /// Returns the sets and copies from which `keys` can be rebuilt.

@@ -17,8 +17,8 @@ const STARTED_TOGETHER_MS: u64 = 10_000;
 
 /// Returns the rows that have no successor.
 pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
-    let mut left = Vec::from_iter(rows);
-    left.retain(|old| {
+    let mut remaining = Vec::from_iter(rows);
+    remaining.retain(|old| {
         !rows
             .iter()
             .any(|new| replaces(new, old) || is_restart(new, old))
@@ -27,17 +27,17 @@ pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
         rows.iter()
             .any(|old| replaces(new, old) && !have_one_folder(new, old))
     };
-    let mut newcomers = left.clone();
+    let mut newcomers = remaining.clone();
     newcomers.retain(|it| !has_taken_an_address(it));
     newcomers.sort_by_key(|it| Reverse(first_start_ms_ago(it)));
     // Each newcomer takes the place of the last process that died before it.
-    left.sort_by_key(|it| it.seen_ms_ago);
+    remaining.sort_by_key(|it| it.seen_ms_ago);
     for new in newcomers {
-        if let Some(at) = left.iter().position(|old| stands_in_for(new, old)) {
-            left.remove(at);
+        if let Some(at) = remaining.iter().position(|old| stands_in_for(new, old)) {
+            remaining.remove(at);
         }
     }
-    left
+    remaining
 }
 
 /// Returns whether `new` is a later start of `old`, judging by the address: two processes can't

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
 use holdfast_s3::sigv4::MAX_CLOCK_SKEW_SECS;
 
-use crate::http::peer::LIVES_MS;
+use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 
 /// Tolerated clock difference. It is longer than a failover can delay a heartbeat.
 const TOLERATED_MS: u64 = 60_000;
@@ -34,7 +34,7 @@ impl Skew<'_> {
 /// Returns the time on a running process's machine at the moment its row was read.
 pub(crate) fn clock_ms(row: &SeenProcess) -> Option<u64> {
     let reported_ms = row.process.service.clock_ms?;
-    (row.seen_ms_ago <= LIVES_MS).then_some(reported_ms + row.seen_ms_ago)
+    (row.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS).then_some(reported_ms + row.seen_ms_ago)
 }
 
 pub(crate) fn skews(rows: &[SeenProcess], database_ms: u64) -> Vec<Skew<'_>> {

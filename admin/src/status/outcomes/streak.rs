@@ -8,10 +8,10 @@ use holdfast_metadata::cluster::RequestFailure;
 
 /// Minimum share of failed requests. Below it, all three attempts of an SDK fail in less than one
 /// of 8,000 operations.
-const LEAST_PERCENT: u64 = 5;
+const MIN_PERCENT: u64 = 5;
 /// Minimum number of failures, because a process that was frozen sees one long failure when it
 /// resumes.
-const LEAST_FAILURES: u64 = 3;
+const MIN_FAILURES: u64 = 3;
 
 /// The results since failures began.
 #[derive(Debug, Default)]
@@ -24,12 +24,11 @@ pub(super) struct Streak {
 impl Streak {
     /// Adds the results of one round. Without requests, a streak ends after a whole window.
     pub(super) fn add(&mut self, round: Tally, time: Range<Instant>, window: Duration) {
-        let (is_bad, has_successes) =
-            (round.failed_percent() >= LEAST_PERCENT, round.succeeded > 0);
+        let (is_bad, has_successes) = (round.failed_percent() >= MIN_PERCENT, round.succeeded > 0);
         self.tally.add(round);
         // Reset the streak, or the successes of a long streak with few failures would hide a later
         // outage.
-        if self.tally.failed_percent() < LEAST_PERCENT {
+        if self.tally.failed_percent() < MIN_PERCENT {
             *self = Self::default();
         } else if is_bad {
             self.span.get_or_insert(time.clone()).end = time.end;
@@ -59,7 +58,7 @@ impl Streak {
     pub(super) fn failure(&self, window: Duration) -> Option<RequestFailure> {
         let lasted = self.span.as_ref().map(|it| it.end - it.start)?;
         let fault = self.tally.commonest()?;
-        (lasted >= window && self.tally.failed >= LEAST_FAILURES).then(|| RequestFailure {
+        (lasted >= window && self.tally.failed >= MIN_FAILURES).then(|| RequestFailure {
             is_probe: false,
             seconds: lasted.as_secs(),
             percent: self.tally.failed_percent(),

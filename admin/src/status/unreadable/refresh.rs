@@ -20,7 +20,7 @@ impl Admin {
         }
         let readable = readable_ids(&drives);
         let progress = source.progress(&readable);
-        source.note((readable.clone(), progress.is_complete));
+        source.expire_if_changed((readable.clone(), progress.is_complete));
         let metadata = self.metadata.clone();
         let query = async move {
             Availability::count(&metadata, &drives, progress)

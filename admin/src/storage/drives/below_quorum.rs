@@ -84,7 +84,11 @@ impl DriveSet {
 
 /// Returns the operator's next steps for a stopped journal. `path` stands for the folder of a new
 /// disk.
-pub(crate) fn ways_out(journal: &JournalStatus, drives: &[Drive], path: &str) -> String {
+pub(crate) fn stopped_journal_advice(
+    journal: &JournalStatus,
+    drives: &[Drive],
+    path: &str,
+) -> String {
     let Some(dead) = drives.iter().find(|it| journal.missing.contains(&it.id)) else {
         return "Check the drives and the log of Holdfast.".to_owned();
     };

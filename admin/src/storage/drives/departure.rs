@@ -37,8 +37,8 @@ impl Departure {
         let in_use = records.iter().filter(|it| it.duty == DriveDuty::InUse);
         let in_use: BTreeSet<DriveId> = in_use.map(|it| it.id).collect();
         drives.retain(|drive| in_use.contains(&drive.id) && !leaving.contains(&drive.id));
-        let left = records.iter().filter(|it| leaving.contains(&it.id));
-        let classes = left.map(|it| it.drive.as_ref().map(|drive| drive.class.clone()));
+        let departing = records.iter().filter(|it| leaving.contains(&it.id));
+        let classes = departing.map(|it| it.drive.as_ref().map(|drive| drive.class.clone()));
         let classes = classes.map(Option::unwrap_or_default).collect();
         Ok(Self {
             classes,
@@ -65,9 +65,9 @@ impl Departure {
             if !self.could_write(&policy) {
                 policy.protect = FailureDomain::Drive;
             }
-            if let Some(why) = self.shortfall(&policy, &self.staying, Writes::Whole) {
+            if let Some(cause) = self.shortfall(&policy, &self.staying, Writes::Whole) {
                 return Err(CommandError::Conflict(format!(
-                    "policy {} can't be met on the remaining drives: {why}; add a drive or a \
+                    "policy {} can't be met on the remaining drives: {cause}; add a drive or a \
                      node first, or replace the drive with `holdfast admin drive replace`",
                     policy.name
                 )));
@@ -87,8 +87,8 @@ impl Departure {
         while !walk.is_at_end() {
             for set in metadata.next_sets(&mut walk).await.map_err(failed)? {
                 let placement = &set.sample.placement;
-                let is_left = |it: &&Drive| leaving.contains(&it.id) && set.is_on(it.id);
-                for class in self.before.iter().filter(is_left).map(|it| &it.class) {
+                let is_departing = |it: &&Drive| leaving.contains(&it.id) && set.is_on(it.id);
+                for class in self.before.iter().filter(is_departing).map(|it| &it.class) {
                     let staying = self.staying.iter().filter(|it| it.class == *class).count();
                     if staying < placement.drives.len() {
                         return Err(CommandError::Conflict(format!(
@@ -112,9 +112,9 @@ impl Departure {
         let after: Vec<Drive> = self.staying.iter().map(as_if_well).collect();
         let policies = self.policies.iter();
         for policy in policies.filter(|it| self.could_write(it)) {
-            if let Some(why) = self.shortfall(policy, &after, Writes::Owing) {
+            if let Some(cause) = self.shortfall(policy, &after, Writes::Owing) {
                 return Err(CommandError::Conflict(format!(
-                    "policy {} could not accept writes on the remaining drives: {why}; add a \
+                    "policy {} could not accept writes on the remaining drives: {cause}; add a \
                      drive or a node first, cancel a drain, or change the policy",
                     policy.name
                 )));
@@ -124,8 +124,8 @@ impl Departure {
     }
 
     fn could_write(&self, policy: &Policy) -> bool {
-        let why = self.shortfall(policy, &self.before, Writes::Owing);
-        why.is_none()
+        let cause = self.shortfall(policy, &self.before, Writes::Owing);
+        cause.is_none()
     }
 
     fn shortfall(&self, policy: &Policy, drives: &[Drive], tolerated: Writes) -> Option<Shortfall> {

@@ -13,7 +13,7 @@ use crate::maintenance::orders::CommandError;
 
 /// The drive ids, folders and file systems that a new drive must not reuse.
 #[derive(Debug, Clone, Default)]
-pub struct Taken {
+pub struct ExistingDrives {
     /// Every drive that the store has or had.
     pub known: BTreeSet<DriveId>,
     /// The drives that were removed from the store.
@@ -32,7 +32,7 @@ pub struct Taken {
 #[async_trait]
 pub trait DriveHost: Send + Sync + 'static {
     /// Reloads the set of drives, which another process may just have changed.
-    async fn see_changes(&self) {}
+    async fn reload(&self) {}
 
     /// Checks immediately whether the drives are still present, if the host supports that.
     async fn check_drives(&self) {}
@@ -58,7 +58,7 @@ pub trait DriveHost: Send + Sync + 'static {
     fn free_by_node(&self) -> BTreeMap<String, u64>;
 
     /// Formats a folder as a drive, or reuses a drive that was formatted there but never recorded.
-    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, CommandError>;
+    async fn make(&self, new: &AddDrive, existing: ExistingDrives) -> Result<Drive, CommandError>;
 
     /// Starts to use a drive that was formatted and recorded.
     async fn open(&self, drive: &Drive) -> Result<(), CommandError>;

@@ -18,7 +18,7 @@ use holdfast_workers::{DriveScrub, Workers};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::host::{DriveHost, Taken};
+use super::host::{DriveHost, ExistingDrives};
 use crate::maintenance::orders::{CommandError, SCRUB};
 
 /// The host of the drives that this process accesses directly.
@@ -85,7 +85,7 @@ impl DriveHost for LocalDrives {
         BTreeMap::from([(self.node.clone(), space.free_bytes)])
     }
 
-    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, CommandError> {
+    async fn make(&self, new: &AddDrive, existing: ExistingDrives) -> Result<Drive, CommandError> {
         if let Some(node) = new.node.as_ref().filter(|node| **node != self.node) {
             return Err(CommandError::NotFound(format!("there is no node {node}")));
         }
@@ -94,19 +94,19 @@ impl DriveHost for LocalDrives {
             folder: path.clone(),
             data: Some(self.data.clone()),
             cluster: self.cluster,
-            known: taken.known,
-            removed: taken.removed,
-            others: taken.others,
+            known: existing.known,
+            removed: existing.removed,
+            others: existing.others,
             may_share_disk: new.shared_disk,
-            may_adopt: taken.is_incomplete,
+            may_adopt: existing.is_incomplete,
         };
-        let made = tokio::task::spawn_blocking(move || new.make());
+        let formatted = tokio::task::spawn_blocking(move || new.make());
         // If formatting finishes after the timeout, the next attempt reuses the folder.
-        let made = tokio::time::timeout(CREATE_TIMEOUT, made).await;
-        let FoundDrive { id, path } = made
+        let formatted = tokio::time::timeout(CREATE_TIMEOUT, formatted).await;
+        let FoundDrive { id, path } = formatted
             .map_err(|_| CommandError::Failed(format!("{} is not responding", path.display())))?
             .map_err(|_| CommandError::Failed("can't inspect the folder".to_owned()))?
-            .map_err(not_made)?;
+            .map_err(command_error)?;
         Ok(Drive {
             id,
             region: self.region.clone(),
@@ -181,7 +181,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for linking a new drive, because another drive may hang.
 const LINK_WAIT: Duration = Duration::from_secs(2);
 
-fn not_made(error: NewDriveError) -> CommandError {
+fn command_error(error: NewDriveError) -> CommandError {
     match error {
         NewDriveError::NotAbsolute { .. } | NewDriveError::NoFolder { .. } => {
             CommandError::Invalid(error.to_string())

@@ -13,7 +13,7 @@ use holdfast_storage_node::{DriveStats, FileStoreFolder, ScrubProgress};
 use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FileStore, FragmentStore as _};
 use holdfast_workers::read_members;
 
-use super::host::{DriveHost, Taken};
+use super::host::{DriveHost, ExistingDrives};
 use crate::maintenance::orders::CommandError;
 use crate::storage::nodes::ownership::{Move, moved_drives};
 
@@ -39,7 +39,7 @@ impl NodeDrives {
 
 #[async_trait]
 impl DriveHost for NodeDrives {
-    async fn see_changes(&self) {
+    async fn reload(&self) {
         if let Err(error) = read_members(&self.metadata, &self.store).await {
             tracing::debug!("can't reload the drive list now, will retry: {error}");
         }
@@ -52,8 +52,8 @@ impl DriveHost for NodeDrives {
 
     fn surplus_drives(&self, drives: &[Drive]) -> usize {
         let nodes = self.store.nodes().into_iter();
-        let asked = nodes.filter(|(member, _)| drives.iter().any(|it| it.node == member.name));
-        let views = asked.filter_map(|(_, view)| view.ok());
+        let hosting = nodes.filter(|(member, _)| drives.iter().any(|it| it.node == member.name));
+        let views = hosting.filter_map(|(_, view)| view.ok());
         views.map(|view| view.surplus_drives).sum()
     }
 
@@ -75,7 +75,7 @@ impl DriveHost for NodeDrives {
             .collect()
     }
 
-    async fn make(&self, new: &AddDrive, taken: Taken) -> Result<Drive, CommandError> {
+    async fn make(&self, new: &AddDrive, existing: ExistingDrives) -> Result<Drive, CommandError> {
         let Some(node) = &new.node else {
             return Err(CommandError::Invalid(
                 "name the storage node that has the folder with --node".to_owned(),
@@ -87,10 +87,10 @@ impl DriveHost for NodeDrives {
         let path = path.display().to_string();
         // Refuse the folder of a known drive. Its disk may merely be unmounted, and a new drive at
         // the mount point would be on the wrong disk.
-        let mut others = taken.others.iter();
+        let mut others = existing.others.iter();
         let is_here = |other: &&Drive| other.node == *node && other.path == path;
         if let Some(other) = others.find(is_here) {
-            let why = if other.state.readable() {
+            let state = if other.state.readable() {
                 "is in use".to_owned()
             } else {
                 format!(
@@ -100,7 +100,7 @@ impl DriveHost for NodeDrives {
                 )
             };
             return Err(CommandError::Conflict(format!(
-                "{path} on node {node} is the folder of drive {}, which {why}",
+                "{path} on node {node} is the folder of drive {}, which {state}",
                 other.id
             )));
         }
@@ -114,26 +114,26 @@ impl DriveHost for NodeDrives {
                 view.region
             )));
         }
-        let made = self
+        let formatted = self
             .store
             .take_folders(&member, self.cluster, vec![path.clone()]);
-        let made = made
+        let formatted = formatted
             .await
             .map_err(|error| CommandError::Conflict(error.to_string()))?;
-        let made = made.into_iter().find(|drive| drive.path == path);
-        let drive = made.ok_or_else(|| {
+        let formatted = formatted.into_iter().find(|drive| drive.path == path);
+        let drive = formatted.ok_or_else(|| {
             CommandError::Failed(format!(
                 "node {node} did not create a drive in {path}: try again"
             ))
         })?;
-        if taken.removed.contains(&drive.id) {
+        if existing.removed.contains(&drive.id) {
             return Err(CommandError::Conflict(format!(
                 "{path} on node {node} is drive {}, which was removed from this store: empty the \
                  folder and restart the node to use it as a new drive",
                 drive.id
             )));
         }
-        if taken.replaced == Some(drive.id) {
+        if existing.replaced == Some(drive.id) {
             return Err(CommandError::Conflict(format!(
                 "{path} on node {node} still holds drive {}, which can't replace itself: mount the \
                  new disk there, and repeat the command. Nothing was changed",
@@ -147,16 +147,16 @@ impl DriveHost for NodeDrives {
     }
 
     async fn open(&self, _: &Drive) -> Result<(), CommandError> {
-        self.see_changes().await;
+        self.reload().await;
         Ok(())
     }
 
     async fn close(&self, _: DriveId) {
-        self.see_changes().await;
+        self.reload().await;
     }
 
     async fn request_scrub(&self) -> Result<(), CommandError> {
-        self.see_changes().await;
+        self.reload().await;
         let errors = self.store.request_scrub().await;
         if errors.is_empty() {
             return Ok(());
@@ -173,7 +173,7 @@ impl DriveHost for NodeDrives {
     }
 
     async fn set_class(&self, _: DriveId, _: DriveClass) {
-        self.see_changes().await;
+        self.reload().await;
     }
 
     /// Nodes store backup manifests for other processes, and no other small files.

@@ -54,7 +54,7 @@ impl RetireDrives {
         let lost = self.since.iter();
         lost.filter(|(_, since)| now.duration_since(**since) >= self.gone_after)
             .map(|(drive, _)| *drive)
-            .filter(|drive| draining.get(drive).is_some_and(|one| one.is_drained()))
+            .filter(|drive| draining.get(drive).is_some_and(|state| state.is_drained()))
             .collect()
     }
 }

@@ -18,9 +18,9 @@ use holdfast_workers::Workers;
 use holdfast_workers::healing::loss_impact::{DriveDependents, stake};
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::below_quorum::ways_out;
+use super::below_quorum::stopped_journal_advice;
 use super::departure::Departure;
-use super::host::{DriveHost, Taken};
+use super::host::{DriveHost, ExistingDrives};
 use crate::maintenance::orders::{CommandError, RemovalMode};
 use crate::storage::journal_size;
 
@@ -46,22 +46,22 @@ impl DriveSet {
     /// Takes the lock for a change and reloads the set of drives. The change ends when the guard is
     /// dropped.
     async fn begin(&self) -> MutexGuard<'_, ()> {
-        let one = self.changing.lock().await;
-        self.host.see_changes().await;
-        one
+        let guard = self.changing.lock().await;
+        self.host.reload().await;
+        guard
     }
 
     /// Formats an empty folder as a drive and starts to use it.
     pub(crate) async fn add(&self, new: &AddDrive) -> Result<AddedView, CommandError> {
-        let _one = self.begin().await;
+        let _guard = self.begin().await;
         if let Some(journal) = self.stopped_journal() {
             return Err(CommandError::Conflict(format!(
                 "the store is read-only: {}. {}",
                 journal.reason,
-                ways_out(&journal, &self.host.drives(), &new.path)
+                stopped_journal_advice(&journal, &self.host.drives(), &new.path)
             )));
         }
-        let added = self.take_in(new, None).await?;
+        let added = self.add_and_open(new, None).await?;
         journal_size::fit(&self.metadata).await;
         Ok(AddedView {
             drive: added.id.to_string(),
@@ -81,7 +81,7 @@ impl DriveSet {
         id: DriveId,
         change: SetDriveClass,
     ) -> Result<(), CommandError> {
-        let _one = self.begin().await;
+        let _guard = self.begin().await;
         let SetDriveClass { class, force } = change;
         let record = self.record(id).await?;
         let Some(drive) = record.drive.filter(|_| record.duty != DriveDuty::Removed) else {
@@ -111,21 +111,21 @@ impl DriveSet {
         Ok(())
     }
 
-    /// Starts to drain all of `drives` or none of them. If `is_wanted` is false, returns them to
+    /// Starts to drain all of `drives` or none of them. If `is_draining` is false, returns them to
     /// use instead.
     pub(crate) async fn drain(
         &self,
         drives: &[DriveId],
-        is_wanted: bool,
+        is_draining: bool,
     ) -> Result<(), CommandError> {
-        let _one = self.begin().await;
+        let _guard = self.begin().await;
         let mut in_use = Vec::new();
         for &drive in drives {
             if self.record(drive).await?.duty == DriveDuty::InUse {
                 in_use.push(drive);
             }
         }
-        if !is_wanted {
+        if !is_draining {
             return self.set_duties(drives, DriveDuty::InUse).await;
         }
         if in_use.is_empty() {
@@ -154,7 +154,7 @@ impl DriveSet {
         old: DriveId,
         new: &AddDrive,
     ) -> Result<AddedView, CommandError> {
-        let _one = self.begin().await;
+        let _guard = self.begin().await;
         let record = self.record(old).await?;
         if record.duty == DriveDuty::Removed {
             return Err(CommandError::Conflict(format!(
@@ -167,9 +167,9 @@ impl DriveSet {
         // The disk may have been swapped a moment ago.
         self.host.check_drives().await;
         journal_size::check_drives(&self.metadata).await;
-        let is_away = !self.state(old).readable();
-        let at_stake = match is_away {
-            true => Some(self.look_at_stake(old).await?),
+        let is_offline = !self.state(old).readable();
+        let impact = match is_offline {
+            true => Some(self.loss_impact(old).await?),
             false => None,
         };
         let added = match self.interrupted_replacement(&record, new).await? {
@@ -178,12 +178,12 @@ impl DriveSet {
                 added
             }
             Some(added) => added,
-            None => self.take_in(new, Some(old)).await?,
+            None => self.add_and_open(new, Some(old)).await?,
         };
         let from = [DriveDuty::InUse, DriveDuty::Draining];
         self.set_duty(old, &from, DriveDuty::Draining).await?;
-        let note = if is_away {
-            let _is_there = self.workers.table().wake("lost-drives");
+        let note = if is_offline {
+            let _is_local = self.workers.table().wake("lost-drives");
             format!(
                 "drive {old} can't be read: its fragments are rebuilt on other drives, and then \
                  it is removed automatically. If it comes back first, its fragments are used and \
@@ -200,7 +200,7 @@ impl DriveSet {
             drive: added.id.to_string(),
             path: added.path,
             note,
-            stake: at_stake,
+            stake: impact,
         })
     }
 
@@ -216,11 +216,11 @@ impl DriveSet {
             return Ok(None);
         };
         let node = new.node.as_ref().unwrap_or(&old.node);
-        let is_meant = |it: &Drive| {
+        let matches_request = |it: &Drive| {
             (&it.path, &it.node, &it.class) == (&new.path, node, &old.class)
                 && it.state == DriveState::Online
         };
-        let Some(found) = self.host.drives().into_iter().find(is_meant) else {
+        let Some(found) = self.host.drives().into_iter().find(matches_request) else {
             return Ok(None);
         };
         let placed = self.metadata.placed_on(found.id).await.map_err(failed)?;
@@ -232,9 +232,9 @@ impl DriveSet {
     pub(crate) async fn remove(
         &self,
         drive: DriveId,
-        how: RemovalMode,
+        mode: RemovalMode,
     ) -> Result<RemovedView, CommandError> {
-        let _one = self.begin().await;
+        let _guard = self.begin().await;
         let record = self.record(drive).await?;
         let view = |removed, stake: Option<DriveDependents>| RemovedView {
             drive: drive.to_string(),
@@ -245,7 +245,7 @@ impl DriveSet {
         if record.duty == DriveDuty::Removed {
             return Ok(view(true, None));
         }
-        if how == RemovalMode::Drained {
+        if mode == RemovalMode::Drained {
             if record.duty != DriveDuty::Draining {
                 return Err(CommandError::Conflict(format!(
                     "drive {drive} is in use: drain it first with `holdfast admin drive drain \
@@ -287,7 +287,7 @@ impl DriveSet {
                     "the metadata journal is still moving off drive {drive}: repeat the command in a minute"
                 )));
             }
-            self.let_go(drive, &[DriveDuty::Draining]).await?;
+            self.mark_removed(drive, &[DriveDuty::Draining]).await?;
             return Ok(view(true, None));
         }
         if self.state(drive).readable() {
@@ -302,57 +302,60 @@ impl DriveSet {
                 ),
             }));
         }
-        let at_stake = match self.stopped_journal() {
-            Some(_) => self.look_at_stake(drive).await?,
-            None => self.stake_of(drive).await?,
+        let impact = match self.stopped_journal() {
+            Some(_) => self.loss_impact(drive).await?,
+            None => self.check_no_loss(drive).await?,
         };
-        if how == RemovalMode::Lost {
+        if mode == RemovalMode::Lost {
             // While the store is read-only, skip the policy check: the operator can't change a
             // policy or delete an object first.
             match self.stopped_journal() {
                 Some(_) => self.continue_without(drive).await?,
                 None => self.departure(&[drive]).await?.check_removal()?,
             }
-            if at_stake.lost() > 0 {
+            if impact.lost() > 0 {
                 return Err(CommandError::Conflict(format!(
                     "the store accepts changes again, but drive {drive} stays, because {} blobs can't be read without it. \
                      `holdfast admin verify` names their objects: if you give them up, delete them, choose a layout for \
                      the other drives, and repeat this command",
-                    at_stake.lost()
+                    impact.lost()
                 )));
             }
-            self.let_go(drive, &[DriveDuty::InUse, DriveDuty::Draining])
+            self.mark_removed(drive, &[DriveDuty::InUse, DriveDuty::Draining])
                 .await?;
         }
-        Ok(view(how == RemovalMode::Lost, Some(at_stake)))
+        Ok(view(mode == RemovalMode::Lost, Some(impact)))
     }
 
     /// Computes the effect of losing a drive.
-    async fn look_at_stake(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
+    async fn loss_impact(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
         let drives = self.host.drives();
-        let at_stake = stake(&self.metadata, &drives, drive).await;
-        at_stake.map_err(|error| CommandError::Failed(error.to_string()))
+        let impact = stake(&self.metadata, &drives, drive).await;
+        impact.map_err(|error| CommandError::Failed(error.to_string()))
     }
 
     /// Computes the effect of losing a drive, and fails if data would be lost.
-    pub(crate) async fn stake_of(&self, drive: DriveId) -> Result<DriveDependents, CommandError> {
-        let at_stake = self.look_at_stake(drive).await?;
-        if at_stake.lost() > 0 {
+    pub(crate) async fn check_no_loss(
+        &self,
+        drive: DriveId,
+    ) -> Result<DriveDependents, CommandError> {
+        let impact = self.loss_impact(drive).await?;
+        if impact.lost() > 0 {
             return Err(CommandError::Conflict(format!(
                 "{} blobs can't be read without drive {drive}: bring it or other missing drives \
                  back first. Nothing was changed",
-                at_stake.lost()
+                impact.lost()
             )));
         }
-        Ok(at_stake)
+        Ok(impact)
     }
 
     /// Formats, records and opens a drive. Its folder may be that of the replaced drive
-    /// `instead_of`.
-    async fn take_in(
+    /// `replaced_id`.
+    async fn add_and_open(
         &self,
         new: &AddDrive,
-        instead_of: Option<DriveId>,
+        replaced_id: Option<DriveId>,
     ) -> Result<Drive, CommandError> {
         let records = self.metadata.drive_records().await.map_err(failed)?;
         // A replaced drive that is offline no longer claims its folder, whatever is mounted there.
@@ -362,62 +365,66 @@ impl DriveSet {
             !drive.state.readable() && record.is_some_and(|it| it.duty == DriveDuty::Draining)
         };
         let others = self.host.drives().into_iter();
-        let others = others.filter(|drive| Some(drive.id) != instead_of && !is_leaving(drive));
+        let others = others.filter(|drive| Some(drive.id) != replaced_id && !is_leaving(drive));
         let removed = records.iter().filter(|it| it.duty == DriveDuty::Removed);
-        let is_incomplete = self.has_gone_back().await?;
-        let taken = Taken {
+        let is_incomplete = self.was_restored().await?;
+        let existing = ExistingDrives {
             is_incomplete,
             known: records.iter().map(|record| record.id).collect(),
             removed: removed.map(|record| record.id).collect(),
             others: others.collect(),
-            replaced: instead_of,
+            replaced: replaced_id,
         };
         let class_of = |id: DriveId| {
             let record = records.iter().find(|record| record.id == id)?;
             record.drive.as_ref().map(|drive| drive.class.clone())
         };
-        let mut made = self.host.make(new, taken).await?;
+        let mut drive = self.host.make(new, existing).await?;
         // A disk that was moved from another node keeps its class, along with its fragments.
-        let inherited = class_of(made.id).or_else(|| instead_of.and_then(class_of));
-        made.class = inherited.or_else(|| new.class.clone()).unwrap_or_default();
-        if new.class.as_ref().is_some_and(|class| *class != made.class) {
+        let inherited = class_of(drive.id).or_else(|| replaced_id.and_then(class_of));
+        drive.class = inherited.or_else(|| new.class.clone()).unwrap_or_default();
+        if new
+            .class
+            .as_ref()
+            .is_some_and(|class| *class != drive.class)
+        {
             return Err(CommandError::Conflict(format!(
                 "{} is drive {}, which has class {}: add it without a class",
-                made.path, made.id, made.class
+                drive.path, drive.id, drive.class
             )));
         }
-        match instead_of.filter(|_| self.stopped_journal().is_some()) {
-            Some(old) => self.open_then_record(&made, old).await?,
-            None => self.record_then_open(&made).await?,
+        match replaced_id.filter(|_| self.stopped_journal().is_some()) {
+            Some(old) => self.open_then_record(&drive, old).await?,
+            None => self.record_then_open(&drive).await?,
         }
-        tracing::info!(drive = %made.id, node = made.node, path = made.path, "a drive was added");
+        tracing::info!(drive = %drive.id, node = drive.node, path = drive.path, "a drive was added");
         if is_incomplete {
             // The drive may hold fragments that the placements lack.
-            let _is_there = self.workers.table().wake("inventory");
+            let _is_local = self.workers.table().wake("inventory");
         }
-        Ok(made)
+        Ok(drive)
     }
 
-    async fn record_then_open(&self, made: &Drive) -> Result<(), CommandError> {
-        let recorded = self.metadata.upsert_drives(vec![made.clone()]);
+    async fn record_then_open(&self, drive: &Drive) -> Result<(), CommandError> {
+        let recorded = self.metadata.upsert_drives(vec![drive.clone()]);
         recorded.await.map_err(not_recorded)?;
-        if let Err(error) = self.host.open(made).await {
+        if let Err(error) = self.host.open(drive).await {
             // Nothing was placed on the drive, so mark it removed. The next attempt formats the
             // folder as a new drive.
             let all = [DriveDuty::InUse];
             let undone = self
                 .metadata
-                .set_drive_duty(made.id, &all, DriveDuty::Removed);
+                .set_drive_duty(drive.id, &all, DriveDuty::Removed);
             undone.await.map_err(failed)?;
             return Err(error);
         }
         Ok(())
     }
 
-    async fn let_go(&self, drive: DriveId, from: &[DriveDuty]) -> Result<(), CommandError> {
+    async fn mark_removed(&self, drive: DriveId, from: &[DriveDuty]) -> Result<(), CommandError> {
         self.set_duty(drive, from, DriveDuty::Removed).await?;
         self.host.close(drive).await;
-        let _is_there = self.workers.table().wake("lost-drives");
+        let _is_local = self.workers.table().wake("lost-drives");
         tracing::warn!(%drive, "a drive was removed");
         Ok(())
     }
@@ -435,7 +442,7 @@ impl DriveSet {
             )));
         }
         self.host.set_draining(drive, to == DriveDuty::Draining);
-        let _is_there = self.workers.table().wake("drain");
+        let _is_local = self.workers.table().wake("drain");
         journal_size::fit(&self.metadata).await;
         Ok(())
     }

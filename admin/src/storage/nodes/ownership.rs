@@ -18,7 +18,7 @@ pub(crate) enum Move {
     Unconfirmed,
 }
 
-/// Returns the drives in `shown` that are recorded on another node and may be reassigned to the
+/// Returns the drives in `reported` that are recorded on another node and may be reassigned to the
 /// node that shows them.
 ///
 /// # Errors
@@ -26,13 +26,13 @@ pub(crate) enum Move {
 pub(crate) async fn moved_drives(
     metadata: &Metadata,
     store: &RemoteStore,
-    shown: &[Drive],
+    reported: &[Drive],
     confirmation: Move,
 ) -> Result<Vec<Drive>, CommandError> {
     let mut records = metadata.drive_records().await.map_err(failed)?;
     records.retain(|record| record.duty != DriveDuty::Removed);
     let mut moved = Vec::new();
-    for drive in shown {
+    for drive in reported {
         let record = records.iter().find(|record| record.id == drive.id);
         let Some(recorded) = record.and_then(|record| record.drive.as_ref()) else {
             continue;
@@ -77,9 +77,9 @@ async fn is_readable_on_its_node(store: &RemoteStore, recorded: &Drive) -> bool 
     let Some(owner) = member(store, &recorded.node) else {
         return false;
     };
-    let is_it = |drive: &Drive| drive.id == recorded.id && drive.state.readable();
+    let is_recorded_drive = |drive: &Drive| drive.id == recorded.id && drive.state.readable();
     let view = store.ask(&owner).await;
-    view.is_ok_and(|view| view.drives.iter().any(is_it))
+    view.is_ok_and(|view| view.drives.iter().any(is_recorded_drive))
 }
 
 pub(super) fn failed(error: impl ToString) -> CommandError {

@@ -30,7 +30,7 @@ pub struct NodeReadiness {
     nodes: Arc<NodeSet>,
     marks: Option<Marks>,
     probed: usize,
-    whole: usize,
+    intact: usize,
     /// By node, the reasons why its missing drives were not replaced. They are not treated as
     /// errors, because an error would delay the next assessments.
     refusals: HashMap<String, Vec<String>>,
@@ -44,7 +44,7 @@ impl NodeReadiness {
             nodes,
             marks,
             probed: 0,
-            whole: 0,
+            intact: 0,
             refusals: HashMap::new(),
         }
     }
@@ -53,21 +53,21 @@ impl NodeReadiness {
         let (survey, mut views) = self.nodes.survey(self.marks.as_ref()).await?;
         let unrepaired = survey.unrepaired(&self.nodes.metadata).await?;
         views.retain(is_assessed);
-        let (store, mut whole) = (&self.nodes.store, 0);
+        let (store, mut intact) = (&self.nodes.store, 0);
         let reports = Vec::from_iter(views.iter().map(|view| {
             let mut problems = survey.problems(view, *unrepaired.get(&view.node).unwrap_or(&0));
             problems.extend(self.refusals.get(&view.node).into_iter().flatten().cloned());
-            whole += usize::from(problems.is_empty());
+            intact += usize::from(problems.is_empty());
             store.assess(view, problems)
         }));
         join_all(reports).await;
-        (self.probed, self.whole) = (views.len(), whole);
+        (self.probed, self.intact) = (views.len(), intact);
         Ok(())
     }
 
     async fn adopt_drives(&self, store: &RemoteStore) -> Result<(), WorkError> {
         // A `drive add` may be about to record its drive.
-        let Ok(_one) = self.nodes.upkeep.drives.changing.try_lock() else {
+        let Ok(_guard) = self.nodes.upkeep.drives.changing.try_lock() else {
             return Ok(());
         };
         let (metadata, cluster) = (&self.nodes.metadata, self.nodes.cluster);
@@ -110,10 +110,12 @@ impl NodeReadiness {
             if successor.is_none() && !new_folders(node, &records).contains(&old.path) {
                 continue;
             }
-            let what = format!("drive {} of node {}", old.path, old.node);
+            let description = format!("drive {} of node {}", old.path, old.node);
             match self.replace(old, successor).await {
-                Ok(()) => tracing::warn!(drive = %old.id, "another volume has replaced {what}"),
-                Err(error) => refusals.push(format!("can't replace {what}: {error}")),
+                Ok(()) => {
+                    tracing::warn!(drive = %old.id, "another volume has replaced {description}")
+                }
+                Err(error) => refusals.push(format!("can't replace {description}: {error}")),
             }
         }
         Ok(refusals)
@@ -123,7 +125,7 @@ impl NodeReadiness {
     /// drive.
     async fn replace(&self, old: &Drive, successor: Option<&Drive>) -> Result<(), CommandError> {
         let upkeep = &self.nodes.upkeep;
-        upkeep.drives.stake_of(old.id).await?;
+        upkeep.drives.check_no_loss(old.id).await?;
         if let Some(successor) = successor {
             upkeep.drain_drives(vec![successor.id], false).await?;
             return upkeep.drain_drives(vec![old.id], true).await;
@@ -164,7 +166,7 @@ impl Worker for NodeReadiness {
         self.adopt_drives(&store).await?;
         match views.iter().any(is_assessed) {
             true => self.assess().await?,
-            false => (self.probed, self.whole) = (0, 0),
+            false => (self.probed, self.intact) = (0, 0),
         }
         let (drives, mut refusals) = (store.known_drives(), HashMap::new());
         for view in views.iter().filter(|it| it.replaces_empty_drives) {
@@ -182,7 +184,7 @@ impl Worker for NodeReadiness {
     fn doing(&self) -> String {
         match self.probed {
             0 => "no storage node has a readiness probe".to_owned(),
-            probed => format!("{} of {probed} storage nodes are intact", self.whole),
+            probed => format!("{} of {probed} storage nodes are intact", self.intact),
         }
     }
 }

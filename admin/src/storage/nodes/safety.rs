@@ -28,7 +28,7 @@ use super::NodeSet;
 use crate::storage::placement::{can_write, shortfall};
 
 /// A gateway that has sent no heartbeat for this long is considered stopped.
-const SILENT_MS: u64 = 15_000;
+const GATEWAY_TIMEOUT_MS: u64 = 15_000;
 
 /// A gateway notices within this time that a node's former address is dead: two polls that time out. An earlier
 /// heartbeat may describe the node's previous start.
@@ -56,7 +56,7 @@ impl NodeSet {
         &self,
         marks: Option<&Marks>,
     ) -> Result<(Survey, Vec<NodeView>), MetadataError> {
-        self.upkeep.drives.host.see_changes().await;
+        self.upkeep.drives.host.reload().await;
         let store = self.store.in_region(self.region.clone());
         store.look_again().await;
         let views = Vec::from_iter(store.nodes().into_iter().filter_map(|it| it.1.ok()));
@@ -94,7 +94,7 @@ impl NodeSet {
     fn is_own_gateway(&self, seen: &SeenProcess) -> bool {
         let region = seen.process.region.as_ref().unwrap_or(&self.first_region);
         seen.process.role == ProcessRole::Gateway
-            && seen.seen_ms_ago < SILENT_MS
+            && seen.seen_ms_ago < GATEWAY_TIMEOUT_MS
             && *region == self.region
     }
 }
@@ -135,15 +135,15 @@ impl Survey {
         };
         each_set(metadata, SetFilter::Damaged, &mut add).await?;
         // The fragments of a replaced drive are queued for repair only after a while.
-        let is_gone = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
-        let gone = Vec::from_iter(self.leaving.iter().copied().filter(is_gone));
-        if !gone.is_empty() {
+        let is_dead = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
+        let dead = Vec::from_iter(self.leaving.iter().copied().filter(is_dead));
+        if !dead.is_empty() {
             let add_new = |set: &PlacementSet| {
                 if set.damaged == 0 {
                     add(set);
                 }
             };
-            each_set(metadata, SetFilter::OnDrives(gone), add_new).await?;
+            each_set(metadata, SetFilter::OnDrives(dead), add_new).await?;
         }
         Ok(blobs)
     }
@@ -271,18 +271,21 @@ impl Survey {
         region: &Region,
         stopping: &BTreeSet<&str>,
     ) -> Option<String> {
-        let with = |is_kept: &dyn Fn(&Drive) -> bool| {
+        let drives_where = |is_kept: &dyn Fn(&Drive) -> bool| {
             Vec::from_iter(self.drives.values().filter(|it| is_kept(it)).cloned())
         };
-        let others = with(&|it| !stopping.contains(&*it.node) && !self.leaving.contains(&it.id));
+        let others =
+            drives_where(&|it| !stopping.contains(&*it.node) && !self.leaving.contains(&it.id));
         let at_best = Vec::from_iter(others.iter().map(as_if_well));
-        if !can_write(policy, region, &with(&|_| true)) || !can_write(policy, region, &at_best) {
+        if !can_write(policy, region, &drives_where(&|_| true))
+            || !can_write(policy, region, &at_best)
+        {
             return None;
         }
-        let after = with(&|it| self.remains(it, stopping));
-        let why = shortfall(policy, region, &after, Writes::Owing)?;
+        let after = drives_where(&|it| self.remains(it, stopping));
+        let cause = shortfall(policy, region, &after, Writes::Owing)?;
         Some(format!(
-            "writes of policy {} would fail: {why}",
+            "writes of policy {} would fail: {cause}",
             policy.name
         ))
     }

@@ -34,7 +34,7 @@ pub struct NodeSet {
     pub upkeep: Arc<Maintenance>,
 }
 
-pub(super) fn described(name: String, zone: String, drives: &[Drive]) -> NodeView {
+pub(super) fn node_view(name: String, zone: String, drives: &[Drive]) -> NodeView {
     let count = |state| drives.iter().filter(|drive| drive.state == state).count() as u64;
     NodeView {
         name,
@@ -54,7 +54,7 @@ pub(super) fn described(name: String, zone: String, drives: &[Drive]) -> NodeVie
 
 impl NodeSet {
     pub(super) async fn list(&self) -> Result<Vec<NodeView>, CommandError> {
-        self.upkeep.drives.host.see_changes().await;
+        self.upkeep.drives.host.reload().await;
         let recorded = self.metadata.nodes().await.map_err(failed)?;
         let records = self.metadata.drive_records().await.map_err(failed)?;
         let drives = self.store.drives();
@@ -76,7 +76,7 @@ impl NodeSet {
             let seen = seen
                 .remove(&node.name)
                 .unwrap_or_else(|| Err("it has not been contacted yet".to_owned()));
-            let mut view = described(node.name, node.zone, &own);
+            let mut view = node_view(node.name, node.zone, &own);
             view.address = Some(node.address);
             view.drives_empty = own.iter().filter(is_empty).count() as u64;
             match seen {
@@ -104,11 +104,11 @@ impl NodeSet {
         Ok(recorded.into_iter().map(view).collect())
     }
 
-    pub(super) async fn add(&self, asked: &AddNode) -> Result<AddedNodeView, CommandError> {
-        let address = asked.address.as_ref().unwrap_or(&asked.name);
+    pub(super) async fn add(&self, request: &AddNode) -> Result<AddedNodeView, CommandError> {
+        let address = request.address.as_ref().unwrap_or(&request.name);
         let address: NodeAddress = address.parse().map_err(invalid)?;
         let member = Member {
-            name: asked.name.clone(),
+            name: request.name.clone(),
             address: address.clone(),
         };
         let found = self.store.ask(&member).await.map_err(failed)?;
@@ -162,11 +162,11 @@ impl NodeSet {
                 found.node, other.address
             )));
         }
-        let confirmation = match asked.moved {
+        let confirmation = match request.moved {
             true => Move::Confirmed,
             false => Move::Unconfirmed,
         };
-        self.upkeep.drives.host.see_changes().await;
+        self.upkeep.drives.host.reload().await;
         let moved = moved_drives(&self.metadata, &self.store, &found.drives, confirmation).await?;
         let node = StorageNode {
             name: found.node.clone(),
@@ -194,7 +194,7 @@ impl NodeSet {
         };
         let records = self.metadata.drive_records().await.map_err(failed)?;
         let folders = new_folders(&found, &records);
-        if asked.without_drives {
+        if request.without_drives {
             added.left_alone = folders;
             return Ok(added);
         }
@@ -203,7 +203,7 @@ impl NodeSet {
                 path: path.clone(),
                 node: Some(found.node.clone()),
                 shared_disk: false,
-                class: asked.class.clone(),
+                class: request.class.clone(),
             };
             match self.upkeep.add_drive(new).await {
                 Ok(drive) => added.drives.push(drive.drive),
@@ -213,9 +213,11 @@ impl NodeSet {
         Ok(added)
     }
 
-    pub(super) async fn drain(&self, name: &str, is_wanted: bool) -> Result<usize, CommandError> {
+    pub(super) async fn drain(&self, name: &str, is_draining: bool) -> Result<usize, CommandError> {
         let drives = self.drives_in_use(name).await?;
-        self.upkeep.drain_drives(drives.clone(), is_wanted).await?;
+        self.upkeep
+            .drain_drives(drives.clone(), is_draining)
+            .await?;
         Ok(drives.len())
     }
 

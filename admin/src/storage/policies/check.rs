@@ -111,7 +111,7 @@ impl Admin {
         let assumed = |scheme: &Scheme| {
             let pool = drives.iter().filter(|drive| scheme.pool.admits(drive));
             let pool = Vec::from_iter(pool.cloned());
-            Assumed::new(&pool, scheme.layout, given, measured)
+            Assumptions::new(&pool, scheme.layout, given, measured)
         };
         let check = |scheme: &Scheme| {
             let what_if = WhatIf::new(&drives, scheme);
@@ -136,7 +136,7 @@ impl Admin {
 }
 
 /// The inputs of the durability model for this store.
-struct Assumed {
+struct Assumptions {
     afr: f64,
     rot_per_year: f64,
     scrub_days: f64,
@@ -163,7 +163,7 @@ struct Zones {
     rebuild_days: f64,
 }
 
-impl Assumed {
+impl Assumptions {
     fn new(drives: &[Drive], layout: Layout, given: &CheckInputs, measured: u64) -> Self {
         let largest = drives.iter().map(|drive| drive.capacity_bytes).max();
         let drive_bytes = largest.unwrap_or(0) as f64;
@@ -251,7 +251,7 @@ impl Assumed {
     }
 }
 
-fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumed) -> LayoutCheckView {
+fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumptions) -> LayoutCheckView {
     let layout = what_if.layout;
     let inputs = assumed.of(layout);
     let losses = inputs.losses_per_year();
@@ -358,14 +358,14 @@ fn grouped(outcomes: &[Outcome]) -> Vec<FailureView> {
         let is_mixed = effects.len() > 1;
         for ((loses, writes), alike) in effects {
             let what = if is_mixed {
-                some(&kind, &alike)
+                some_cases(&kind, &alike)
             } else {
-                any(&kind).to_owned()
+                any_case(&kind).to_owned()
             };
             let fragments = alike.iter().map(|outcome| outcome.fragments).max();
             let fragments = fragments.unwrap_or(0);
             lines.push(FailureView {
-                words: words(&what, fragments, loses, writes),
+                words: describe_failure(&what, fragments, loses, writes),
                 what,
                 fragments,
                 loses,
@@ -376,7 +376,7 @@ fn grouped(outcomes: &[Outcome]) -> Vec<FailureView> {
     lines
 }
 
-fn any(kind: &[FailureDomain]) -> &'static str {
+fn any_case(kind: &[FailureDomain]) -> &'static str {
     use FailureDomain::{Drive, Node, Zone};
     match kind {
         [Drive] => "any one drive",
@@ -395,7 +395,7 @@ fn any(kind: &[FailureDomain]) -> &'static str {
 /// Maximum number of names in a line. The rest are counted as "others".
 const NAMED: usize = 3;
 
-fn some(kind: &[FailureDomain], alike: &[&Outcome]) -> String {
+fn some_cases(kind: &[FailureDomain], alike: &[&Outcome]) -> String {
     let name = |outcome: &&Outcome| {
         let names: Vec<_> = outcome.failed.iter().map(Unit::to_string).collect();
         names.join(" with ")
@@ -404,10 +404,10 @@ fn some(kind: &[FailureDomain], alike: &[&Outcome]) -> String {
     if alike.len() > NAMED {
         names.push(format!("{} others", alike.len() - NAMED));
     }
-    format!("some of {} ({})", any(kind), names.join(", "))
+    format!("some of {} ({})", any_case(kind), names.join(", "))
 }
 
-fn words(what: &str, fragments: usize, loses: bool, writes: Writes) -> String {
+fn describe_failure(what: &str, fragments: usize, loses: bool, writes: Writes) -> String {
     let reads = if loses {
         format!(
             "takes up to {fragments} fragments of an object: such objects can't be read during the outage, and \

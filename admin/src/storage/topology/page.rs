@@ -98,19 +98,19 @@ fn state(drives: &[DriveView]) -> UnitState {
     }
 }
 
-fn combine(mut all: DrainView, one: DrainView) -> DrainView {
-    all.fragments_left = all
+fn combine(mut sum: DrainView, other: DrainView) -> DrainView {
+    sum.fragments_left = sum
         .fragments_left
-        .zip(one.fragments_left)
+        .zip(other.fragments_left)
         .map(|(a, b)| a + b);
-    all.progress.done += one.progress.done;
-    all.progress.total += one.progress.total;
-    all.progress.eta_seconds = all.progress.eta_seconds.max(one.progress.eta_seconds);
-    all.drained &= one.drained;
-    if all.obstacle.is_empty() {
-        all.obstacle = one.obstacle;
+    sum.progress.done += other.progress.done;
+    sum.progress.total += other.progress.total;
+    sum.progress.eta_seconds = sum.progress.eta_seconds.max(other.progress.eta_seconds);
+    sum.drained &= other.drained;
+    if sum.obstacle.is_empty() {
+        sum.obstacle = other.obstacle;
     }
-    all
+    sum
 }
 
 fn fingerprint(drives: &[DriveView]) -> String {

@@ -68,8 +68,8 @@ impl Lab {
         });
     }
 
-    fn holders(&self, numbers: &[usize]) -> Vec<Holder> {
-        let holder = |number: &usize| Holder {
+    fn holders(&self, numbers: &[usize]) -> Vec<ShareDrive> {
+        let holder = |number: &usize| ShareDrive {
             id: id(*number),
             path: self.folder.path().join(format!("absent-{number}")),
             disk: Arc::new(self.disks[*number].clone()),
@@ -89,8 +89,8 @@ impl Lab {
     /// Runs the pass of a new process, which rotates to `new` if given. Returns its keys, and
     /// whether their shares survive the promised loss.
     fn pass(&self, new: Option<&MasterKey>) -> (Vec<String>, bool) {
-        let conditions = Conditions {
-            shape: Shape {
+        let conditions = StoreState {
+            shape: StoreShape {
                 drives: self.members.len(),
                 layouts: vec![self.layout.parse().unwrap()],
                 stored_parity: Some(0),
@@ -99,29 +99,29 @@ impl Lab {
             holders: self.holders(&self.online()),
             known: self.known.clone(),
             is_upgraded: true,
-            ..Conditions::default()
+            ..StoreState::default()
         };
-        let mut custody = KeyStorage {
+        let mut storage = KeyStorage {
             cluster: CLUSTER,
             file: self.file(),
             is_file_beside_drive: true,
             supplied: BTreeSet::new(),
             keys: Vec::new(),
         };
-        let pass = custody.gather(&conditions).unwrap();
-        pass.custody.keys.splice(0..0, new.cloned());
-        let has_keys = !pass.custody.keys.is_empty();
+        let pass = storage.gather(&conditions).unwrap();
+        pass.storage.keys.splice(0..0, new.cloned());
+        let has_keys = !pass.storage.keys.is_empty();
         let set = has_keys.then(|| pass.share(new.is_none())).flatten();
         pass.finish(set.as_ref()).unwrap();
-        (ids(&custody.keys), set.is_some())
+        (ids(&storage.keys), set.is_some())
     }
 
     /// Returns how many of these disks the key can lose. Negative if they can't rebuild it.
     fn spares(&self, key: &MasterKey, numbers: &[usize]) -> isize {
-        let survey = Survey::take(CLUSTER, &self.holders(numbers));
-        let coverage = survey.coverage(std::slice::from_ref(key));
+        let scan = ShareScan::take(CLUSTER, &self.holders(numbers));
+        let coverage = scan.coverage(std::slice::from_ref(key));
         let spares = coverage.spares(&numbers.iter().map(|it| id(*it)).collect());
-        let mut rebuilt = survey.sets.iter().flat_map(|it| it.keys.iter().flatten());
+        let mut rebuilt = scan.sets.iter().flat_map(|it| it.keys.iter().flatten());
         assert_eq!(rebuilt.any(|it| it.line() == key.line()), spares >= Some(0));
         spares.unwrap()
     }
@@ -147,10 +147,10 @@ fn cut_everywhere(
     [kept, promised]: [isize; 2],
 ) {
     change(&mut lab);
-    let whole = lab.fork();
-    let before = whole.operations();
-    assert!(whole.pass(new).1);
-    for cut in 0..=whole.operations() - before {
+    let uninterrupted = lab.fork();
+    let before = uninterrupted.operations();
+    assert!(uninterrupted.pass(new).1);
+    for cut in 0..=uninterrupted.operations() - before {
         // `None` kills only the process, so the next process reads shares that are not durable.
         for survival in [Some(Survival::Nothing), Some(Survival::Random(cut)), None] {
             let lab = lab.fork();
@@ -167,7 +167,7 @@ fn cut_everywhere(
             assert!(lab.pass(None).1, "{case}");
             (lab.disks.iter()).for_each(|it| it.power_cycle(Survival::Nothing));
             assert!(lab.spares(&key, &lab.members) >= promised, "{case}");
-            let sets = Survey::take(CLUSTER, &lab.holders(&lab.members)).sets;
+            let sets = ShareScan::take(CLUSTER, &lab.holders(&lab.members)).sets;
             let rebuilt = sets.iter().filter(|it| it.keys.is_some());
             // A removal that the killed process did not sync may be undone.
             assert!(rebuilt.count() == 1 || survival.is_none(), "{case}");

@@ -13,12 +13,12 @@ use holdfast_types::{Clock, ClusterId};
 use tokio::sync::Mutex;
 
 use super::{MasterKeys, environment_keys};
-use crate::settings::master_keys::custody::{Conditions, KeyStorage, Pass};
+use crate::settings::master_keys::custody::{KeyStorage, Pass, StoreState};
 use crate::settings::master_keys::error::{
-    KeyChangeError, MasterKeysError, VARIABLE, failed, whole,
+    KeyChangeError, MasterKeysError, VARIABLE, error_chain, failed,
 };
-use crate::settings::master_keys::holder::Holder;
-use crate::settings::master_keys::plan::{Shape, ShapeSource, promised_layouts};
+use crate::settings::master_keys::holder::ShareDrive;
+use crate::settings::master_keys::plan::{ShapeSource, StoreShape, promised_layouts};
 use crate::settings::master_keys::share::ids;
 
 /// The setting that lists the ids of the keys that encrypt only secrets and no objects, separated
@@ -48,18 +48,22 @@ impl MasterKeys {
     /// The reason why the keys can't be used, worded for the operator.
     #[boxed]
     pub async fn open(
-        places: KeyLocations,
+        locations: KeyLocations,
         derived: Option<MasterKey>,
         metadata: &Metadata,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, MasterKeysError> {
-        let shape = Shape {
-            drives: places.drives.len(),
+        let shape = StoreShape {
+            drives: locations.drives.len(),
             layouts: promised_layouts(metadata, None).await?,
-            ..Shape::default()
+            ..StoreShape::default()
         };
-        let mut conditions = conditions(metadata, clock, shape, places.drives).await?;
-        conditions.strangers = places.strangers.into_iter().map(Holder::from).collect();
+        let mut conditions = conditions(metadata, clock, shape, locations.drives).await?;
+        conditions.strangers = locations
+            .strangers
+            .into_iter()
+            .map(ShareDrive::from)
+            .collect();
         let known = conditions.known.clone();
         let is_retired = |key: &MasterKey| {
             known
@@ -68,33 +72,33 @@ impl MasterKeys {
         };
         let mut supplied = environment_keys()?;
         supplied.extend(derived.filter(|it| !is_retired(it)));
-        let folders = places.server_folders;
-        let custody = KeyStorage {
-            cluster: places.cluster,
+        let folders = locations.server_folders;
+        let storage = KeyStorage {
+            cluster: locations.cluster,
             is_file_beside_drive: folders.len() > 1
-                && folders.iter().any(|it| places.file.starts_with(it)),
-            file: places.file.clone(),
+                && folders.iter().any(|it| locations.file.starts_with(it)),
+            file: locations.file.clone(),
             supplied: ids(&supplied).into_iter().collect(),
             keys: Vec::new(),
         };
         let this = Self {
             keyring: Keyring::empty(),
-            file: places.file,
+            file: locations.file,
             from_environment: supplied.iter().map(|it| it.id().clone()).collect(),
             metadata: metadata.clone(),
             clock: Arc::clone(clock),
-            custody: Some(Arc::new(Mutex::new(custody))),
+            storage: Some(Arc::new(Mutex::new(storage))),
             coverage: Arc::default(),
             lost_drives: parking_lot::Mutex::default(),
             changing: Mutex::new(()),
             missing: None,
         };
         let found = this.pass(conditions.clone(), |pass| {
-            if let Err(error) = settle(pass) {
+            if let Err(error) = update_shares(pass) {
                 // Only warn, because the server must start on a full disk.
-                tracing::warn!("{}", whole(&error));
+                tracing::warn!("{}", error_chain(&error));
             }
-            Ok((pass.custody.keys.clone(), pass.awaits_drives(), pass.plan))
+            Ok((pass.storage.keys.clone(), pass.awaits_drives(), pass.plan))
         });
         let (kept, awaits_drives, plan) = found.await?;
         this.keyring.append(supplied.into_iter().chain(kept));
@@ -103,7 +107,7 @@ impl MasterKeys {
         } else if this.keys().is_empty() {
             refuse_lost_keys(&this.file, &known)?;
             let is_new_server = known.is_empty() && !folders.is_empty();
-            let is_reserved = is_new_server && (folders.len() == 1 || plan.is_whole);
+            let is_reserved = is_new_server && (folders.len() == 1 || plan.needs_single_drive);
             this.make_first_key(conditions, is_reserved).await?;
         }
         check_newest(&this.keyring, &known)?;
@@ -131,7 +135,7 @@ impl MasterKeys {
 
     async fn make_first_key(
         &self,
-        conditions: Conditions,
+        conditions: StoreState,
         is_reserved: bool,
     ) -> Result<(), MasterKeysError> {
         let key = MasterKey::random(self.clock.now_ms());
@@ -140,7 +144,7 @@ impl MasterKeys {
         }
         let new = key.clone();
         let kept = self.pass(conditions, move |pass| {
-            pass.custody.keys.push(new);
+            pass.storage.keys.push(new);
             match pass.share(true) {
                 Some(set) => pass.finish(Some(&set)),
                 // A later pass erases the file if it is on a drive.
@@ -166,9 +170,9 @@ impl MasterKeys {
                 self.reserve(&id).await?;
             }
             let pass = self.pass(self.conditions_of(server).await?, move |pass| {
-                pass.custody.keys.insert(0, new);
+                pass.storage.keys.insert(0, new);
                 let Some(set) = pass.share(false) else {
-                    pass.custody.keys.remove(0);
+                    pass.storage.keys.remove(0);
                     return Ok(false);
                 };
                 pass.finish(Some(&set)).map(|()| true)
@@ -177,7 +181,7 @@ impl MasterKeys {
         };
         if !kept
             .await
-            .map_err(|error| KeyChangeError::Failed(whole(&error)))?
+            .map_err(|error| KeyChangeError::Failed(error_chain(&error)))?
         {
             return Err(KeyChangeError::Refused(
                 "too few drives can take shares of a new master key, so it would survive less than the objects: \
@@ -199,8 +203,8 @@ impl MasterKeys {
         id: MasterKeyId,
     ) -> Result<(), MasterKeysError> {
         let pass = self.pass(self.conditions_of(server).await?, move |pass| {
-            pass.custody.keys.retain(|it| *it.id() != id);
-            settle(pass).map(drop)
+            pass.storage.keys.retain(|it| *it.id() != id);
+            update_shares(pass).map(drop)
         });
         pass.await
     }
@@ -211,32 +215,32 @@ impl MasterKeys {
         if self.is_in_cluster() {
             return Ok(true);
         }
-        let _one_at_a_time = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         let conditions = self.conditions_of(server).await?;
         let known = Vec::from_iter(conditions.known.iter().map(|it| it.key.clone()));
         let pass = self.pass(conditions, |pass| {
-            Ok((settle(pass), pass.custody.keys.clone()))
+            Ok((update_shares(pass), pass.storage.keys.clone()))
         });
-        let (settled, keys) = pass.await?;
+        let (result, keys) = pass.await?;
         let mut unknown = ids(&keys);
         unknown.retain(|it| !known.contains(it));
         self.keyring.append(keys);
         if !unknown.is_empty() {
             self.metadata.admit_master_keys(unknown).await?;
         }
-        settled
+        result
     }
 
     /// Gathers the keys and runs `steps`, in a thread that may block.
     async fn pass<T: Send + 'static>(
         &self,
-        conditions: Conditions,
+        conditions: StoreState,
         steps: impl FnOnce(&mut Pass<'_>) -> Result<T, MasterKeysError> + Send + 'static,
     ) -> Result<T, MasterKeysError> {
-        let custody = self.custody.clone().expect("a single server has one");
-        let (mut custody, coverage) = (custody.lock_owned().await, Arc::clone(&self.coverage));
+        let storage = self.storage.clone().expect("a single server has one");
+        let (mut storage, coverage) = (storage.lock_owned().await, Arc::clone(&self.coverage));
         let passed = tokio::task::spawn_blocking(move || {
-            let mut pass = custody.gather(&conditions)?;
+            let mut pass = storage.gather(&conditions)?;
             let result = steps(&mut pass);
             let after = pass.coverage();
             *coverage.lock() = after;
@@ -245,7 +249,7 @@ impl MasterKeys {
         passed.await?
     }
 
-    async fn conditions_of(&self, server: &dyn ShapeSource) -> Result<Conditions, MetadataError> {
+    async fn conditions_of(&self, server: &dyn ShapeSource) -> Result<StoreState, MetadataError> {
         let (shape, drives) = server.shape_for_keys().await?;
         conditions(&self.metadata, &self.clock, shape, drives).await
     }
@@ -268,12 +272,12 @@ impl MasterKeys {
 async fn conditions(
     metadata: &Metadata,
     clock: &Arc<dyn Clock>,
-    shape: Shape,
+    shape: StoreShape,
     drives: Vec<FoundDrive>,
-) -> Result<Conditions, MetadataError> {
-    Ok(Conditions {
+) -> Result<StoreState, MetadataError> {
+    Ok(StoreState {
         shape,
-        holders: drives.into_iter().map(Holder::from).collect(),
+        holders: drives.into_iter().map(ShareDrive::from).collect(),
         strangers: Vec::new(),
         known: metadata.master_keys().await?,
         is_upgraded: metadata.is_upgraded().await?,
@@ -282,8 +286,8 @@ async fn conditions(
 }
 
 /// Writes the shares of the current keys. Returns whether they survive the promised loss.
-fn settle(pass: &Pass<'_>) -> Result<bool, MasterKeysError> {
-    let has_keys = !pass.custody.keys.is_empty();
+fn update_shares(pass: &Pass<'_>) -> Result<bool, MasterKeysError> {
+    let has_keys = !pass.storage.keys.is_empty();
     let set = has_keys.then(|| pass.share(true)).flatten();
     pass.finish(set.as_ref())?;
     Ok(set.is_some() || !has_keys)

@@ -56,21 +56,21 @@ impl DriveSet {
     ) -> Result<(), MetadataError> {
         let views = store.nodes().into_iter().filter_map(|it| it.1.ok());
         let own = views.filter(|it| it.cluster == Some(cluster));
-        let (mut shown, known) = (Vec::from_iter(own.flat_map(|it| it.drives)), store.drives());
+        let (mut reported, known) = (Vec::from_iter(own.flat_map(|it| it.drives)), store.drives());
         let ids: HashSet<_> = known.iter().map(|it| it.id).collect();
-        shown.retain(|it| it.state.readable() && !ids.contains(&it.id));
-        if shown.is_empty() || metadata.reconcile_pending().await?.is_none() {
+        reported.retain(|it| it.state.readable() && !ids.contains(&it.id));
+        if reported.is_empty() || metadata.reconcile_pending().await?.is_none() {
             return Ok(());
         }
         let records = metadata.drive_records().await?;
-        shown.retain(|drive| records.iter().all(|it| it.id != drive.id));
+        reported.retain(|drive| records.iter().all(|it| it.id != drive.id));
         let offline = Vec::from_iter(known.into_iter().filter(|it| !it.state.readable()));
-        Self::record_adopted(metadata, shown, &offline).await?;
+        Self::record_adopted(metadata, reported, &offline).await?;
         read_members(metadata, store).await
     }
 
     /// Returns whether the metadata was ever restored or moved, or has just been rolled back.
-    pub(super) async fn has_gone_back(&self) -> Result<bool, CommandError> {
+    pub(super) async fn was_restored(&self) -> Result<bool, CommandError> {
         let is_pending = self.metadata.reconcile_pending().await.map_err(failed)?;
         Ok(is_pending.is_some() || self.metadata.epoch().await.map_err(failed)? > 1)
     }

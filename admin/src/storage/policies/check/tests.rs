@@ -30,7 +30,7 @@ fn lines(drives: &[Drive], layout: &str, protect: FailureDomain) -> Vec<String> 
         protect,
         quorum: None,
     };
-    let assumed = Assumed::new(drives, what_if.layout, &CheckInputs::default(), 0);
+    let assumed = Assumptions::new(drives, what_if.layout, &CheckInputs::default(), 0);
     let view = check_layout(&what_if, String::new(), &assumed);
     view.failures.into_iter().map(|line| line.words).collect()
 }
@@ -98,10 +98,10 @@ fn a_check_says_what_it_was_computed_from() {
         .collect();
     let none = CheckInputs::default();
     let layout: Layout = "4+2".parse().unwrap();
-    let estimated = Assumed::new(&drives, layout, &none, 0);
+    let estimated = Assumptions::new(&drives, layout, &none, 0);
     // 4 TB onto one new drive at 30 MB/s, plus ten minutes for detection.
     assert!((estimated.repair_hours(layout) - (4e12 / 30e6 / 3600.0 + 1.0 / 6.0)).abs() < 1e-9);
-    let measured = Assumed::new(&drives, layout, &none, 100_000_000);
+    let measured = Assumptions::new(&drives, layout, &none, 100_000_000);
     assert!((measured.repair_hours(layout) - (40_000.0 / 3600.0 + 1.0 / 6.0)).abs() < 1e-9);
     assert!(measured.view().repair.contains("100.0 MB/s"));
     let given = CheckInputs {
@@ -110,7 +110,7 @@ fn a_check_says_what_it_was_computed_from() {
         rot_per_year: Some(0.0),
         ..none
     };
-    let given = Assumed::new(&drives, layout, &given, 100_000_000);
+    let given = Assumptions::new(&drives, layout, &given, 100_000_000);
     assert_eq!(given.view().repair, "24 hours, as given");
     let nines = nines(given.of(layout).losses_per_year());
     assert_eq!((nines * 10.0).round() / 10.0, 7.9, "the table's figure");
