@@ -1,4 +1,5 @@
-//! Alerts: posts each finding to a webhook when it begins and when it ends.
+//! Alerts: posts each finding to a webhook when it begins and when it ends. A *finding* is one
+//! problem that `holdfast admin status` reports, with its cause, its risk and the next step.
 //!
 //! Every gateway and worker computes the findings periodically, because some findings are known to
 //! only one process. `tracker` keeps the findings that persist. `ledger` is the record that all

@@ -1,7 +1,7 @@
 //! Reads audit events, for tracing live requests and for looking up one past request.
 //!
 //! A process knows only its own events. A gateway adds those of the other gateways and the workers
-//! (see `front`).
+//! (see `http/front/gather.rs`).
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::audit::{FoundEventView, TraceView, advanced, process_of};

@@ -1,9 +1,12 @@
 //! Findings: the problems of the store, each with its cause, its risk and the next step.
 //!
-//! `facts` gathers a snapshot with bounded queries. `evaluate` is a pure function of that snapshot, with one file of
-//! rules for each topic. A failure is reported once, at its widest extent: an offline region includes its zones,
-//! nodes, drives, processes and database servers. The status, its exit code and `holdfast_finding` all use this list.
-//! `causes` groups it for people.
+//! `facts` gathers a snapshot of the store's state with bounded queries. [`evaluate`] is a pure
+//! function of that snapshot, with one file of rules for each topic. A failure is reported once, at
+//! its widest extent: an offline region includes its zones, nodes, drives, processes and database
+//! servers.
+//!
+//! `holdfast admin status`, its exit code, the alerts and the metric `holdfast_finding` all use
+//! this list. For the status, `causes` groups it by likely cause.
 
 mod access_policies;
 pub(crate) mod causes;

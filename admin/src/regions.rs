@@ -1,4 +1,8 @@
-//! Handlers for regions and their replication backlog.
+//! Handlers that list, add, remove and forget regions, and confine a bucket to some of them.
+//! `backlog` has the handlers for the replication backlog.
+//!
+//! Only a region that never had drives can be *removed*. A lost region is *forgotten*: its drives
+//! are given up for good, and objects that only it had are marked as lost.
 
 mod backlog;
 pub(crate) mod bandwidth;

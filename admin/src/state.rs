@@ -24,7 +24,8 @@ pub struct Admin {
     pub drives: Arc<dyn FragmentStore>,
     /// The last count of blobs at risk, or `None` before the first count.
     pub risk: watch::Receiver<Option<Risk>>,
-    /// The drives' marks, which detect a rollback. `None` with the embedded database.
+    /// The counters that the database and the drives both record, to detect a rollback of either.
+    /// `None` with SQLite.
     pub marks: Option<holdfast_workers::Marks>,
     /// Background work and the set of drives.
     pub upkeep: Arc<Maintenance>,

@@ -1,4 +1,8 @@
-//! `GET /admin/v1/status`: the verdict, the findings, and the state of every part of the store.
+//! `GET /admin/v1/status`: the findings, and the state of every part of the store.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. The *verdict* is the worst severity among them. A *blob* is the stored bytes of
+//! one PUT or part. A *debt* is a missing fragment that awaits repair.
 
 pub(crate) mod cluster;
 pub mod forecast;
@@ -178,6 +182,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     Ok(status)
 }
 
+/// Returns the fields of the status whose numbers are estimates or lower bounds.
 fn inexact(
     totals: &Totals,
     lost_versions: u64,

@@ -1,5 +1,9 @@
-//! Distinguishes a finding that has ended from a finding that can't be computed or is covered by a
-//! wider failure.
+//! Decides whether a finding that was absent in the last round has really ended. It may instead be
+//! *hidden*: it can't be computed now, or a wider failure replaces it, as an offline node does for
+//! its drives. The alert of a hidden finding stays open.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step.
 
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_types::Region;
@@ -13,6 +17,8 @@ pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bo
     !facts.has_database() || is_uncounted(old, facts) || current.iter().any(|new| hides(new, old))
 }
 
+/// Returns whether `old` depends on a count of blobs at risk that is missing, outdated or partial,
+/// or that still shows such blobs in its region.
 fn is_uncounted(old: &Finding, facts: &Facts) -> bool {
     let background = facts.background.as_ref().filter(|it| !it.is_risk_outdated);
     let mut counts = background
@@ -33,6 +39,7 @@ fn is_uncounted(old: &Finding, facts: &Facts) -> bool {
     }
 }
 
+/// Returns whether the finding `new` is reported in place of `old`.
 fn hides(new: &Finding, old: &Finding) -> bool {
     let (wide, subject) = (&new.subject, &old.subject);
     let is_related = overlaps(wide, subject);

@@ -4,6 +4,9 @@
 //! An alert is open while it has a *witness*: a process for which the finding has begun and not
 //! ended. The messages to post are derived from the record, so no queue grows while the webhook is
 //! down.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A [`Problem`] is the findings that make up one alert.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,6 @@
-//! The alert loop of one process. Each round computes the findings, updates the ledger and posts
-//! the changes.
+//! The alert loop of one process. Each round computes the findings (the problems that `holdfast
+//! admin status` reports), updates the ledger and posts the changes to the webhook. The *ledger* is
+//! the record of open alerts that all processes share through the metadata.
 //!
 //! With the database, any process may post after claiming that right in the ledger, so a process
 //! that can't reach the webhook does not block the others.
@@ -37,6 +38,7 @@ const GATEWAY_EXTRA_ROUNDS: u32 = 2;
 /// Number of rounds without the database after which a process posts from its own copy of the
 /// ledger.
 const OUTAGE_ROUNDS: u32 = 2;
+/// Number of rounds after which a process renews its registration in the ledger.
 const REGISTER_ROUNDS: u32 = 2 * ROUNDS_PER_DELAY;
 /// A process that has not registered for this many rounds is considered stopped.
 const EXPIRY_ROUNDS: u32 = 10 * ROUNDS_PER_DELAY;
@@ -128,6 +130,8 @@ impl Reporter {
         }
     }
 
+    /// Computes the findings and passes them to the tracker. Returns the metadata, or `None` while
+    /// the process is still starting.
     async fn observe<'s>(&mut self, source: Option<&'s Source>) -> Option<&'s Metadata> {
         let (facts, process, metadata, extra_rounds) = match source {
             Some(Source::Worker(it)) => (it.gather_facts().await, &it.facts, &it.metadata, 0),
@@ -205,6 +209,8 @@ impl Reporter {
         }
     }
 
+    /// Merges this process's deliveries, findings and registration into `ledger`, and removes
+    /// expired claims and processes.
     fn merge_into(&mut self, ledger: &mut Ledger, now_ms: u64) {
         for event in &self.saved.delivered {
             ledger.mark_sent(&self.name, event);
@@ -261,6 +267,7 @@ impl Reporter {
         MIN_EXPIRY.max(self.period * EXPIRY_ROUNDS)
     }
 
+    /// Counts the responding processes whose names sort before this one's. They get to post first.
     async fn running_predecessors(&self) -> u32 {
         let address = |name: &str| HttpUrl::parse(name.rsplit_once(' ')?.1).ok();
         let mut probes = Vec::new();

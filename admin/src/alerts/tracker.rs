@@ -1,4 +1,8 @@
-//! Decides when a finding has begun and ended, as seen by one process. Time is counted in rounds.
+//! Decides when a finding has begun and ended, as seen by one process, so that a brief or flapping
+//! problem does not cause a stream of alerts. A *finding* is one problem that `holdfast admin
+//! status` reports, with its cause, its risk and the next step.
+//!
+//! Time is counted in *rounds*: `reporter` computes all findings once per round.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::outcomes::explains;
 
+/// Number of rounds in the configured alert delay.
 pub(super) const ROUNDS_PER_DELAY: u32 = 4;
 /// A finding that returns within this many rounds of its end is flapping.
 const FLAP_WINDOW: u32 = 60 * ROUNDS_PER_DELAY;

@@ -1,4 +1,5 @@
-//! A bucket's default read mode.
+//! Handlers that show and set a bucket's default read mode. A *read mode* says how stale a read may
+//! be, so that a nearby database standby can serve it.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::read_modes::ReadModeView;

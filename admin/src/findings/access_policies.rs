@@ -1,4 +1,7 @@
 //! Findings about stored access policies with parts that can never match, or that a proxy can defeat.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. The check reads every stored policy, so its result is cached.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Groups the findings by their likely cause: a region, a machine, a drive or the database.
+//! Groups the findings of `holdfast admin status` by their likely cause: a region, a machine, a
+//! drive or the database. The operator then sees one cause, with its symptoms listed under it.
 //!
 //! Findings are processed in the order of [`Kind`]. Each finding joins the first group that
 //! explains it, or starts a new group. No finding is dropped, so a wrong guess affects only its
@@ -28,6 +29,7 @@ enum Kind {
     Crashes,
     /// Nodes that no process on another machine reaches.
     Outage,
+    /// A gateway or worker that can't reach some running nodes.
     Link,
     /// Nodes that are running, but that the responding process can't reach.
     Unreached,
@@ -41,6 +43,7 @@ enum Kind {
     DatabaseRisk,
     DatabaseSymptom,
     Failover,
+    /// No gateway or no worker is running.
     NoProcess,
     Unwritable,
     Redundancy,
@@ -88,6 +91,8 @@ fn belongs_to(entry: &Entry, group: &[Entry]) -> bool {
     members.iter().any(|it| it.explains(entry))
 }
 
+/// Returns the cause with its runbook, followed by the other findings, which are marked as grouped
+/// under it.
 fn flatten_group(group: Vec<Entry>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(group.into_iter().map(|it| it.finding));
     if let Some((cause, others)) = findings.split_first_mut() {
@@ -140,6 +145,7 @@ impl Entry {
         }
     }
 
+    /// Returns whether this finding is a plausible cause of `effect`.
     fn explains(&self, effect: &Self) -> bool {
         let (own, other) = (&self.finding.subject, &effect.finding.subject);
         let is_in_region =
@@ -218,6 +224,7 @@ impl Entry {
         self.failures.iter().any(|it| Suspect::of(&it.1) == part)
     }
 
+    /// Returns whether this finding is a plausible cause of the failing requests in `effect`.
     fn explains_requests(&self, effect: &Self) -> bool {
         let (code, is_critical) = (
             self.finding.code,

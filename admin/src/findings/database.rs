@@ -1,4 +1,9 @@
-//! Findings about the metadata: PostgreSQL's servers, or SQLite's journal.
+//! Findings about the metadata database: PostgreSQL's servers, or with SQLite the journal. The
+//! *journal* is a continuous backup of the metadata on the drives.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *takeover* is an operator's command that lets one of two sites commit without
+//! the other.
 
 mod access;
 pub(crate) mod age;

@@ -1,5 +1,9 @@
-//! The snapshot that findings are computed from. Gathering it takes at most [`QUERY_LIMIT`], even
-//! if a component hangs.
+//! Gathers [`Facts`]: the snapshot of the store's state from which the findings are computed. A
+//! *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and the
+//! next step. Gathering takes at most [`QUERY_LIMIT`], even if a component hangs.
+//!
+//! The snapshot has three parts: what this process observes directly, [`Records`] from the
+//! metadata, and [`Background`] results that only a worker has.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -148,7 +152,7 @@ pub(crate) struct Background {
     /// The findings that `holdfast server` produced at startup.
     pub(crate) of_start: Vec<holdfast_admin_api::findings::Finding>,
     pub(crate) passed_denies: BypassedDenies,
-    /// The old copies on the drives of all regions.
+    /// By drive, the fragments that were moved elsewhere and await their deletion.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
     pub(crate) secret_warnings: Vec<String>,
     pub(crate) sample_ages_seconds: BTreeMap<String, u64>,

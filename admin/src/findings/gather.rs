@@ -1,4 +1,8 @@
-//! Gathers the facts that only a worker has.
+//! Gathers the part of [`Facts`] that only a worker has: the results of its background tasks, and
+//! of slow queries that are cached.
+//!
+//! `Facts` is the snapshot of the store's state from which `holdfast admin status` computes its
+//! findings.
 
 use std::sync::Arc;
 

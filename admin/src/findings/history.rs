@@ -1,4 +1,7 @@
-//! Facts and findings about snapshots and history windows.
+//! Findings about snapshots and history windows: a full history, late snapshots and late copies. A
+//! *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and the
+//! next step. *History* is the past states that a bucket keeps: its snapshots, and a window in
+//! which every second can be read.
 //!
 //! The metadata does not record when a cut (a consistent state of a bucket) became due, or when a
 //! copy was requested. This process therefore remembers when it first saw each wait. A wait is
@@ -116,6 +119,8 @@ async fn read_histories(
     })
 }
 
+/// Returns whether the bucket has changed since its last cut, or a schedule's interval has begun
+/// since.
 fn is_cut_due(history: &History, now_ms: u64) -> bool {
     let intervals_ms = history
         .settings

@@ -1,4 +1,8 @@
 //! Findings about imports, and about replication to other buckets.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *route* is the replication of one bucket to one destination bucket. A *volume*
+//! is the data folders of a stopped MinIO, which an import reads directly.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Findings about keys, the clock, backups, restores and background workers.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *master key* encrypts the data keys of objects and the secrets of access keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 

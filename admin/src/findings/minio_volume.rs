@@ -1,4 +1,8 @@
-//! Findings about imports from the folders of a stopped MinIO.
+//! Findings about imports from a *volume*: the data folders of a stopped MinIO. They report that
+//! MinIO has run there again, that its files are missing, or that a copy does not fit beside them.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *release* deletes MinIO's files once their objects are copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,9 @@
-//! Findings about rules and forks that bypass a Deny statement.
+//! Findings about replication rules, notification rules and forks through which objects or their
+//! names can bypass a Deny statement of an access policy.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *fork* is a writable bucket that starts as a past state of another bucket, its
+//! *base*.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};

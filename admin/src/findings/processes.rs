@@ -1,4 +1,8 @@
-//! Findings about gateways and workers, and the versions of all processes.
+//! Findings about missing or offline gateways and workers, and about processes with different
+//! versions.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step.
 
 pub(crate) mod clocks;
 pub(crate) mod cut_off;

@@ -1,4 +1,8 @@
 //! The state of regions, and findings about regions and the replication between them.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A [`Lag`] is the backlog of one bucket's blobs that a region still lacks. An
+//! operator *declares a region down* so that writes need not wait for it.
 
 use holdfast_admin_api::findings::Severity::{Critical, Info, Warning};
 use holdfast_admin_api::findings::{Code, Finding, RegionState, Subject};

@@ -1,4 +1,9 @@
-//! Facts and findings about safe points.
+//! Findings about safe points that are late or were dropped, and about a region whose removal was
+//! interrupted.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *safe point* is the newest automatic snapshot of a bucket of which a region has
+//! every object. After the loss of another region, the bucket can return to it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
-//! The ages of the sampled facts, and a finding for those that are outdated.
+//! Reports the parts of the status that are outdated.
+//!
+//! Slow queries run in the background, and the status uses their last result, a *sample*. This
+//! module collects the ages of those samples, and adds a warning if one is too old.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Findings about zones, nodes, drives and their space.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. Drives of one node with the same problem share a finding.
 
 pub(crate) mod availability;
 pub(crate) mod old_copies;

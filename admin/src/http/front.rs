@@ -1,7 +1,8 @@
-//! The admin listener of a gateway in a cluster. The gateway handles probes that need no signature,
-//! and requests that need only the [`Catalog`](crate::Catalog). It forwards the other requests
-//! unchanged to a worker. The worker authenticates and authorizes them, using the client's address
-//! and transport as the gateway reports them (see `origin`).
+//! The admin listener of a gateway in a cluster. The gateway handles the *probes* (`/healthz`,
+//! `/readyz` and `/metrics`) that need no signature, and requests that need only the metadata (the
+//! [`Catalog`](crate::Catalog)). It forwards the other requests unchanged to a worker. The worker
+//! authenticates and authorizes them, using the client's address and transport as the gateway
+//! reports them (see `origin`).
 //!
 //! With a worker in the same process there is still one listener. It chooses a worker as every
 //! gateway does, so that all machines give the same responses. The local worker handles the probes

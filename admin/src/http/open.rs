@@ -39,7 +39,7 @@ pub struct MetricsReaders {
 pub(crate) enum UnsignedAccess {
     /// The full response.
     Full,
-    /// Only the verdict, without the reasons.
+    /// Only whether the process is ready, without the reasons.
     Summary,
     /// Nothing: the signature must be checked first.
     Signed,

@@ -1,4 +1,5 @@
-//! The origin of a request, for policy conditions and for access to the probes.
+//! The origin of a request: its client's address and transport. Policy conditions and the access to
+//! `/readyz` and `/metrics` depend on it.
 //!
 //! A worker sees a gateway as the peer of a forwarded request. The gateway therefore names the
 //! client in a header, with an HMAC over that claim and the request. The HMAC key is the secret of

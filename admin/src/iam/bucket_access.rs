@@ -1,7 +1,10 @@
-//! Publishes the objects of a bucket, and replaces its bucket policy.
+//! Handlers that publish prefixes of a bucket, and replace its bucket policy. To *publish* a prefix
+//! is to let anonymous clients read its objects. It takes one statement in the bucket policy, which
+//! [`Parts`] keeps apart from the rest.
 //!
-//! The policy and the public access block change in one transaction, and only if neither has changed since they
-//! were read. Only the two switches of the block that concern policies are touched.
+//! The policy and the public access block change in one transaction, and only if neither has
+//! changed since they were read. Of the block's four flags, only the two that concern policies are
+//! touched.
 
 use std::sync::Arc;
 
@@ -113,6 +116,7 @@ async fn check(
         .collect())
 }
 
+/// Returns the policy that results from applying `request` to `old`.
 fn edited(bucket: &BucketContext, old: &Parts, request: &BucketAccessRequest) -> Reply<Parts> {
     let name = &bucket.bucket.name;
     if bucket.holds_backups && !request.publish.is_empty() {
@@ -183,6 +187,7 @@ fn block_after(
     Ok(with_policy_block(false))
 }
 
+/// Returns the changes of one transaction, in an order in which the block never refuses the policy.
 fn steps(
     bucket: &BucketContext,
     text: Option<String>,

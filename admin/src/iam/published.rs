@@ -1,5 +1,7 @@
 //! Splits a bucket policy into two parts: the statement that `bucket publish` maintains, and all
 //! other statements.
+//!
+//! To *publish* a prefix is to let anonymous clients read its objects.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
-//! Lists the keys and settings that differ from another store, and resolves them in favour of one
-//! side.
+//! Handlers that list the differences between a bucket and another store, and resolve them in
+//! favour of one side.
+//!
+//! A *difference* is a key or setting that differs from an import's source or from a replication
+//! destination, and waits for the operator's choice. A *mirror* is the route that sends an imported
+//! bucket's changes back to its source.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::differences::{
@@ -54,6 +58,7 @@ impl Side {
     }
 }
 
+/// Returns one page of the differences of all `sides`, and the cursor of the next page.
 async fn page<'a>(
     catalog: &Catalog,
     sides: &'a [Side],
@@ -172,6 +177,7 @@ async fn resolve(catalog: &Catalog, call: &Call<api::ResolveDifferences>) -> Rep
     })
 }
 
+/// Returns the differences that `request` names: one key, one setting, or a page of all.
 async fn select<'a>(
     catalog: &Catalog,
     name: &str,

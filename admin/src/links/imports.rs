@@ -1,4 +1,8 @@
-//! Live imports of buckets from another S3 service.
+//! Handlers that preview, start, list and advance imports. An *import* copies a bucket from another
+//! S3 service while this store already serves it.
+//!
+//! A *link* is another S3 service, registered with its address and a key. *Late writes* are changes
+//! at the source after the import has finished.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::imports::{

@@ -1,4 +1,6 @@
 //! Handlers for other stores: links, replication to other buckets, and imports.
+//!
+//! A *link* is another S3 service, registered with its address and a key.
 
 pub(crate) mod differences;
 pub(crate) mod imports;

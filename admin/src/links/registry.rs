@@ -1,5 +1,6 @@
-//! Links: other S3 services, each with a key. Changing a link needs all rights, because it decides
-//! where objects go.
+//! Handlers that add, change, list and remove links. A *link* is another S3 service, registered
+//! with its address and a key. Changing a link needs all rights, because it decides where objects
+//! go.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
-//! Releases MinIO's volume, which deletes its files after they are copied. The command, the console
-//! and the step of a single import all start a release here.
+//! Handlers that preview and start the release of a MinIO volume. A *volume* is the data folders of
+//! a stopped MinIO, which an import reads directly. A *release* deletes MinIO's files once their
+//! objects are copied. *Retiring* the volume afterwards removes its link.
+//!
+//! The command, the console and the step of a single import all start a release here.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::imports::{PathSample, ReleaseSpaceView, VolumeRequest, VolumeView};

@@ -1,4 +1,7 @@
-//! The state of replication to other buckets.
+//! Handlers that show, retry and compare the replication to other buckets.
+//!
+//! A *route* is the replication of one bucket to one destination bucket. A *mirror* is the route
+//! that sends an imported bucket's changes back to its source.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DoneView;

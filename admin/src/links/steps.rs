@@ -1,4 +1,6 @@
-//! Validates the next step of an import.
+//! Validates the next step of an import, such as sync, verify or finish, and assigns it to this
+//! region if possible. The handlers in `imports` and `release` call this before they begin the
+//! step.
 
 use holdfast_admin_api::findings::RegionState;
 use holdfast_links::{ImportStep, TransferError};

@@ -1,4 +1,5 @@
-//! Views of imports and routes, for handlers and findings.
+//! Converts imports and routes to their API types, for the handlers and for the status. A *route*
+//! is the replication of one bucket to one destination bucket.
 
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::{KeyProblem, RouteView};

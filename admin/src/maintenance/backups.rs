@@ -1,6 +1,9 @@
-//! Handlers for metadata backups, restore points, and the confirmation of a restore.
+//! Handlers for metadata backups, restore points, and the confirmation of a restore. [`Backups`]
+//! takes the backups; this module parses the requests and builds the responses.
 //!
-//! [`Backups`] takes the backups. This module parses the requests and builds the responses.
+//! A *restore point* is a state of the metadata from before the database lost rows. The journal on
+//! the drives keeps it, so that it can be recovered. After a restore, no data is deleted until the
+//! operator has compared the metadata with the drives and *confirmed* it.
 
 mod bucket;
 mod file;
@@ -130,6 +133,8 @@ async fn release_point(admin: &Admin, call: &Call<api::ReleaseRestorePoint>) -> 
     done("the restore point is released: data that only it referred to may now be deleted")
 }
 
+/// Writes the changed restore points to the journal on the drives. A failure is retried in the
+/// background.
 async fn publish(admin: &Admin, points: &[RestorePoint]) {
     if let Some(journal) = &admin.upkeep.drives.journal
         && let Err(error) = journal.publish(points).await

@@ -1,4 +1,6 @@
 //! Handlers that show whether the server's clock is trusted, and confirm it.
+//!
+//! Nothing is deleted by time while the clock is not trusted, as after a jump.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::maintenance::clock::ClockView;

@@ -1,5 +1,10 @@
 //! The operator's interface to background maintenance and the set of drives: their status, and
-//! commands to them.
+//! commands to them. The handlers call [`Maintenance`].
+//!
+//! A worker's *pace* is the percentage of time for which it may work. A *lease* is the right to run
+//! a background task, which one process holds at a time. *Draining* moves all fragments off a
+//! drive, so that it can be removed. A blob's *spares* are the number of further fragments that it
+//! can lose and still be read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Handlers that start, query and stop a verification of the running store.
+//! Handlers that start, query and stop a verification, which checks the metadata and the stored
+//! fragments of the running store.
 //!
 //! A verification may take hours, so no request waits for it. One request starts it, and later
 //! requests poll its progress. Only one verification runs at a time ([`LiveVerification`]).

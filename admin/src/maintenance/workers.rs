@@ -1,4 +1,7 @@
 //! Handlers that show the progress of background workers and control them.
+//!
+//! A worker's *pace* is the percentage of time for which it may work. A *lease* is the right to run
+//! a background task, which one process holds at a time.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::route::DoneView;

@@ -1,5 +1,8 @@
-//! Metrics on background checks: the inventory of placements and drives, read-back sampling and
-//! parity checks.
+//! Metrics on background checks: the inventory, read-back sampling and parity checks.
+//!
+//! The *inventory* is the daily comparison of the metadata with the files on the drives. It
+//! *quarantines* an unreferenced fragment for a while before deleting it. *Sampling* reads some
+//! writes back later.
 
 use holdfast_workers::{InventoryReport, ParityReport, SampleReport};
 

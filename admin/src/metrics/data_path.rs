@@ -1,4 +1,7 @@
 //! Metrics on the data path's activity since the process started, and on its memory use.
+//!
+//! A *blob* is the stored bytes of one PUT or part. An *owed* fragment is one that repair must
+//! still write.
 
 use holdfast_erasure::{Blobs, Counters};
 

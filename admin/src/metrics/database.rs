@@ -1,4 +1,6 @@
 //! Metrics on PostgreSQL's transaction ids, replication slots and tables.
+//!
+//! [`Vitals`] are the statistics that a probe reads from PostgreSQL's leader.
 
 use holdfast_metadata::DatabaseProbe;
 use holdfast_metadata::cluster::vitals::{TableStatistics, Vitals};

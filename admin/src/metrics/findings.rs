@@ -1,5 +1,9 @@
 //! Metrics on the findings of `holdfast admin status`, and on the cluster components that they
 //! concern.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. The *journal* is a continuous backup of the metadata on the drives. A *drill*
+//! rehearses a recovery from it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Metrics on snapshots, and on the space that only history holds.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read.
 
 use holdfast_metadata::snapshots::History;
 

@@ -1,4 +1,8 @@
 //! Metrics on imports, and on replication to other buckets.
+//!
+//! A *route* is the replication of one bucket to one destination bucket. A *difference* (or
+//! conflict) is a key or setting that differs between the two sides and waits for the operator's
+//! choice.
 
 use holdfast_admin_api::links::imports::ImportView;
 use holdfast_admin_api::links::routes::RouteView;

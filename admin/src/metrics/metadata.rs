@@ -1,5 +1,9 @@
 //! Metrics on the metadata journal on the drives, the clock, and rollbacks of the database or of
 //! drives.
+//!
+//! The *journal* is a continuous backup of SQLite's metadata: an *image* (a full copy) followed by
+//! records of changes. The drives that have it are its *holders*, and a *term* is a period with one
+//! set of holders.
 
 use std::time::Duration;
 

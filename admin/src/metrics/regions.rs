@@ -1,4 +1,8 @@
-//! Metrics of regions: their backlogs, their safe points, their spools and their copies on demand.
+//! Metrics on regions: their replication backlog, safe points and caches.
+//!
+//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
+//! The *spool* is a node's cache of blocks that were just read from another region. A *copy on
+//! demand* is a region's cached copy of an object that is often read there.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,4 +1,7 @@
 //! Metrics on blobs at risk, pending repairs, and rebuilt and moved fragments.
+//!
+//! A *blob* is the stored bytes of one PUT or part. A blob's *spares* are the number of further
+//! fragments that it can lose and still be read. In metric names, *owed* means waiting for repair.
 
 use holdfast_workers::{Owed, RepairStatus, Risk};
 

@@ -1,4 +1,6 @@
 //! Metrics on the deliveries to each webhook.
+//!
+//! A *dead letter* is an event that was set aside after its webhook had refused it for an hour.
 
 use holdfast_workers::WebhookStatus;
 

@@ -1,4 +1,9 @@
-//! The replication backlog, and the versions that are pending, lost or in only one region.
+//! Handlers for the replication backlog of the regions, and for the object versions that are
+//! pending, lost or in only one region.
+//!
+//! A [`Lag`] is the backlog of one bucket in one region. *Backfill* copies existing objects to a
+//! region that a policy or rule has added. The bucket is *unsearched* until it has been scanned for
+//! them. A version is *lost* if its only copy was in a region that the operator has given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! Computes the effect of a loss on the metadata, without which no object can be read. Every loss
-//! report begins with this.
+//! Computes how the loss of a drive, node, zone or region would affect the metadata database,
+//! without which no object can be read. Every report on a possible loss begins with this. The
+//! *journal* is a continuous backup of the metadata on the drives. The database can be rebuilt from
+//! it.
 //!
 //! Only `[metadata] servers` gives the location of a database server, and only by region.
 //! Everything else is reported as unknown.

@@ -1,4 +1,7 @@
 //! Builds the API views of safe points, and of the snapshots that were kept when a region was lost.
+//!
+//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
+//! A *loss point* is the snapshot that is made of it when a region is given up.
 
 use std::collections::BTreeSet;
 

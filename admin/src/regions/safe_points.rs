@@ -1,4 +1,7 @@
-//! Handlers that name safe points, and recover objects from them after the loss of a region.
+//! Handlers that make a named snapshot of a safe point, and recover objects from it after the loss
+//! of a region.
+//!
+//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::regions::parse_region;
@@ -90,6 +93,8 @@ fn text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
+/// Converts the request's `old_access` flag, which says whether recovered objects lose the
+/// protection that their keys were given later.
 pub(super) const fn protection(old_access: bool) -> LaterProtection {
     match old_access {
         true => LaterProtection::Drop,

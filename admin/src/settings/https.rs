@@ -4,6 +4,8 @@
 //! announces them in its heartbeats. Every other process fetches the latest pair from a process
 //! that has it (`sharing`). The private key is therefore never in the database or its backups, and
 //! a restored database does not bring an old certificate back.
+//!
+//! A [`Replacement`] is a pair that was set through the admin API. The one that was set last wins.
 
 pub(crate) mod routes;
 mod sharing;

@@ -1,4 +1,5 @@
-//! Handlers that list, rotate and retire master keys.
+//! Handlers that list, rotate and retire master keys. A *master key* encrypts the data keys of
+//! objects and the secrets of access keys. Encrypting a data key is called *wrapping* it.
 //!
 //! [`MasterKeys`] stores the keys. The metadata records which data uses each key.
 

@@ -1,5 +1,7 @@
 //! The changes of a bucket: the diff between two points, and the change feed. Both reveal keys, sizes and ETags, so
 //! the caller must be allowed to list the whole bucket.
+//!
+//! A *point* is a snapshot's name, or a time within the history window.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::changes::{

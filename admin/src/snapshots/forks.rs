@@ -1,4 +1,5 @@
-//! Forks: writable buckets that start as a past state of another bucket.
+//! Handlers that create, list, detach and delete forks. A *fork* is a writable bucket that starts
+//! as a past state of another bucket, its *base*. *Detaching* makes it independent of the base.
 //!
 //! Creating a fork needs all rights. Otherwise a user's Allow statements on the fork's name could
 //! be used to read any object.

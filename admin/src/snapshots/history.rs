@@ -1,4 +1,8 @@
-//! The settings and the state of a bucket's history: window, schedules, size limit and change feed.
+//! Handlers for the settings and the state of a bucket's history: its window, snapshot schedules,
+//! size limit and change feed.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::history::{HistoriesView, HistorySettingsView, HistoryView};

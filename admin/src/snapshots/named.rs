@@ -1,4 +1,8 @@
 //! Handlers that take, list, lock, copy and delete snapshots.
+//!
+//! A snapshot's *cut* is the number of the consistent bucket state on which it is built.
+//! *Automatic* snapshots are those that the store takes itself, for the history window and for
+//! recovery after the loss of a region.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::named::{

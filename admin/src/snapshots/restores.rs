@@ -1,4 +1,5 @@
-//! Restores: jobs that return a bucket, or a prefix of it, to its state at a point.
+//! Handlers for restores: jobs that return a bucket, or a prefix of it, to its state at a point. A
+//! *point* is a snapshot's name, or a time within the history window.
 //!
 //! Starting a restore needs all rights, because it overwrites objects regardless of the bucket's
 //! policy, and makes deleted objects readable again.
@@ -77,8 +78,8 @@ async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<Resto
     Ok(view(bucket, restore))
 }
 
-/// Refuses to restore a mirrored bucket while a region is down or objects are lost. The mirror
-/// would overwrite objects that only the source still has.
+/// Refuses to restore a bucket that mirrors its changes back to an import's source, while a region
+/// is down or objects are lost. The mirror would overwrite objects that only the source still has.
 async fn check_mirror(catalog: &Catalog, bucket: &Bucket) -> Reply<()> {
     let metadata = &catalog.metadata;
     let routes = metadata.routes(Some(bucket.id)).await?;

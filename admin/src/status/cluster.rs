@@ -1,4 +1,7 @@
 //! The parts of a cluster in `GET /admin/v1/status`: regions, nodes, processes and database servers.
+//!
+//! Each gateway and worker has a row in the metadata, which its heartbeat updates. [`Facts`] is the
+//! snapshot of those rows and of the other state that the status shows.
 
 pub(crate) mod successors;
 

@@ -2,9 +2,10 @@
 //! components.
 //!
 //! A process tracks the results of its clients' requests. A gateway in a cluster also tracks those
-//! of its `prober`. `streak` decides when failures are persistent. Heartbeats carry the report to
-//! other processes. All of this is kept in memory, so it needs no database and writes nothing to an
-//! idle disk.
+//! of its *probes*, the periodic test requests of `prober`. A [`Streak`] is a run of failures,
+//! which is reported once it has lasted for the *window*, at most a minute. Heartbeats carry the
+//! report to other processes. All of this is kept in memory, so it needs no database and writes
+//! nothing to an idle disk.
 
 pub(crate) mod clocks;
 pub(crate) mod prober;

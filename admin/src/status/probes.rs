@@ -1,4 +1,5 @@
-//! The probes for load balancers, orchestrators and Prometheus. `open` decides who may use them.
+//! Handlers for `/healthz`, `/readyz` and `/metrics`: the *probes* of load balancers, orchestrators
+//! and Prometheus. `http/open.rs` decides who may use them.
 
 use bytes::Bytes;
 use holdfast_admin_api::api;
@@ -32,8 +33,8 @@ pub(crate) fn health_response(view: &HealthView) -> FullResponse {
     routine(json(status, view))
 }
 
-/// Adds the observations that make the status critical. The database is probed only if the request
-/// asks about writes.
+/// Marks writes as not ready if they keep failing, or if PostgreSQL's state stops them. The
+/// database is probed only if the request asks about writes.
 pub(crate) async fn observed(
     readiness: Readiness,
     (health, metadata): (&RequestHealth, &Metadata),

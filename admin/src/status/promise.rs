@@ -1,9 +1,13 @@
 //! Computes the *promise*: how many drive losses the store survives now, for its new objects,
 //! stored objects, metadata and master keys.
 //!
-//! The banner, the status, the console, `policy check` and `drive remove` all show this one result.
-//! Each figure comes from the code that determines it: placement, the census, the journal and the
+//! The startup banner, the status, the console, `policy check` and `drive remove` all show this one
+//! result. Each figure comes from the code that determines it: placement, the census (the
+//! background count of blobs that lack fragments), SQLite's journal on the drives, and the secret
 //! shares of the keys.
+//!
+//! *Spares* are the number of further drives that can be lost. A [`Scheme`] is a layout together
+//! with the drives that it is placed on.
 
 use std::time::Duration;
 

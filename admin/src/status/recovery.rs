@@ -1,4 +1,8 @@
-//! The recovery points of PostgreSQL's journal and the drills, as the status and the metrics show them.
+//! The recovery points and drill results of each region, as the status and the metrics show them.
+//!
+//! The *journal* is a continuous backup of the metadata on the drives. The *recovery point* is the
+//! time up to which the journal is complete. A *drill* rehearses a recovery from the journal, one
+//! range of tables at a time.
 
 use std::collections::BTreeSet;
 
@@ -50,6 +54,7 @@ impl Facts {
     }
 }
 
+/// Describes the rows that a drill has checked.
 fn covered(pass: &DrillPass) -> String {
     let rows = count(pass.rows, "row");
     let range = match (pass.from_table.as_deref(), pass.to_table()) {

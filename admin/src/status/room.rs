@@ -1,5 +1,8 @@
 //! Computes the *room* in `GET /admin/v1/status`: the object bytes that each policy can still
 //! store, after redundancy.
+//!
+//! A *pool* is the drives of one class in one region. A drive's *reserve* is free space that writes
+//! may not use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

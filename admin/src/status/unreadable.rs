@@ -1,12 +1,14 @@
-//! Counts the objects that no region can serve, and the blobs at risk in each region.
+//! Counts the objects that no region can serve, and the blobs at risk in each region, for the
+//! status. A *blob* is the stored bytes of one PUT or part.
 //!
-//! The census covers only its own region, and counts only blobs. This module uses the placement
-//! index to find the blobs that some region can't read, and their placements to see whether another
-//! region can.
+//! The placement index groups the blobs that lie on the same drives into *sets*. This module scans
+//! the sets to find the blobs that some region can't read, and reads their placements to see
+//! whether another region can. A set's *spares* are the further fragments that its blobs can lose,
+//! and are negative if they are unreadable.
 //!
 //! The cost is bounded: if there are too many such blobs, the result is a lower bound until
-//! `search` has checked them all. Pending copies are checked immediately, because in a replicated
-//! bucket they are the few blobs that exist in only one region.
+//! `search` has checked them all. Blobs that still wait for their copy to a region are checked
+//! immediately, because in a replicated bucket they are the few that exist in only one region.
 
 mod refresh;
 mod search;
@@ -97,6 +99,8 @@ impl Availability {
         Ok((result, walks))
     }
 
+    /// Counts the unreadable object versions. `searched` is the result of the background search so
+    /// far.
     async fn count(
         metadata: &Metadata,
         drives: &[Drive],
@@ -153,6 +157,7 @@ impl Availability {
         Ok(members)
     }
 
+    /// Returns about [`MAX_BLOBS`] blobs of `members` at most, and records whether more are left.
     async fn first_members(
         &mut self,
         metadata: &Metadata,

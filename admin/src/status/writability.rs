@@ -1,9 +1,10 @@
-//! Checks whether the policies in use can be written in this region now. This is the part of
-//! readiness that depends on placement.
+//! Checks whether the storage policies in use can be written in this region now. This is the part
+//! of readiness that depends on the drives. A policy's *commit mode* says which other regions must
+//! have an object before its write is acknowledged.
 //!
-//! A probe must get a response while the database hangs, and any client may send one. At most one
-//! read of the policies therefore runs at a time, and a probe that does not get the result in time
-//! uses the previous result.
+//! A readiness probe must get a response while the database hangs, and any client may send one. At
+//! most one read of the policies therefore runs at a time, and a probe that does not get the result
+//! in time uses the previous result.
 
 use std::cmp::min_by_key;
 use std::collections::BTreeSet;
@@ -46,7 +47,8 @@ struct PolicyUse {
     varies: bool,
 }
 
-/// Whether the policies can be written, according to the placement code.
+/// Whether the storage policies can be written, according to the code that places fragments on
+/// drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Writability {
     /// The default policy's layout for large objects in this region.

@@ -1,4 +1,7 @@
 //! Handlers that list the drives and change the set of drives while the store runs ([`DriveSet`]).
+//!
+//! *Draining* moves all fragments off a drive, so that it can be removed. After each change, a
+//! single server's master keys are split over its drives again.
 
 pub(crate) mod below_quorum;
 mod departure;

@@ -1,8 +1,9 @@
-//! Sizes SQLite's journal according to the drives, the policies and the layouts of the stored data.
+//! Chooses how many drives hold SQLite's journal, the copy of the metadata on the drives. It must
+//! survive as many drive losses as any storage policy or stored object does.
 //!
-//! A command that changes one of these calls [`fit`], which never reduces the number of copies.
-//! Only [`follow`] does, because only a census can show that no stored object has the stronger
-//! layout any more.
+//! A command that changes the drives or the policies calls [`fit`], which never reduces the number
+//! of copies. Only [`follow`] does, because only the *census*, the background count of all blobs,
+//! can show that no stored object has the stronger layout any more.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// commit. A later commit raises the size again.
 const SHRINK_DELAY_MS: u64 = 60_000;
 
-/// Returns the journal size that the policies and the drives' duties require.
+/// Returns the journal size that the policies require, with the draining and removed drives that it
+/// must avoid.
 ///
 /// # Errors
 /// The metadata could not be read.

@@ -3,6 +3,10 @@
 //! Readiness, policy changes and changes to the set of drives all use this module, which calls the
 //! code that places a PUT. Counting drives is not enough, because a policy may protect against the
 //! loss of nodes or zones.
+//!
+//! A *pool* is the drives of one class in one region. [`Writes`] is the outcome of a placement,
+//! from best to worst: all fragments are stored (`Whole`), some are left for repair (`Owing`), or
+//! the write is refused (`Blocked`).
 
 use std::collections::BTreeSet;
 use std::fmt;

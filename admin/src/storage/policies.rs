@@ -1,5 +1,6 @@
 //! Handlers that create, change and delete storage policies, and validate them against the existing
-//! drives.
+//! drives. A *storage policy* sets the layout (erasure coding or copies), the drive class and the
+//! regions of objects.
 
 mod check;
 mod preview;

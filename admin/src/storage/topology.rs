@@ -1,7 +1,9 @@
-//! The drives of all regions, and what the loss of a drive, a node or a zone would cost.
+//! Handlers that list the drives of all regions, and preview the loss of a drive, a node or a zone.
 //!
-//! The effect on writes comes from the code that places them, as for `policy check`. The effect on stored objects comes
-//! from the placement index, and from the rule by which `region plan` finds copies in other regions.
+//! The effect on writes comes from the code that places them, as for `policy check`. The effect on
+//! stored objects comes from the placement index, which groups the blobs that lie on the same
+//! drives into *sets*. A set's *spares* are the further fragments that its blobs can lose, and are
+//! negative if they are unreadable.
 
 mod page;
 

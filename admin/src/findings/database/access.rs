@@ -1,5 +1,8 @@
 //! Findings about a running PostgreSQL server that Holdfast can't use: a refused connection, a lock
 //! or an empty database.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding};

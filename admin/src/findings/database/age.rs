@@ -1,5 +1,10 @@
-//! Findings about an unmaintained PostgreSQL server: old transaction ids, retained log and too many
-//! rows.
+//! Findings about an unmaintained PostgreSQL server: old transaction ids, retained write-ahead log
+//! and too many rows.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. [`Vitals`] are the statistics that a probe reads from PostgreSQL's leader. A
+//! [`Holder`] is a session, standby, replication slot or prepared transaction that keeps PostgreSQL
+//! from removing old rows or log.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding};

@@ -1,4 +1,8 @@
 //! The finding about a recovery drill that failed.
+//!
+//! A *drill* rehearses the recovery of the metadata from its journal on the drives, and compares
+//! the result with the database. A *finding* is one problem that `holdfast admin status` reports,
+//! with its cause, its risk and the next step.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding, Subject};

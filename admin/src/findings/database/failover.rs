@@ -2,6 +2,10 @@
 //!
 //! Holdfast has no access to etcd or Patroni. A monitor beside each server reports on them through PostgreSQL: see
 //! `packaging/database/holdfast_database/monitor.py`. A database that was set up without monitors has no such finding.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *takeover* is an operator's command that lets one of two sites commit without
+//! the other. A *witness* is a third site that runs only PostgreSQL and etcd.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};
@@ -168,6 +172,7 @@ pub(super) fn rebuild_advice(facts: &Facts, name: &str) -> Option<String> {
     Some(format!("{name} fell too far behind. {step}"))
 }
 
+/// Returns the value of `key` in the monitor's report, which is a list of `key=value` words.
 pub(crate) fn reported<'a>(server: &'a ServerProbe, key: &str) -> Option<&'a str> {
     let mut words = server.monitor_report.as_ref()?.split(' ');
     words.find_map(|word| word.strip_prefix(key)?.strip_prefix('='))

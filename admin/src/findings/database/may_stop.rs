@@ -1,4 +1,6 @@
-//! Decides whether the database can run without the servers on machines that are about to stop.
+//! Decides whether PostgreSQL can run without the servers on machines that are about to stop. The
+//! check that an operator runs before stopping a storage node uses this. An *obstacle* refuses the
+//! stop, and a warning does not.
 //!
 //! A stop is refused only if the other servers would be enough once they are healthy. If they would
 //! never be enough, waiting does not help, and the operator gets a warning instead.

@@ -1,4 +1,8 @@
 //! Findings about the journal on the drives, from which the PostgreSQL database can be rebuilt.
+//!
+//! The *recovery point* is the time up to which the journal is complete. A journal that is
+//! incomplete or lags too far is reported as a *finding*, a problem that `holdfast admin status`
+//! shows.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding, Subject};

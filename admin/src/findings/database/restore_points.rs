@@ -1,5 +1,10 @@
-//! Findings about a database that lacks records of data on the drives. They replace advice that
-//! would destroy the more complete state.
+//! Findings about a database that has lost rows, so that it lacks records of data on the drives.
+//! They replace the advice of other findings where that would destroy the more complete state.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *restore point* is a state of the metadata from before the database lost rows.
+//! The journal on the drives keeps it, so that it can be recovered. A [`Hold`] is the reason why
+//! the metadata refuses writes or all requests until the operator chooses a state.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +26,7 @@ pub(crate) struct Losses {
     /// See [`Metadata::incomplete_restore_points`].
     incomplete: BTreeSet<(String, String)>,
     hold: Option<Hold>,
+    /// A node with used drives, if the database is empty.
     used_node: Option<String>,
 }
 
@@ -115,6 +121,8 @@ fn explain_promotion(finding: &mut Finding) {
         .clone_into(&mut finding.next_step);
 }
 
+/// Rewrites the finding about a pending restore, so that it names the best restore point to
+/// recover.
 fn offer_point(losses: &Losses, finding: &mut Finding) {
     let open = losses.points.iter().filter(|it| it.is_open);
     let Some(point) = open.min_by_key(|it| (it.cause == Cause::Replaced, !it.cause.needs_naming()))

@@ -1,4 +1,8 @@
 //! Findings about a gateway or worker that can't reach storage nodes which other processes reach.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. Each process lists in its heartbeat the nodes that it reaches, and those from
+//! which it is cut off.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding, Subject};

@@ -1,4 +1,7 @@
 //! Findings about HTTPS: certificates that expire, and processes that differ from the others.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 

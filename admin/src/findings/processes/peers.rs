@@ -1,4 +1,8 @@
-//! Findings about peer certificates, their renewal and their authority.
+//! Findings about the certificates with which the processes of a cluster (*peers*) authenticate
+//! each other: their expiry, their renewal and their certificate authority.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
-//! Findings about requests that keep failing, whatever the cause. There is one for each region and kind of request.
+//! Findings about S3 requests that keep failing, whatever the cause. There is one for each region
+//! and kind of request. A *finding* is one problem that `holdfast admin status` reports, with its
+//! cause, its risk and the next step.
+//!
+//! Each gateway reports the failures of its clients' requests and of its *probes*, which are
+//! periodic test requests. Failing probes alone are not reported if another finding explains them.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +43,7 @@ impl Suspect {
     }
 }
 
+/// Adds the findings about failing reads, writes and the region's shared address.
 pub(crate) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {
     let reports = facts.service_reports();
     for region in facts.regions() {

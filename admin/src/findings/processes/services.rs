@@ -1,5 +1,8 @@
 //! Findings about the external services of a process: its audit log, key service, identity
 //! providers and database.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! Findings about the stored data of all regions.
+//! Findings about objects that no region can serve, and about reduced redundancy in other regions.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. `redundancy.rs` reports from the census, the background count of this region's
+//! blobs that lack fragments. This module uses a count over all regions, which is more exact.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};

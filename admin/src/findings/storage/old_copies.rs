@@ -1,4 +1,8 @@
-//! Corrects the advice on low space while the old copies of moved objects take that space.
+//! Corrects the advice of findings about low space while old copies take that space, because
+//! waiting may then be enough.
+//!
+//! An *old copy* is a fragment that was moved to another drive. It stays on its former drive until
+//! repair has verified the new copy and deletes it.
 
 use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_admin_api::units::bytes;

@@ -1,5 +1,9 @@
-//! Findings about the stored data of this region: blobs at risk according to the census,
-//! rolled-back drives and damage.
+//! Findings about the stored data of this region: blobs at risk, rolled-back drives and damage.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *blob* is the stored bytes of one PUT or part. The *census* is the background
+//! count of blobs that lack fragments. Its result is a [`Risk`]. A blob's *spares* are the number
+//! of further fragments that it can lose and still be read.
 
 use holdfast_admin_api::findings::Severity::{Critical, Warning};
 use holdfast_admin_api::findings::{Code, Finding, Subject};

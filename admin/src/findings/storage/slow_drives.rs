@@ -1,4 +1,7 @@
 //! Findings about drives and nodes that delay writes, as the writing processes measure them.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,10 @@
 //! `GET /healthz?balancer`: a gateway leaves its load balancer while another gateway of its region
 //! can serve more kinds of requests.
 //!
-//! Each gateway publishes a *rank* in this response. A gateway below the best rank queries its
-//! peers' ranks directly, because the database may be what it can't reach. The queries run in the
-//! background, so a check never waits.
+//! Each gateway publishes a *rank* in this response: a number from 0 (it can't read) to 4 (it can
+//! write, and read all objects). A gateway below the best rank queries its peers' ranks directly,
+//! because the database may be what it can't reach. The queries run in the background, so a check
+//! never waits.
 //!
 //! **At least one gateway always stays.** A gateway first withdraws its own rank, and leaves only
 //! if it then still finds a higher rank. The last gateway to withdraw therefore finds none, and

@@ -2,6 +2,9 @@
 //! theirs, and fetches the reports of gateways whose heartbeats have stopped because they can't
 //! write to the database. It also records whether writes fail in the whole region, for this
 //! process's readiness.
+//!
+//! A *report* describes which of a gateway's requests keep failing. It normally arrives with the
+//! heartbeat.
 
 use std::sync::atomic::Ordering;
 

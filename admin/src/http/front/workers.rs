@@ -1,5 +1,6 @@
-//! Completes the list of background workers. Only the process that holds a worker's lease knows its
-//! state, so a gateway queries the lease holders too.
+//! Completes the list of background workers. A *lease* is the right to run a background task, which
+//! one process holds at a time. Only that process knows the worker's state, and the others list it
+//! as `standby`. So a gateway queries the lease holders too.
 
 use axum::body::Body;
 use bytes::Bytes;

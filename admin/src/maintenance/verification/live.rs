@@ -49,7 +49,7 @@ impl LiveVerification {
     }
 
     /// Starts a verification, or returns `None` if one is running. If it finds damage, it wakes the
-    /// repair and the census among `workers`.
+    /// workers `repair` and `census` (which counts the blobs at risk).
     pub(crate) fn begin(&self, depth: Depth, workers: WorkerTable) -> Option<VerifyView> {
         let mut inner = self.0.lock();
         if inner.view().state == VerifyState::Running {

@@ -1,4 +1,7 @@
 //! Copies a replaced HTTPS certificate between gateways and workers, over mutual TLS with their peer certificates.
+//!
+//! A *peer certificate* is the one with which the processes of a cluster authenticate each other. A
+//! *replacement* is a certificate and key that were set through the admin API.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

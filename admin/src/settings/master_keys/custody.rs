@@ -1,13 +1,16 @@
-//! Stores the master keys of a single server as secret shares on its drives, and in the key file if
-//! that is not on a drive's disk. A *set* is a group of shares that were generated together.
+//! Stores the master keys of a single server, which encrypt its objects' data keys. They are split
+//! into secret shares, one per drive, of which a *threshold* number can rebuild them. They are also
+//! kept in the key file if that is not on a drive's disk.
 //!
-//! Each pass reads every file that holds a key, generates a new set if no existing set fits, and
+//! A *set* is a group of shares that were generated together. The *promised loss* is the number of
+//! drives that the storage policies allow to fail.
+//!
+//! A *pass* reads every file that holds a key, generates a new set if no existing set fits, and
 //! only then erases. These rules make a crash, a failing drive or a returning drive safe at any
 //! point:
 //!
 //! - A key that is found is kept until it is retired or the environment supplies it.
-//! - Nothing is erased until one durable set has all kept keys and survives the promised loss of
-//!   drives.
+//! - Nothing is erased until one durable set has all kept keys and survives the promised loss.
 //! - A set or a file with a key that is not kept is left in place, so that returning drives can
 //!   complete it.
 
@@ -42,6 +45,7 @@ pub(super) struct StoreState {
     pub(super) now_ms: u64,
 }
 
+/// The master keys of a single server, and the file that may hold them.
 #[derive(Clone)]
 pub(super) struct KeyStorage {
     pub(super) cluster: ClusterId,
@@ -158,6 +162,7 @@ impl Pass<'_> {
         }
     }
 
+    /// Returns the header of a new set for these drives.
     fn new_header(&self, drives: BTreeSet<DriveId>) -> SetHeader {
         let newest = self.scan.sets.first().map_or(0, |it| it.header.generation);
         let on_one_disk = self.scan.most_on_one_disk(&drives);

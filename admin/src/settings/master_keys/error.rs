@@ -1,4 +1,6 @@
 //! The errors of master key management.
+//!
+//! A *master key* encrypts the data keys of objects and the secrets of access keys.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,5 +1,7 @@
 //! The master key file. It lists the newest key first, is replaced atomically, and is readable only
 //! by its owner.
+//!
+//! A *master key* encrypts the data keys of objects and the secrets of access keys.
 
 use std::fs;
 use std::io::{self, Write as _};

@@ -1,4 +1,5 @@
-//! Reads and writes the shares of the master keys on one drive.
+//! Reads and writes the shares of the master keys on one drive. A single server splits its master
+//! keys into secret *shares*, one per drive, so that no single disk reveals them.
 //!
 //! The keys are needed before the store opens its drives, so this module works directly on the
 //! folder. Each call checks that the folder still holds the drive, and times out on a hung disk. A

@@ -1,4 +1,5 @@
-//! The master keys of a process: those from the environment, and those that the process stores.
+//! The master keys of a process: those from the environment, and those that the process stores. A
+//! master key *wraps* (encrypts) the data keys of objects and the secrets of access keys.
 //!
 //! A new key is durable before it wraps anything. A key is deleted only after the metadata has
 //! ensured that it wraps nothing and never will. A single server stores its keys in a [`KeyStorage`].
@@ -38,7 +39,7 @@ pub struct MasterKeys {
     /// The storage of a single server's keys. `None` in a cluster. A change holds the lock until
     /// its disk I/O has ended, even if its request is dropped.
     storage: Option<Arc<Mutex<KeyStorage>>>,
-    /// The result of the last pass.
+    /// Which drives can rebuild the keys, as of the last update of their shares.
     pub(super) coverage: Arc<parking_lot::Mutex<Coverage>>,
     /// The drives that have been offline long enough to count as lost.
     pub(super) lost_drives: parking_lot::Mutex<BTreeSet<DriveId>>,

@@ -1,4 +1,7 @@
 //! Read-only access to the master keys, for commands that run without a server.
+//!
+//! A single server keeps its master keys in a key file, or as secret shares on its drives. A *set*
+//! is a group of shares that were generated together.
 
 use std::path::Path;
 

@@ -1,9 +1,9 @@
-//! Chooses the threshold of a set of shares: the number of shares needed to rebuild the master
-//! keys.
+//! Chooses the threshold for splitting the master keys into secret shares, one per drive. The
+//! *threshold* is the number of shares needed to rebuild the keys.
 //!
-//! The threshold is one more than the number of drive losses that the store promises to survive, so
-//! drives that fail together reveal nothing. It is lower if the remaining drives could not rebuild
-//! the keys otherwise, and 1 only if an object can be on every drive.
+//! The threshold is one more than the number of drive losses that the storage policies promise to
+//! survive, so drives that fail together reveal nothing. It is lower if the remaining drives could
+//! not rebuild the keys otherwise. It is 1 only if a full copy of an object can be on every drive.
 
 use async_trait::async_trait;
 use holdfast_metadata::{Metadata, MetadataError};

@@ -1,5 +1,9 @@
-//! Keeps the shares of the master keys consistent with the drives of a running server and with the
-//! losses that it promises to survive.
+//! Keeps the secret shares of a single server's master keys consistent with its drives and its
+//! storage policies.
+//!
+//! A *pass* checks the shares and generates new ones if needed. They must survive the *promised
+//! loss*: the number of drives that the policies allow to fail. The layouts of the stored objects
+//! count too, and come from the *census*, the background count of all blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,8 +29,8 @@ const RETRY: Duration = Duration::from_secs(30);
 /// Interval between passes while nothing changes. These passes replace damaged shares.
 const RECHECK: Duration = Duration::from_secs(600);
 
-/// The state whose change triggers a pass. Commands that change policies or duties run a pass
-/// themselves.
+/// The state whose change triggers a pass. Commands that change policies, or add or remove drives,
+/// run a pass themselves.
 #[derive(PartialEq, Eq)]
 struct Trigger {
     /// Whether each drive can be read.

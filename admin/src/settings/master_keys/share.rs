@@ -1,4 +1,6 @@
-//! The file of one drive's share of the master keys. `docs/internals/formats.md` describes it.
+//! The file format of one drive's share of the master keys. The keys are split into secret
+//! *shares*, of which a threshold number can rebuild them. `docs/internals/formats.md` describes
+//! the file.
 
 use holdfast_sealing::{MasterKey, shares};
 use holdfast_types::{ClusterId, DriveId};

@@ -1,4 +1,7 @@
-//! Finds the sets of shares on the reachable drives, and rebuilds their keys.
+//! Reads the secret shares of the master keys from the reachable drives, and rebuilds the keys.
+//!
+//! A *set* is a group of shares that were generated together, one per drive. Its *threshold* is the
+//! number of shares needed to rebuild its keys.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! Decides whether a dead gateway or worker has a successor. The dead process's row stays for a day
-//! in either case.
+//! Decides whether a dead gateway or worker has a successor, in which case the status does not
+//! report it as offline. Its heartbeat row stays in the metadata for a day in either case.
 //!
 //! A successor has the dead process's admin address or data folder, or is new to the cluster, like
 //! a pod with an empty volume. A new process replaces only one dead process. Another process that
@@ -60,6 +60,8 @@ fn is_restart(new: &SeenProcess, old: &SeenProcess) -> bool {
     have_one_folder(new, old) && follows(new, start_ms_ago, old)
 }
 
+/// Returns whether `new` first joined the cluster after `old` died, and was not deployed together
+/// with it.
 fn stands_in_for(new: &SeenProcess, old: &SeenProcess) -> bool {
     let began_ms_ago = first_start_ms_ago(new);
     let starts = began_ms_ago.zip(first_start_ms_ago(old));

@@ -1,5 +1,6 @@
-//! Compares the clocks in the heartbeats. The majority is the reference, because the clock of the
-//! database's own machine may be wrong.
+//! Finds the gateways and workers whose clocks are wrong, by comparing the times in their
+//! heartbeats. The majority is the reference, because the clock of the database's own machine may
+//! be wrong.
 
 use std::collections::BTreeMap;
 

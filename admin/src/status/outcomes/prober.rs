@@ -1,5 +1,5 @@
-//! A gateway's probes. They detect failures while there are no clients, and requests that hang or
-//! never arrive.
+//! A gateway's *probes*: periodic test requests. They detect failures while there are no clients,
+//! and requests that hang or never arrive. A *streak* is a run of failures.
 //!
 //! The probes test the steps of a request separately: the S3 listener, the database over the
 //! clients' connections, and the drives. They use no bucket or object.

@@ -1,4 +1,8 @@
-//! Decides when failures have lasted for a window, and when they have ended.
+//! Decides when requests have failed for long enough to be reported, and when the failures have
+//! ended.
+//!
+//! A *streak* is a run of failures. It is reported once it has lasted for the *window*, at most a
+//! minute. Results arrive in *rounds*, several per window.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

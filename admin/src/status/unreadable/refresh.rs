@@ -1,4 +1,8 @@
-//! Keeps a worker's count of unreadable objects current.
+//! Keeps a worker's count of unreadable objects current, for the status.
+//!
+//! With one region, the census (the background count of blobs that lack fragments) usually shows
+//! that there are none, and no query is needed. Otherwise the count is cached, and a background
+//! search completes it if it has too many blobs to check.
 
 use super::search::Search;
 use super::{Availability, readable_ids};

@@ -1,4 +1,6 @@
-//! Checks every blob that some region can't read, when there are too many for one count.
+//! Finds the blobs that no region can read, in the background. It runs when a region has too many
+//! unreadable blobs for the bounded count in the parent module. A *blob* is the stored bytes of one
+//! PUT or part.
 //!
 //! A dead region has millions of blobs with a copy elsewhere, and a few without. No index separates them, so this reads
 //! all their placements in the background. Each count then checks the blobs that were found.

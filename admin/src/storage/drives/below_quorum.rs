@@ -1,5 +1,6 @@
 //! Changes the set of drives while SQLite's journal is below its quorum of drives, so that nothing
-//! can be committed.
+//! can be committed. The *journal* is the copy of the metadata on the drives, and every commit must
+//! reach a quorum of them first.
 //!
 //! The offline drives may be running as a separate store. Only the operator can therefore end this
 //! state, by declaring a drive dead with `drive replace` or `drive remove --lost`.

@@ -1,4 +1,8 @@
 //! Refuses to take drives out of use when writes or the stored objects' protection depend on them.
+//!
+//! [`DriveSet`](super::set::DriveSet) runs these checks before a drain, removal, replacement or
+//! change of class. A *pool* is the drives of one class in one region. A [`Shortfall`] is a layout
+//! of a policy that the drives can't hold.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! The interface to the host of the drives, which is either this process or a set of storage nodes.
+//!
+//! A *drain* moves all fragments off a drive. A *scrub* reads all of its blocks to check their
+//! checksums.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Manages the drives that this process accesses directly.
+//! The [`DriveHost`] of a single server, which accesses its drives directly. It formats, opens and
+//! closes them, and runs one *scrub* per drive, which reads all blocks to check their checksums.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

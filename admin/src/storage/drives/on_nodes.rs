@@ -1,4 +1,5 @@
-//! Manages the drives of storage nodes.
+//! The [`DriveHost`] of a cluster, whose drives are on storage nodes. Changes are recorded in the
+//! metadata, from which every process reloads its list of drives.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,9 +1,9 @@
-//! Removes replaced drives that stay offline, once no fragment is placed on them.
+//! The worker that removes replaced drives which stay offline, once no fragment is placed on them.
 //!
 //! `drive replace` of an unreadable drive only marks it as draining. Its fragments are rebuilt on
 //! other drives, and if it returns before that is done, its fragments are used. An empty drive is
-//! kept for as long as any drive may be offline before it counts as lost, because a drained drive
-//! may just be moving to another slot.
+//! removed only after the delay at which any offline drive counts as lost, because it may just be
+//! moving to another slot.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -4,6 +4,10 @@
 //! new drive is formatted, then recorded with its folder, then used. A departing drive is recorded
 //! as removed, then closed. A folder that was formatted but never recorded is reused by the next
 //! attempt. Files on a drive that this store did not write are never touched.
+//!
+//! A drive's *duty* is the role that the operator gave it: in use, draining or removed. *Draining*
+//! moves all fragments off a drive, so that it can be removed. The *journal* is a continuous backup
+//! of the metadata on the drives. A *restore point* is an earlier state that it keeps.
 
 mod adoption;
 

@@ -1,5 +1,7 @@
 //! The worker that supports storage nodes under Kubernetes. It notifies each node whether it is
-//! [intact](super::safety), and lets a new volume replace the drive that was at its mount point.
+//! *intact*: it has all its drives and fragments, and all gateways reach it (see
+//! [`super::safety`]). The node's readiness probe returns that, so a rolling restart waits for
+//! repair. The worker also lets a new volume replace the drive that was at its mount point.
 //!
 //! Nodes request both services in their self-descriptions, so other clusters incur no cost. In any
 //! cluster, after a restore, the worker also adopts the drives that were added since the backup.

@@ -1,4 +1,6 @@
-//! Two checks of a region's storage nodes, computed from the placements of their blobs.
+//! Two checks of a region's storage nodes, for readiness probes and for operators who want to stop
+//! a node. They scan the placement index, which groups the blobs that lie on the same drives into
+//! *sets*. A set's *spares* are the further fragments that its blobs can lose.
 //!
 //! - A node is *intact* if it has its drives, all gateways reach it, and no fragment waits to be
 //!   rebuilt on it.
@@ -7,9 +9,10 @@
 //!
 //! Both checks ignore blobs that are already lost, and copies in other regions.
 //!
-//! A node counts for the others only once all gateways of the region reach it, some ten seconds
-//! after its start. An offline node may stop. No node may stop while a gateway reaches one that
-//! this worker does not. A missing drive counts against its node until it is replaced or removed.
+//! A node's drives count as available only once all gateways of the region reach it, some ten
+//! seconds after its start. An offline node may stop. No node may stop while a gateway reaches one
+//! that this worker does not. A missing drive keeps its node from being intact until the drive is
+//! replaced or removed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

@@ -1,4 +1,7 @@
 //! Adds, drains and removes the storage nodes of a cluster.
+//!
+//! The metadata records each node's name, address and zone. Draining a node drains all its drives,
+//! which moves their fragments elsewhere.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! The placement code ([`holdfast_erasure::forecast::what_if`]) determines which failures lose data or block
 //! writes. The probability of a loss comes from a model ([`holdfast_erasure::forecast::durability`]). The
 //! model is printed with its inputs, because the number is meaningless without them.
+//!
+//! A [`Scheme`] is one layout of the policy together with the drives that it is placed on. *Rot* is
+//! silent corruption, which the *scrub* finds by reading every block periodically.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //!
 //! The console calls this while a user types, so it tries only single failures. `policy check` also
 //! tries pairs.
+//!
+//! A [`Scheme`] is one layout of the policy together with the drives that it is placed on. *Spares*
+//! are the fragments that an object can lose and still be read.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::storage::policies::PolicyChange;

@@ -1,5 +1,7 @@
 //! One page of a large topology: totals for every region and zone, a page of nodes, and a limited
 //! number of drives.
+//!
+//! A *unit* is a region, a zone or a node. Nodes with problems come on the first pages.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 

@@ -1,5 +1,10 @@
-//! The master keys of a single server: loading them at startup, and running the passes of its
-//! [`KeyStorage`].
+//! The master keys of a single server: loads them at startup, creates and deletes them, and keeps
+//! their secret shares on the drives up to date.
+//!
+//! A master key *wraps* (encrypts) the data keys of objects. Every change is a *pass* of
+//! [`KeyStorage`], which reads the shares, writes new ones if needed, and then erases the old ones.
+//! The shares must survive the *promised loss*: the number of drives that the storage policies
+//! allow to fail.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -2,7 +2,8 @@
 //! its backup.
 //!
 //! Repair and drains have moved fragments to such drives. Once the drives are recorded, the
-//! inventory adds those fragments to their placements.
+//! *inventory* (the daily comparison of the metadata with the drives) records those fragments
+//! again.
 
 use std::collections::HashSet;
 
