@@ -23,17 +23,17 @@ use zip::{CompressionMethod, DateTime, ZipWriter};
 use crate::Console;
 use crate::error::{ConsoleError, Reply, json};
 use crate::forward::attachment;
-use crate::listing::{Folder, Listed};
+use crate::listing::{Folder, ListedObject};
 use crate::request::ApiRequest;
 use crate::user::{User, retried, s3_head};
 
 /// Limits concurrent downloads, because each archive keeps its entry names in memory until it ends.
-pub(crate) const MAX_AT_ONCE: usize = 8;
+pub(crate) const MAX_CONCURRENT_ARCHIVES: usize = 8;
 const MAX_OBJECTS: usize = 50_000;
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 /// Attempts per S3 request. The pauses between them add up to 16 s.
 const ATTEMPTS: u32 = 12;
-const LEFT_OUT: &str = "NOT-INCLUDED.txt";
+const OMITTED_LIST_NAME: &str = "NOT-INCLUDED.txt";
 
 impl Console {
     /// Streams the archive. With the parameter `check`, only reports whether the download would be
@@ -46,7 +46,7 @@ impl Console {
             .try_acquire_owned()
             .map_err(|_| {
                 let message = format!(
-                    "{MAX_AT_ONCE} folders are being downloaded. Try again when one has finished."
+                    "{MAX_CONCURRENT_ARCHIVES} folders are being downloaded. Try again when one has finished."
                 );
                 ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", message)
             })?;
@@ -84,7 +84,7 @@ impl Console {
         user: &User,
         folder: &Folder,
         request: &ApiRequest,
-    ) -> Reply<Vec<Listed>> {
+    ) -> Reply<Vec<ListedObject>> {
         let names: BTreeSet<String> = request
             .parameters()
             .filter(|it| it.0 == "only")
@@ -117,11 +117,16 @@ impl Console {
         Ok(objects)
     }
 
-    async fn all_objects(&self, user: &User, folder: &Folder, limit: usize) -> Reply<Vec<Listed>> {
-        let mut objects: Vec<Listed> = Vec::new();
+    async fn all_objects(
+        &self,
+        user: &User,
+        folder: &Folder,
+        limit: usize,
+    ) -> Reply<Vec<ListedObject>> {
+        let mut objects: Vec<ListedObject> = Vec::new();
         while objects.len() < limit {
             let after = objects.last().map_or("", |it| &it.key);
-            let page = retried(ATTEMPTS, || self.list(user, folder, after, PAGE)).await?;
+            let page = retried(ATTEMPTS, || self.list(user, folder, after, PAGE_SIZE)).await?;
             objects.extend(page.objects);
             if page.is_last {
                 return Ok(objects);
@@ -136,11 +141,11 @@ impl Console {
         &self,
         user: &User,
         folder: &Folder,
-        objects: Vec<Listed>,
+        objects: Vec<ListedObject>,
         mut archive: Archive,
     ) -> io::Result<()> {
         let failed = |error: ConsoleError| io::Error::other(error.message);
-        let mut left_out = String::new();
+        let mut omitted = String::new();
         for object in &objects {
             let path = object
                 .key
@@ -154,7 +159,7 @@ impl Console {
             let mut body = match retried(ATTEMPTS, || self.call_s3(user, head.clone())).await {
                 Ok(response) => response.into_body().into_data_stream(),
                 Err(error) if error.status.is_client_error() => {
-                    left_out += &format!("{}: {}\n", object.key, error.message);
+                    omitted += &format!("{}: {}\n", object.key, error.message);
                     continue;
                 }
                 Err(error) => return Err(failed(error)),
@@ -169,9 +174,9 @@ impl Console {
                 archive.write(&chunk.map_err(io::Error::other)?).await?;
             }
         }
-        if !left_out.is_empty() {
-            archive.start_file(LEFT_OUT, self.metadata().now_ms(), 0)?;
-            archive.write(left_out.as_bytes()).await?;
+        if !omitted.is_empty() {
+            archive.start_file(OMITTED_LIST_NAME, self.metadata().now_ms(), 0)?;
+            archive.write(omitted.as_bytes()).await?;
         }
         archive.finish().await
     }
@@ -179,7 +184,7 @@ impl Console {
 
 /// Returns whether `key` is also a folder name. S3 can have both `a` and `a/b`, but a file system
 /// can't. `objects` must be sorted by key.
-fn is_also_a_folder(key: &str, objects: &[Listed]) -> bool {
+fn is_also_a_folder(key: &str, objects: &[ListedObject]) -> bool {
     let prefix = format!("{key}/");
     let next = objects.get(objects.partition_point(|it| it.key < prefix));
     next.is_some_and(|it| it.key.starts_with(&prefix))

@@ -11,7 +11,7 @@ use crate::error::{ConsoleError, Reply};
 
 /// Content security policy: no inline scripts or styles, no resources from other hosts, and no
 /// framing.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
+const ASSETS_CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 macro_rules! files {
@@ -88,7 +88,7 @@ const FILES: &[(&str, &str)] = files![
 ];
 
 /// One ETag for all files, so that a browser reloads all of them after an upgrade.
-static TAG: LazyLock<String> = LazyLock::new(|| {
+static ASSETS_ETAG: LazyLock<String> = LazyLock::new(|| {
     let hash = FILES
         .iter()
         .fold(Sha256::new(), |hash, file| hash.chain_update(file.1));
@@ -107,17 +107,18 @@ pub(crate) fn serve(path: &str, request: &Request<Body>) -> Reply {
         Some("svg") => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };
-    let known = request.headers().get(IF_NONE_MATCH);
-    let (status, body) = match known.is_some_and(|it| it.as_bytes().ends_with(TAG.as_bytes())) {
-        true => (StatusCode::NOT_MODIFIED, Body::empty()),
-        false => (StatusCode::OK, Body::from(*content)),
-    };
+    let cached_tag = request.headers().get(IF_NONE_MATCH);
+    let (status, body) =
+        match cached_tag.is_some_and(|it| it.as_bytes().ends_with(ASSETS_ETAG.as_bytes())) {
+            true => (StatusCode::NOT_MODIFIED, Body::empty()),
+            false => (StatusCode::OK, Body::from(*content)),
+        };
     let response = Response::builder()
         .status(status)
         .header(CONTENT_TYPE, content_type)
-        .header(CONTENT_SECURITY_POLICY, POLICY)
+        .header(CONTENT_SECURITY_POLICY, ASSETS_CSP)
         .header(CACHE_CONTROL, "no-cache")
-        .header(ETAG, &*TAG);
+        .header(ETAG, &*ASSETS_ETAG);
     response.body(body).map_err(ConsoleError::internal)
 }
 

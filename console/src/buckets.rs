@@ -16,7 +16,7 @@ use crate::listing::Folder;
 use crate::request::ApiRequest;
 use crate::user::{User, document, s3_head};
 
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 
 #[derive(Serialize)]
 struct BucketsView {
@@ -65,7 +65,7 @@ impl Console {
         prefix: &str,
         after: Option<&str>,
     ) -> Reply<BucketsView> {
-        let limit = PAGE.to_string();
+        let limit = PAGE_SIZE.to_string();
         let mut query = vec![("max-buckets", limit.as_str()), ("prefix", prefix)];
         query.extend(after.map(|token| ("continuation-token", token)));
         let response = self
@@ -105,7 +105,7 @@ impl Console {
             .unwrap_or(0_usize)
             .min(candidates.len());
         let mut buckets: Vec<BucketView> = Vec::new();
-        for (bucket, prefix) in candidates.iter().skip(start).take(PAGE).cloned() {
+        for (bucket, prefix) in candidates.iter().skip(start).take(PAGE_SIZE).cloned() {
             if buckets
                 .last()
                 .is_some_and(|it| it.name == bucket && prefix.starts_with(&it.prefix))
@@ -123,7 +123,7 @@ impl Console {
                 Err(error) => return Err(error),
             }
         }
-        let next = (candidates.len() > start + PAGE).then(|| (start + PAGE).to_string());
+        let next = (candidates.len() > start + PAGE_SIZE).then(|| (start + PAGE_SIZE).to_string());
         Ok(BucketsView {
             buckets,
             next,
@@ -140,7 +140,7 @@ impl Console {
         /// prefix.
         const MAX_MATCHES: usize = 1000;
         let mut candidates = BTreeSet::new();
-        for named in named_by(identity) {
+        for named in resource_prefixes(identity) {
             match named {
                 ResourcePrefix::Folder(bucket, prefix) => drop(candidates.insert((bucket, prefix))),
                 ResourcePrefix::Buckets(start) => {
@@ -167,31 +167,31 @@ impl Console {
     }
 }
 
-fn named_by(identity: &Identity) -> BTreeSet<ResourcePrefix> {
+fn resource_prefixes(identity: &Identity) -> BTreeSet<ResourcePrefix> {
     let user = identity.user.as_ref().map_or("", |it| it.name.as_str());
-    let named = |resource| named(resource, user);
+    let parse = |resource| resource_prefix(resource, user);
     let granted = identity
         .policies
         .iter()
         .flat_map(|it| it.document.allowed_resources());
-    let mut all: BTreeSet<ResourcePrefix> = granted.filter_map(named).collect();
+    let mut all: BTreeSet<ResourcePrefix> = granted.filter_map(parse).collect();
     if let Some(KeyLimit::Policy(limit)) = &identity.key_limit {
-        let of_limit: BTreeSet<ResourcePrefix> =
-            limit.allowed_resources().filter_map(named).collect();
+        let limit_prefixes: BTreeSet<ResourcePrefix> =
+            limit.allowed_resources().filter_map(parse).collect();
         // The key can't exceed its limiting policy. If that policy names only exact buckets, the
         // user's wildcard patterns are redundant.
-        if of_limit
+        if limit_prefixes
             .iter()
             .all(|it| matches!(it, ResourcePrefix::Folder(..)))
         {
             all.retain(|it| matches!(it, ResourcePrefix::Folder(..)));
         }
-        all.extend(of_limit);
+        all.extend(limit_prefixes);
     }
     all
 }
 
-fn named(resource: &str, user: &str) -> Option<ResourcePrefix> {
+fn resource_prefix(resource: &str, user: &str) -> Option<ResourcePrefix> {
     let path = if resource == "*" {
         resource
     } else {
@@ -230,7 +230,7 @@ mod tests {
             ("*", buckets("")),
             ("arn:aws:iam::*:user/ann", None),
         ] {
-            assert_eq!(named(resource, "ann"), expected, "{resource}");
+            assert_eq!(resource_prefix(resource, "ann"), expected, "{resource}");
         }
     }
 }

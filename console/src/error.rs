@@ -62,7 +62,7 @@ impl ConsoleError {
         self.status == StatusCode::SERVICE_UNAVAILABLE
     }
 
-    pub(crate) fn note(&self, trail: &Trail) {
+    pub(crate) fn record_in(&self, trail: &Trail) {
         trail.error(self.code.clone());
         if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&self.status) {
             trail.refusal_unless_decided(|| self.message.clone());

@@ -56,7 +56,7 @@ impl Console {
             .collect();
         let query: Vec<(&str, &str)> = parameters.iter().map(|it| (&*it.0, &*it.1)).collect();
         let mut head = s3_head(request.head.method.clone(), &bucket, &key, &query)?;
-        head.headers = listed(&request.head.headers, &REQUEST_HEADERS);
+        head.headers = filter_headers(&request.head.headers, &REQUEST_HEADERS);
         head.extensions.insert(request_id(request));
         let is_upload = head.method == Method::PUT
             && !key.is_empty()
@@ -67,9 +67,9 @@ impl Console {
             true => streamed(body),
             false => with_digest(body, &mut head.headers).await?,
         };
-        let (mut answer, body) = self.send_to_s3(user, head, body).await?.into_parts();
-        answer.headers = inert(&answer.headers, &key);
-        Ok(Response::from_parts(answer, Body::new(body)))
+        let (mut response, body) = self.send_to_s3(user, head, body).await?.into_parts();
+        response.headers = download_headers(&response.headers, &key);
+        Ok(Response::from_parts(response, Body::new(body)))
     }
 
     pub(crate) async fn forward_to_admin(
@@ -106,7 +106,7 @@ fn request_id(request: &ApiRequest) -> RequestId {
         .unwrap_or_else(RequestId::generate)
 }
 
-fn listed(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
+fn filter_headers(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
     let passes = |name: &str| names.contains(&name) || name.starts_with("x-amz-");
     let passed = headers.iter().filter(|(name, _)| passes(name.as_str()));
     passed
@@ -141,8 +141,8 @@ async fn with_digest(body: Body, headers: &mut HeaderMap) -> Reply<InternalBody>
 /// The body is marked as a download, and keeps its content type only if it is an image, video or
 /// audio. The elements that display those ignore `Content-Disposition` and don't run the scripts of
 /// an SVG.
-fn inert(stored: &HeaderMap, key: &str) -> HeaderMap {
-    let mut headers = listed(stored, &RESPONSE_HEADERS);
+fn download_headers(stored: &HeaderMap, key: &str) -> HeaderMap {
+    let mut headers = filter_headers(stored, &RESPONSE_HEADERS);
     let stored_type = stored.get(CONTENT_TYPE);
     headers.extend(stored_type.map(|it| {
         (
@@ -170,10 +170,10 @@ fn media_type(stored: Option<&HeaderValue>) -> HeaderValue {
     let essence = stored
         .and_then(|it| it.to_str().ok()?.split(';').next())
         .map(str::trim);
-    let kept = essence
+    let media = essence
         .filter(is_media)
         .and_then(|it| HeaderValue::try_from(it).ok());
-    kept.unwrap_or(HeaderValue::from_static("application/octet-stream"))
+    media.unwrap_or(HeaderValue::from_static("application/octet-stream"))
 }
 
 pub(crate) fn attachment(name: &str) -> HeaderValue {

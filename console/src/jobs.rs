@@ -24,17 +24,17 @@ use uuid::Uuid;
 
 use crate::Console;
 use crate::error::{ConsoleError, Reply, json, to_json};
-use crate::listing::{Folder, Listed};
+use crate::listing::{Folder, ListedObject};
 use crate::request::{ApiRequest, Client, read_json};
 use crate::user::{User, retried, s3_head};
 
 /// Maximum number of jobs per access key, including finished ones.
 const MAX_JOBS: usize = 50;
-const KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
+const RECORD_LIFETIME_MS: u64 = 30 * 24 * 3600 * 1000;
 /// A job whose record has not been updated for this long is taken over.
 const STALLED_MS: u64 = 20_000;
-const PAGE: usize = 1000;
-const DELETES_AT_ONCE: usize = 32;
+const PAGE_SIZE: usize = 1000;
+const MAX_CONCURRENT_DELETES: usize = 32;
 /// No delete starts from a listing older than this, because the object may have been replaced
 /// since.
 const LISTING_LIFETIME: Duration = Duration::from_secs(1);
@@ -92,12 +92,12 @@ impl Job {
         matches!(self.stage, Stage::Counting | Stage::Deleting)
     }
 
-    fn of(record: &ConsoleRecord) -> Reply<Self> {
+    fn from_record(record: &ConsoleRecord) -> Reply<Self> {
         serde_json::from_str(&record.detail).map_err(ConsoleError::internal)
     }
 
     /// Counts the result of a delete and advances the position past its key.
-    fn pass(&mut self, key: &str, is_deleted: Reply<bool>) {
+    fn record_delete(&mut self, key: &str, is_deleted: Reply<bool>) {
         match is_deleted {
             Ok(true) => self.deleted += 1,
             Ok(false) => self.kept += 1,
@@ -138,7 +138,7 @@ impl Console {
             ));
         }
         self.list(user, &folder, "", 1).await?;
-        self.make_room_for_a_job(user).await?;
+        self.evict_oldest_job(user).await?;
         let now_ms = self.metadata().now_ms();
         let job = Job {
             folder,
@@ -158,7 +158,7 @@ impl Console {
             kind: RecordKind::Job,
             id: Uuid::now_v7().simple().to_string(),
             owner: user.owner(),
-            expires_ms: now_ms + KEPT_MS,
+            expires_ms: now_ms + RECORD_LIFETIME_MS,
             detail: to_json(&job),
         };
         self.metadata().add_console_record(record.clone()).await?;
@@ -189,7 +189,7 @@ impl Console {
     /// Stops a running job, or removes a finished job from the list.
     pub(crate) async fn end_job(&self, user: &User, request: &ApiRequest) -> Reply {
         while let Some(mut record) = self.own_record(user, RecordKind::Job, request).await? {
-            let mut job = Job::of(&record)?;
+            let mut job = Job::from_record(&record)?;
             let is_ended = if job.is_running() {
                 job.stage = Stage::Stopped;
                 self.save(&mut record, &mut job).await?
@@ -211,11 +211,11 @@ impl Console {
             .await?;
         records
             .into_iter()
-            .map(|it| Job::of(&it).map(|job| (it, job)))
+            .map(|it| Job::from_record(&it).map(|job| (it, job)))
             .collect()
     }
 
-    async fn make_room_for_a_job(&self, user: &User) -> Reply<()> {
+    async fn evict_oldest_job(&self, user: &User) -> Reply<()> {
         let jobs = self.jobs_of(user).await?;
         if jobs.len() < MAX_JOBS {
             return Ok(());
@@ -288,7 +288,7 @@ impl Console {
         let user = self.refreshed(user, job.client).await?;
         let user =
             &user.ok_or_else(|| ConsoleError::signed_out("The access key is no longer valid."))?;
-        let page = self.list(user, &job.folder, &job.after, PAGE).await?;
+        let page = self.list(user, &job.folder, &job.after, PAGE_SIZE).await?;
         let last = page.objects.last().map(|it| it.key.clone());
         if job.stage == Stage::Counting {
             job.total += page.objects.len() as u64;
@@ -312,7 +312,7 @@ impl Console {
         user: &User,
         record: &mut ConsoleRecord,
         job: &mut Job,
-        objects: &[Listed],
+        objects: &[ListedObject],
     ) -> Reply<ControlFlow<()>> {
         let (bucket, as_of_ms) = (&job.folder.bucket.clone(), job.as_of_ms);
         let delete = |object| {
@@ -322,7 +322,11 @@ impl Console {
         };
         let deletes: Vec<_> = objects.iter().map(delete).collect();
         let fresh = stream::iter(deletes).take_until(sleep(LISTING_LIFETIME));
-        let mut results = pin!(fresh.buffered(DELETES_AT_ONCE).zip(stream::iter(objects)));
+        let mut results = pin!(
+            fresh
+                .buffered(MAX_CONCURRENT_DELETES)
+                .zip(stream::iter(objects))
+        );
         // The position must not advance past a delete that needs a retry. The objects that remain
         // after it are listed again.
         let mut has_gap = false;
@@ -335,7 +339,7 @@ impl Console {
                 has_gap |= is_deleted.as_ref().is_err_and(ConsoleError::is_temporary);
                 match has_gap {
                     true => job.deleted += u64::from(is_deleted.unwrap_or(false)),
-                    false => job.pass(&object.key, is_deleted),
+                    false => job.record_delete(&object.key, is_deleted),
                 }
             }
             if !self.save(record, job).await? {
@@ -353,7 +357,7 @@ impl Console {
         &self,
         user: &User,
         bucket: &str,
-        object: &Listed,
+        object: &ListedObject,
         as_of_ms: u64,
     ) -> Reply<bool> {
         if object.modified_ms > as_of_ms {

@@ -95,7 +95,7 @@ impl Console {
         Self {
             parts: Arc::new(parts),
             sign_ins: Arc::default(),
-            archives: Arc::new(Semaphore::new(archive::MAX_AT_ONCE)),
+            archives: Arc::new(Semaphore::new(archive::MAX_CONCURRENT_ARCHIVES)),
             tasks: Arc::new(Mutex::new(TaskSet::new(Backoff::from_millis(0, 0)))),
         }
     }
@@ -122,7 +122,7 @@ impl Console {
             }
             Ok(response) => response,
             Err(error) => {
-                error.note(entry.trail());
+                error.record_in(entry.trail());
                 error.response(id)
             }
         };

@@ -16,7 +16,7 @@ pub(crate) struct Folder {
     pub(crate) prefix: String,
 }
 
-pub(crate) struct Listed {
+pub(crate) struct ListedObject {
     pub(crate) key: String,
     pub(crate) size: u64,
     pub(crate) etag: String,
@@ -24,7 +24,7 @@ pub(crate) struct Listed {
 }
 
 pub(crate) struct Page {
-    pub(crate) objects: Vec<Listed>,
+    pub(crate) objects: Vec<ListedObject>,
     pub(crate) is_last: bool,
 }
 
@@ -53,14 +53,14 @@ impl Console {
             objects: page
                 .take_all("Contents")
                 .into_iter()
-                .map(listed)
+                .map(parse_entry)
                 .collect::<Reply<_>>()?,
             is_last: page.require_text("IsTruncated")? != "true",
         })
     }
 }
 
-fn listed(mut entry: Element) -> Reply<Listed> {
+fn parse_entry(mut entry: Element) -> Reply<ListedObject> {
     let key = entry.require_text("Key")?;
     let key = form_urlencoded::parse(key.as_bytes())
         .next()
@@ -72,7 +72,7 @@ fn listed(mut entry: Element) -> Reply<Listed> {
             "an entry of a listing can't be read",
         ));
     };
-    Ok(Listed {
+    Ok(ListedObject {
         key,
         size,
         etag: entry.require_text("ETag")?,

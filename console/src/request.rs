@@ -17,7 +17,7 @@ use crate::error::{ConsoleError, Reply};
 
 /// Another origin can't send this header without a preflight, and no preflight is ever allowed. `SameSite` is not
 /// enough: a page on the S3 port of the same host is the same site.
-const OWN_PAGE: &str = "x-holdfast-console";
+const CSRF_HEADER: &str = "x-holdfast-console";
 
 const MAX_JSON_LEN: usize = 64 << 10;
 
@@ -82,13 +82,13 @@ impl ApiRequest {
         Ok((request, body))
     }
 
-    /// Returns whether the request may come from another origin. Reads need no `OWN_PAGE` header,
+    /// Returns whether the request may come from another origin. Reads need no `CSRF_HEADER` header,
     /// because images and downloads are plain GETs, and other origins can't read their responses.
     fn is_cross_origin(&self) -> bool {
         let is_read = [Method::GET, Method::HEAD].contains(&self.head.method);
         let site = self.header("sec-fetch-site");
         site.is_some_and(|it| !["same-origin", "none"].contains(&it))
-            || !is_read && self.header(OWN_PAGE).is_none()
+            || !is_read && self.header(CSRF_HEADER).is_none()
     }
 
     /// Returns the handle that collects this request's details for the audit log.

@@ -222,7 +222,7 @@ impl Console {
     ) -> Reply<User> {
         // Pasted secrets often end with whitespace.
         let given = [hash(&[secret]), hash(&[secret.trim()])];
-        let is_right = |user: &User| {
+        let has_secret = |user: &User| {
             let own = hash(&[&user.secret]);
             given
                 .iter()
@@ -231,7 +231,7 @@ impl Console {
         let user = self
             .user(access_key, None, request.client)
             .await?
-            .filter(is_right);
+            .filter(has_secret);
         user.ok_or_else(|| {
             ConsoleError::signed_out(
                 "The access key or the secret key is wrong, or the key is disabled or has expired.",

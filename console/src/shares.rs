@@ -19,7 +19,7 @@ use crate::request::{ApiRequest, read_json};
 use crate::session::Session;
 use crate::user::{User, s3_head, s3_path};
 
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 
 #[derive(Deserialize)]
 struct NewShare {
@@ -63,11 +63,11 @@ impl Console {
         let (is_tls, host, port) = match &self.parts.public_url {
             Some(url) => (url.is_tls(), url.host().to_ascii_lowercase(), url.port()),
             None => {
-                let asked = request
+                let requested = request
                     .header(HOST)
                     .and_then(|it| it.parse::<Authority>().ok());
-                let asked = asked.filter(|_| listener.ip().is_unspecified());
-                let host = asked.map_or_else(
+                let requested = requested.filter(|_| listener.ip().is_unspecified());
+                let host = requested.map_or_else(
                     || listener.ip().to_string(),
                     |it| it.host().to_ascii_lowercase(),
                 );
@@ -133,14 +133,17 @@ impl Console {
 
     pub(crate) async fn shares(&self, user: &User, request: &ApiRequest) -> Reply {
         let (owner, after) = (user.owner(), request.parameter("after"));
-        let records =
-            self.metadata()
-                .console_records(RecordKind::Share, &owner, after.as_deref(), PAGE + 1);
+        let records = self.metadata().console_records(
+            RecordKind::Share,
+            &owner,
+            after.as_deref(),
+            PAGE_SIZE + 1,
+        );
         let records = records.await?;
-        let next = (records.len() > PAGE).then(|| records[PAGE - 1].id.clone());
+        let next = (records.len() > PAGE_SIZE).then(|| records[PAGE_SIZE - 1].id.clone());
         let shares = records
             .into_iter()
-            .take(PAGE)
+            .take(PAGE_SIZE)
             .map(|it| self.share_view(user, it));
         Ok(json(&SharesView {
             shares: shares.collect::<Reply<_>>()?,

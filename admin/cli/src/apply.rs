@@ -30,10 +30,10 @@ use tokio::time::{Instant, sleep};
 use self::file::{BucketEntry, ClusterFile};
 use self::plan::history::BucketHistory;
 use self::plan::regions::remote_region;
-use self::plan::{Allowed, Change, Cluster, Plan, Stage, notes, plan};
+use self::plan::{Change, Cluster, Plan, PlanOptions, Stage, notes, plan};
 use self::report::{Outcome, Report};
 use super::Admin;
-use super::client::Answer;
+use super::client::ApiResponse;
 use super::snapshots::settings;
 
 #[derive(Debug, Args)]
@@ -62,23 +62,23 @@ pub struct ApplyArgs {
 }
 
 /// Total time that a run waits for processes and machines that are still starting.
-const PATIENCE: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_secs(1);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval between two `waiting: …` lines.
-const BETWEEN_LINES: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of applied records per request, because a request body is limited to 64 KiB.
-const NOTES_AT_ONCE: usize = 200;
+const MAX_NOTES_PER_REQUEST: usize = 200;
 
 /// The state of one `apply` run.
 struct Run<'a> {
     admin: &'a Admin,
     file: ClusterFile,
-    waiting: Waiting,
+    retry: RetryTimer,
 }
 
 /// Returns the name and the address, if given, of each storage node in a cluster file.
 pub fn nodes_in(file: &std::path::Path) -> anyhow::Result<Vec<(String, Option<String>)>> {
-    let nodes = ClusterFile::read_alone(file)?.node.into_iter();
+    let nodes = ClusterFile::read_without_includes(file)?.node.into_iter();
     Ok(nodes
         .map(|node| (node.name().to_owned(), node.address))
         .collect())
@@ -90,24 +90,24 @@ pub(super) fn validate(text: &str) -> Result<(), crate::text::invalid::Invalid> 
 }
 
 /// The deadline for waiting, and the time at which the next `waiting: …` line is due.
-struct Waiting {
-    until: Instant,
+struct RetryTimer {
+    deadline: Instant,
     next_line: Instant,
 }
 
-impl Waiting {
-    /// Returns false if the deadline has passed. Otherwise prints `what_for` if a line is due,
+impl RetryTimer {
+    /// Returns false if the deadline has passed. Otherwise prints `cause` if a line is due,
     /// sleeps briefly and returns true.
-    async fn goes_on(&mut self, what_for: &str) -> bool {
+    async fn wait(&mut self, cause: &str) -> bool {
         let now = Instant::now();
-        if now >= self.until {
+        if now >= self.deadline {
             return false;
         }
         if now >= self.next_line {
-            eprintln!("waiting: {what_for}");
-            self.next_line = now + BETWEEN_LINES;
+            eprintln!("waiting: {cause}");
+            self.next_line = now + PROGRESS_INTERVAL;
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         true
     }
 }
@@ -118,8 +118,8 @@ impl Admin {
         for warning in &file.warnings {
             eprintln!("warning: {warning}");
         }
-        let allowed = Allowed {
-            by_hand: args.yes,
+        let options = PlanOptions {
+            override_manual: args.yes,
             prune: args.prune,
             force: args.force,
         };
@@ -127,17 +127,17 @@ impl Admin {
         let mut run = Run {
             admin: self,
             file,
-            waiting: Waiting {
-                until: now + PATIENCE,
+            retry: RetryTimer {
+                deadline: now + WAIT_TIMEOUT,
                 next_line: now,
             },
         };
         let mut report = Report::new(self.json, args.dry_run);
         let mut last = if args.dry_run {
-            let cluster = run.look().await?;
-            plan(&run.file, &cluster, allowed)
+            let cluster = run.read_cluster().await?;
+            plan(&run.file, &cluster, options)
         } else {
-            run.bring_about(allowed, &mut report).await?
+            run.converge(options, &mut report).await?
         };
         if args.partial {
             plan::regions::defer_remote(&mut last);
@@ -148,32 +148,37 @@ impl Admin {
 
 impl Run<'_> {
     /// Makes all possible changes. Returns the plan for the remaining differences from the file.
-    async fn bring_about(&mut self, allowed: Allowed, report: &mut Report) -> anyhow::Result<Plan> {
+    async fn converge(
+        &mut self,
+        options: PlanOptions,
+        report: &mut Report,
+    ) -> anyhow::Result<Plan> {
         let mut zones_are_fresh = false;
         loop {
-            let mut cluster = self.look().await?;
+            let mut cluster = self.read_cluster().await?;
             cluster.zones_are_fresh = zones_are_fresh;
-            let plan = plan(&self.file, &cluster, allowed);
+            let plan = plan(&self.file, &cluster, options);
             let untried = plan.changes.iter().filter(|it| !report.has(it));
             let untried: Vec<Change> = untried.cloned().collect();
-            if let Some(node) = self.missed(&cluster, untried.is_empty()) {
-                let what_for = format!("node {} is offline: {}", node.name, node.reason);
-                if self.waiting.goes_on(&what_for).await {
+            if let Some(node) = self.offline_node(&cluster, untried.is_empty()) {
+                let cause = format!("node {} is offline: {}", node.name, node.reason);
+                if self.retry.wait(&cause).await {
                     continue;
                 }
             }
             let Some(stage) = untried.first().map(|change| change.stage) else {
-                self.note(&cluster).await?;
+                self.save_notes(&cluster).await?;
                 return Ok(plan);
             };
             let next = untried.into_iter().filter(|it| it.stage == stage);
-            let is_of_bucket = |it: &&Change| (Stage::Bucket..Stage::Key).contains(&it.stage);
-            let mut open = plan.changes.iter().filter(is_of_bucket);
+            let is_bucket_change = |it: &&Change| (Stage::Bucket..Stage::Key).contains(&it.stage);
+            let mut bucket_changes = plan.changes.iter().filter(is_bucket_change);
             let is_refused = plan
                 .problems
                 .iter()
                 .any(|it| it.what.starts_with("bucket "));
-            if stage == Stage::Key && (is_refused || open.any(|it| report.has_failed(it))) {
+            if stage == Stage::Key && (is_refused || bucket_changes.any(|it| report.has_failed(it)))
+            {
                 let reason =
                     "not tried, so that nothing is written to a bucket that lacks its settings";
                 for change in next {
@@ -181,34 +186,38 @@ impl Run<'_> {
                 }
                 continue;
             }
-            self.make(next.collect(), &cluster, report).await?;
+            self.make_changes(next.collect(), &cluster, report).await?;
             zones_are_fresh |= stage == Stage::Node;
         }
     }
 
     /// Returns an offline node to wait for. A node that already has drives is waited for only after
     /// all other changes are done.
-    fn missed<'c>(&self, cluster: &'c Cluster, is_all_else_done: bool) -> Option<&'c NodeView> {
+    fn offline_node<'c>(
+        &self,
+        cluster: &'c Cluster,
+        is_all_else_done: bool,
+    ) -> Option<&'c NodeView> {
         let is_named = |name: &str| {
             let mut entries = self.file.node.iter();
             entries.any(|it| it.name() == name && remote_region(it, cluster).is_none())
         };
-        let mut away = cluster.nodes.iter().filter(|it| !it.online);
-        away.find(|it| is_named(&it.name) && (is_all_else_done || it.drives == 0))
+        let mut offline = cluster.nodes.iter().filter(|it| !it.online);
+        offline.find(|it| is_named(&it.name) && (is_all_else_done || it.drives == 0))
     }
 
     /// Makes changes that are independent of each other. Changes that failed temporarily are
     /// planned again until the deadline.
-    async fn make(
+    async fn make_changes(
         &mut self,
         changes: Vec<Change>,
         cluster: &Cluster,
         report: &mut Report,
     ) -> anyhow::Result<()> {
-        let mut later = Vec::new();
+        let mut to_retry = Vec::new();
         for change in changes {
-            match self.make_one(&change).await {
-                Outcome::Unavailable(reason) => later.push((change, reason)),
+            match self.make_change(&change).await {
+                Outcome::Unavailable(reason) => to_retry.push((change, reason)),
                 // Continuing would create the file's buckets again, and they would look empty to
                 // their clients.
                 Outcome::Failed(reason)
@@ -220,32 +229,32 @@ impl Run<'_> {
                 outcome => report.add(change, outcome)?,
             }
         }
-        let Some((change, reason)) = later.first() else {
+        let Some((change, reason)) = to_retry.first() else {
             return Ok(());
         };
-        let what_for = format!("{}: {reason}", change.words);
-        if !self.waiting.goes_on(&what_for).await {
-            for (change, reason) in later {
+        let cause = format!("{}: {reason}", change.description);
+        if !self.retry.wait(&cause).await {
+            for (change, reason) in to_retry {
                 report.add(change, Outcome::Failed(reason))?;
             }
         }
         Ok(())
     }
 
-    async fn make_one(&self, change: &Change) -> Outcome {
+    async fn make_change(&self, change: &Change) -> Outcome {
         let mut request = change.request.clone();
         // Pruning counts the data left on the drives, and adding a link tests it, so both are slow.
         // Other changes time out early and are retried.
         request.is_slow = matches!(change.stage, Stage::Link | Stage::Prune);
-        let answer = match self.admin.client.send(request).await {
-            Ok(answer) => answer,
+        let response = match self.admin.client.send(request).await {
+            Ok(response) => response,
             Err(error) => return Outcome::Unavailable(format!("{error:#}")),
         };
-        let is_unavailable = answer.is_unavailable();
-        let is_too_early = answer.is_conflict() && change.request.method == Method::DELETE;
-        match answer.good() {
-            Ok(answer) => {
-                self.print_warnings(change, &answer.text());
+        let is_unavailable = response.is_unavailable();
+        let is_too_early = response.is_conflict() && change.request.method == Method::DELETE;
+        match response.error_for_status() {
+            Ok(response) => {
+                self.print_warnings(change, &response.text());
                 Outcome::Done
             }
             Err(error) if is_unavailable => Outcome::Unavailable(format!("{error:#}")),
@@ -260,12 +269,12 @@ impl Run<'_> {
         let warnings = response["warnings"].as_array().into_iter().flatten();
         for warning in warnings.filter_map(Value::as_str) {
             if !self.file.warnings.iter().any(|it| it.ends_with(warning)) {
-                eprintln!("warning: {}: {warning}", change.words);
+                eprintln!("warning: {}: {warning}", change.description);
             }
         }
     }
 
-    async fn look(&mut self) -> anyhow::Result<Cluster> {
+    async fn read_cluster(&mut self) -> anyhow::Result<Cluster> {
         let applied = self.get(api::GetApplied.request()).await?;
         let nodes = self.get(api::ListNodes.request()).await?;
         let drives = self.get(api::ListDrives.request()).await?;
@@ -337,7 +346,7 @@ impl Run<'_> {
                         .is_none_or(|key| *key == it.access_key)
             });
             if has_its_key && fields.secret_key.is_some() {
-                let secret = plan::links::only(fields, &["secret"]);
+                let secret = plan::links::select_fields(fields, &["secret"]);
                 if !self
                     .get(api::CompareLinkSecret::new(name).with(&secret))
                     .await?
@@ -383,13 +392,13 @@ impl Run<'_> {
     ) -> anyhow::Result<V> {
         loop {
             let client = &self.admin.client;
-            let answer = client.send(request.clone()).await;
-            let is_there = answer.as_ref().is_ok_and(|it| !it.is_unavailable());
-            match answer.and_then(Answer::good) {
-                Ok(answer) => return answer.json(),
-                Err(error) if is_there => return Err(error),
+            let response = client.send(request.clone()).await;
+            let is_reachable = response.as_ref().is_ok_and(|it| !it.is_unavailable());
+            match response.and_then(ApiResponse::error_for_status) {
+                Ok(response) => return response.json(),
+                Err(error) if is_reachable => return Err(error),
                 Err(error) => {
-                    if !self.waiting.goes_on(&format!("{error:#}")).await {
+                    if !self.retry.wait(&format!("{error:#}")).await {
                         return Err(error);
                     }
                 }
@@ -397,10 +406,10 @@ impl Run<'_> {
         }
     }
 
-    async fn note(&self, cluster: &Cluster) -> anyhow::Result<()> {
+    async fn save_notes(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let mut notes = notes(&self.file, cluster).into_iter();
         loop {
-            let applied: BTreeMap<_, _> = notes.by_ref().take(NOTES_AT_ONCE).collect();
+            let applied: BTreeMap<_, _> = notes.by_ref().take(MAX_NOTES_PER_REQUEST).collect();
             if applied.is_empty() {
                 return Ok(());
             }

@@ -44,7 +44,7 @@ pub(super) struct Client {
 }
 
 /// A response of the admin API. If it reports success, its body is a `V`.
-pub(super) struct Answer<V> {
+pub(super) struct ApiResponse<V> {
     status: StatusCode,
     body: Bytes,
     /// For a 403, the refused key and where it was found.
@@ -68,22 +68,22 @@ impl Client {
     pub(super) async fn call<V>(
         &self,
         request: impl Into<ApiRequest<V>>,
-    ) -> anyhow::Result<Answer<V>> {
-        self.send(request).await?.good()
+    ) -> anyhow::Result<ApiResponse<V>> {
+        self.send(request).await?.error_for_status()
     }
 
     /// Sends a request and returns the response, whatever its status.
     pub(super) async fn send<V>(
         &self,
         request: impl Into<ApiRequest<V>>,
-    ) -> anyhow::Result<Answer<V>> {
+    ) -> anyhow::Result<ApiResponse<V>> {
         let request: ApiRequest<V> = request.into();
         let had_region = self.region.get().is_some();
-        let answer = self.send_once(&request).await?;
+        let response = self.send_once(&request).await?;
         // The server refused the signature, so it did nothing and the request can be sent again.
-        match answer.expected_region().filter(|_| !had_region) {
+        match response.expected_region().filter(|_| !had_region) {
             Some(region) => self.region.get_or_init(|| region),
-            None => return Ok(answer),
+            None => return Ok(response),
         };
         self.send_once(&request).await
     }
@@ -101,26 +101,26 @@ impl Client {
             region: self.region.clone(),
             credentials: Some(Credentials { key, token, source }),
         };
-        let answer = client.send(holdfast_admin_api::api::GetApplied).await;
-        let error = answer.map(|it| serde_json::from_slice::<ErrorView>(&it.body));
+        let response = client.send(holdfast_admin_api::api::GetApplied).await;
+        let error = response.map(|it| serde_json::from_slice::<ErrorView>(&it.body));
         matches!(error, Ok(Ok(it)) if it.error.code == "SignatureDoesNotMatch")
     }
 
-    async fn send_once<V>(&self, request: &ApiRequest<V>) -> anyhow::Result<Answer<V>> {
-        let deadline = if request.is_slow {
-            LONG_DEADLINE
+    async fn send_once<V>(&self, request: &ApiRequest<V>) -> anyhow::Result<ApiResponse<V>> {
+        let limit = if request.is_slow {
+            LONG_TIMEOUT
         } else {
-            DEADLINE
+            TIMEOUT
         };
-        let what = format!("the admin API at {}", self.endpoint);
+        let target = format!("the admin API at {}", self.endpoint);
         let exchange = self.exchange(request.method.clone(), &request.path, request.body.clone());
-        let Ok(answer) = tokio::time::timeout(deadline, exchange).await else {
-            bail!("{what} did not respond in {} s", deadline.as_secs());
+        let Ok(response) = tokio::time::timeout(limit, exchange).await else {
+            bail!("{target} did not respond in {} s", limit.as_secs());
         };
-        let (status, body) = answer.with_context(|| format!("can't reach {what}"))?;
+        let (status, body) = response.with_context(|| format!("can't reach {target}"))?;
         let refused = self.credentials.as_ref();
         let refused = refused.filter(|_| status == StatusCode::FORBIDDEN);
-        Ok(Answer {
+        Ok(ApiResponse {
             status,
             body,
             signer: refused.map(|it| format!("{} from {}", it.key.access_key, it.source)),
@@ -138,7 +138,7 @@ impl Client {
         let stream = self.endpoint.connect().await?;
         let (mut sender, _) = holdfast_net::client::open(stream, &http1::Builder::new()).await?;
         let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, MAX_ANSWER_LEN)
+        let body = Limited::new(body, MAX_RESPONSE_LEN)
             .collect()
             .await
             .map_err(anyhow::Error::from_boxed)?;
@@ -181,10 +181,10 @@ impl Client {
     }
 }
 
-impl<V> Answer<V> {
+impl<V> ApiResponse<V> {
     /// Returns the response if it reports success, and otherwise an error with the server's
     /// message.
-    pub(super) fn good(self) -> anyhow::Result<Self> {
+    pub(super) fn error_for_status(self) -> anyhow::Result<Self> {
         if self.status.is_success() {
             return Ok(self);
         }
@@ -268,11 +268,11 @@ impl<V> Answer<V> {
 }
 
 /// Timeout for connecting, sending the request and reading the whole response.
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a request that scans all placements, of which there can be hundreds of millions.
-const LONG_DEADLINE: Duration = Duration::from_secs(3600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum size of a response. A status with a hundred drives is far smaller.
-const MAX_ANSWER_LEN: usize = 16 << 20;
+const MAX_RESPONSE_LEN: usize = 16 << 20;
 
 /// A key and where it was found.
 pub struct Credentials {

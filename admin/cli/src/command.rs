@@ -10,7 +10,7 @@ use holdfast_admin_api::status::probes::ReadyView;
 use crate::apply::ApplyArgs;
 use crate::buckets::BucketCommand;
 use crate::buckets::rate_limit::KeyRateArgs;
-use crate::client::{Answer, Client, Connection};
+use crate::client::{ApiResponse, Client, Connection};
 use crate::https::HttpsCommand;
 use crate::iam::IamArgs;
 use crate::iam::key_pair::KeyPairArgs;
@@ -237,32 +237,32 @@ impl TopicCommand {
 /// signed request, so the request is repeated with a key if needed.
 async fn ready(connection: &dyn Connection, args: &ReadyArgs) -> anyhow::Result<()> {
     let readiness = api::GetReadiness::new().writes(args.writes.then_some(""));
-    let open = Client::new(connection, None)?;
-    let mut answer = open.send(readiness.request()).await?;
-    let says_why = |answer: &Answer<ReadyView>| {
-        let view = answer.json();
+    let unsigned = Client::new(connection, None)?;
+    let mut response = unsigned.send(readiness.request()).await?;
+    let has_reasons = |response: &ApiResponse<ReadyView>| {
+        let view = response.json();
         view.is_ok_and(|it| it.readiness.writes || !it.readiness.reasons.is_empty())
     };
-    if answer.is_forbidden() || !says_why(&answer) {
+    if response.is_forbidden() || !has_reasons(&response) {
         match connection.credentials() {
             Ok(key) => {
                 let signed = Client::new(connection, Some(key))?;
                 let with_reasons = signed.send(readiness.request()).await?;
                 // If the key lacks the right, keep the unsigned response.
-                if answer.is_forbidden() || !with_reasons.is_forbidden() {
-                    answer = with_reasons;
+                if response.is_forbidden() || !with_reasons.is_forbidden() {
+                    response = with_reasons;
                 }
             }
-            Err(error) if answer.is_forbidden() => return Err(error),
+            Err(error) if response.is_forbidden() => return Err(error),
             Err(_) => {}
         }
     }
-    if answer.is_forbidden() {
-        return answer.good().map(drop);
+    if response.is_forbidden() {
+        return response.error_for_status().map(drop);
     }
-    let view: ReadyView = answer.json()?;
+    let view: ReadyView = response.json()?;
     if connection.wants_json() {
-        out(&answer.text())?;
+        out(&response.text())?;
     } else {
         out(&show::ready(&view))?;
     }

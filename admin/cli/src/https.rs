@@ -84,8 +84,9 @@ impl Admin {
     }
 
     async fn wait_for_certificate(&self, fingerprint: &str) -> anyhow::Result<()> {
-        let lacks = |it: &HttpsServerView| it.fingerprint.as_deref() != Some(fingerprint);
-        let is_pending = |it: &HttpsServerView| lacks(it) && it.fingerprint.is_some();
+        let lacks_certificate =
+            |it: &HttpsServerView| it.fingerprint.as_deref() != Some(fingerprint);
+        let is_pending = |it: &HttpsServerView| lacks_certificate(it) && it.fingerprint.is_some();
         let deadline = Instant::now() + TIMEOUT;
         let view = loop {
             match self.fetch(api::GetHttps).await {
@@ -97,7 +98,7 @@ impl Admin {
             }
         };
         self.print_value(&view, table)?;
-        if view.servers.is_empty() || view.servers.iter().any(lacks) {
+        if view.servers.is_empty() || view.servers.iter().any(lacks_certificate) {
             bail!("not all servers have the new certificate: see `holdfast admin status`");
         }
         Ok(())

@@ -36,7 +36,7 @@ use holdfast_runtime::{decode_text, read_text};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::client::{Answer, Client, Connection};
+use self::client::{ApiResponse, Client, Connection};
 use self::command::KeyCreateArgs;
 
 /// A client that signs its requests to one server, and the chosen output format.
@@ -70,14 +70,18 @@ impl Admin {
         self.client.call(request).await?.json()
     }
 
-    fn print<V>(&self, answer: &Answer<V>, table: impl FnOnce(&V) -> String) -> anyhow::Result<()>
+    fn print<V>(
+        &self,
+        response: &ApiResponse<V>,
+        table: impl FnOnce(&V) -> String,
+    ) -> anyhow::Result<()>
     where
         V: DeserializeOwned,
     {
         if self.json {
-            out(&answer.text())?;
+            out(&response.text())?;
         } else {
-            out(&table(&answer.json()?))?;
+            out(&table(&response.json()?))?;
         }
         Ok(())
     }
@@ -124,7 +128,7 @@ impl Admin {
     }
 
     async fn create_key(&self, args: KeyCreateArgs) -> anyhow::Result<()> {
-        let is_known = args.pair.secret_key_file.is_some();
+        let is_secret_from_file = args.pair.secret_key_file.is_some();
         let rights = match args.s3_only || args.read_only || !args.bucket.is_empty() {
             true => "limited only by the options that you gave",
             false => "with all rights to the whole store",
@@ -138,35 +142,35 @@ impl Admin {
             read_only: args.read_only,
             buckets: args.bucket,
         };
-        let answer = self.client.call(api::CreateKey.with(&body)).await?;
+        let response = self.client.call(api::CreateKey.with(&body)).await?;
         // The note goes to standard error, because scripts parse standard output.
         eprintln!(
             "note: this is a root key, {rights}.\n\
              For a person or an application, use `holdfast admin iam key create --user NAME`."
         );
-        if is_known {
-            return self.print(&answer, |made: &NewKeyView| {
+        if is_secret_from_file {
+            return self.print(&response, |created: &NewKeyView| {
                 format!(
                     "access key  {}, imported with the given secret\n",
-                    made.access_key
+                    created.access_key
                 )
             });
         }
-        self.print(&answer, text::show::new_key)
+        self.print(&response, text::show::new_key)
     }
 
     async fn retire_master_key(&self, id: &str, lost: bool) -> anyhow::Result<()> {
         let retire = api::RetireMasterKey::new(id).lost(lost.then_some("accept"));
-        let answer = self.client.call(retire.request()).await?;
-        self.print(&answer, |retired: &DeletedView| {
+        let response = self.client.call(retire.request()).await?;
+        self.print(&response, |retired: &DeletedView| {
             format!("retired master key {}\n", retired.deleted)
         })
     }
 
     async fn delete_key(&self, access_key: &str) -> anyhow::Result<()> {
         let delete = api::DeleteKey::new(access_key);
-        let answer = self.client.call(delete.request()).await?;
-        self.print(&answer, |deleted: &DeletedView| {
+        let response = self.client.call(delete.request()).await?;
+        self.print(&response, |deleted: &DeletedView| {
             format!("removed access key {}\n", deleted.deleted)
         })
     }

@@ -283,13 +283,13 @@ async fn anonymous(aliases: &Aliases, words: &[String]) -> anyhow::Result<()> {
         Value::Array(all) => all.clone(),
         one => Vec::from_iter(one.is_object().then(|| one.clone())),
     };
-    let (own, mut others): (Vec<_>, _) = anonymous::split(all)
+    let (for_prefix, mut others): (Vec<_>, _) = anonymous::split(all)
         .into_iter()
         .partition(|it| anonymous::is_for(it, name, prefix));
     let (document, access) = match Vec::from_iter(words.iter().map(String::as_str))[..] {
         ["get"] | [] => {
             let allows = |action: &str| {
-                Value::from(own.clone())
+                Value::from(for_prefix.clone())
                     .to_string()
                     .contains(&format!("\"{action}\""))
             };

@@ -81,7 +81,7 @@ struct Plan {
     region: String,
     looked_at: u64,
     /// The objects that would be lost, by bucket.
-    buckets: Vec<PlanOfBucket>,
+    buckets: Vec<BucketLoss>,
     /// See [`AloneView::offline_drives`].
     offline_drives: u64,
     /// `None` if the request for it failed, as with a worker whose release lacks that route.
@@ -91,7 +91,7 @@ struct Plan {
 }
 
 #[derive(Debug, Serialize)]
-struct PlanOfBucket {
+struct BucketLoss {
     bucket: String,
     count: u64,
     /// Number of these versions that are already unreadable.
@@ -105,7 +105,7 @@ struct PlanOfBucket {
 
 /// The JSON output of `region forget`.
 #[derive(Debug, Default, Serialize)]
-struct Forgotten {
+struct ForgetReport {
     /// Number of blobs that this run processed.
     blobs: u64,
     /// Number of losses in this run and in earlier runs.
@@ -203,7 +203,7 @@ impl Admin {
             safe_points: Vec::new(),
         };
         for bucket in buckets {
-            let mut lost = PlanOfBucket {
+            let mut lost = BucketLoss {
                 bucket: bucket.name,
                 count: 0,
                 already_lost: 0,
@@ -211,10 +211,10 @@ impl Admin {
                 bytes: 0,
                 versions: Vec::new(),
             };
-            let mut alone =
+            let mut request =
                 api::ListVersionsOnlyInRegion::new(&plan.region).bucket(Some(&lost.bucket));
             loop {
-                let page = self.fetch(alone.request()).await?;
+                let page = self.fetch(request.request()).await?;
                 plan.looked_at += page.looked_at;
                 plan.offline_drives = plan.offline_drives.max(page.offline_drives);
                 lost.count += page.versions.len() as u64;
@@ -230,7 +230,7 @@ impl Admin {
                 }
                 progress.set(Position::new("checking objects", plan.looked_at, all));
                 match page.next {
-                    Some(next) => alone.after = Some(next),
+                    Some(next) => request.after = Some(next),
                     None => break,
                 }
             }
@@ -255,7 +255,7 @@ impl Admin {
         self.print_value(&plan, |plan| {
             let metadata = plan.outage.as_ref().map(|it| it.metadata.as_slice());
             describe_metadata(metadata.unwrap_or_default())
-                + &planned(plan)
+                + &describe_losses(plan)
                 + &safe_points::surviving(&plan.safe_points, as_of_ms)
                 + &offline_warning(plan)
                 + &takeover
@@ -270,11 +270,11 @@ impl Admin {
             }
             ReplicationCommand::Pending { of } => {
                 let list = api::ListPendingVersions::new().region(of);
-                self.listed(|after| list.clone().after(after).request())
+                self.print_versions(|after| list.clone().after(after).request())
                     .await
             }
             ReplicationCommand::Lost => {
-                self.listed(|after| api::ListLostVersions::new().after(after).request())
+                self.print_versions(|after| api::ListLostVersions::new().after(after).request())
                     .await
             }
             ReplicationCommand::Restore(args) => self.restore(args).await,
@@ -292,7 +292,7 @@ impl Admin {
             );
         }
         let progress = Progress::start(self.json, "forgetting objects and parts");
-        let mut all = Forgotten::default();
+        let mut all = ForgetReport::default();
         let mut forget = api::ForgetRegion::new(&name);
         let total_lost = loop {
             let part = self.fetch(forget.request()).await?;
@@ -315,13 +315,13 @@ impl Admin {
         let replication = self.fetch(api::GetReplication::new()).await;
         all.loss_points = replication.map(|it| it.loss_points).unwrap_or_default();
         self.print_value(&all, |all| {
-            forgotten(&name, all) + &safe_points::kept(&all.loss_points)
+            describe_forgotten(&name, all) + &safe_points::describe_loss_points(&all.loss_points)
         })
     }
 
     /// Prints a list of versions. Text is printed page by page, because the list may be long. JSON
     /// is printed as one list.
-    async fn listed(
+    async fn print_versions(
         &self,
         page_after: impl Fn(Option<String>) -> ApiRequest<PendingView>,
     ) -> anyhow::Result<()> {
@@ -351,8 +351,8 @@ impl Admin {
     }
 }
 
-fn forgotten(region: &str, all: &Forgotten) -> String {
-    let Forgotten {
+fn describe_forgotten(region: &str, all: &ForgetReport) -> String {
+    let ForgetReport {
         blobs,
         lost,
         versions,
@@ -420,7 +420,7 @@ pub(super) fn describe_metadata(losses: &[MetadataLossView]) -> String {
     text + "\nprovided that the database is available:\n"
 }
 
-fn planned(plan: &Plan) -> String {
+fn describe_losses(plan: &Plan) -> String {
     if plan.buckets.is_empty() {
         return format!(
             "no object data would be lost with region {}: all {} objects are stored in another region\n",
@@ -428,7 +428,7 @@ fn planned(plan: &Plan) -> String {
         );
     }
     let mut table = headed(&["BUCKET", "LOST", "BYTES"]);
-    let mut listed = String::new();
+    let mut details = String::new();
     for bucket in &plan.buckets {
         table.add_row([
             Cell::new(&bucket.bucket),
@@ -437,7 +437,7 @@ fn planned(plan: &Plan) -> String {
         ]);
         for version in &bucket.versions {
             let _infallible = writeln!(
-                listed,
+                details,
                 "{}/{} (version {}, {})",
                 bucket.bucket,
                 version.key.escape_debug(),
@@ -448,17 +448,17 @@ fn planned(plan: &Plan) -> String {
     }
     let already_lost: u64 = plan.buckets.iter().map(|it| it.already_lost).sum();
     if already_lost > 0 {
-        let _infallible = writeln!(listed, "{already_lost} of them can't be read even now");
+        let _infallible = writeln!(details, "{already_lost} of them can't be read even now");
     }
     let in_history: u64 = plan.buckets.iter().map(|it| it.in_history).sum();
     if in_history > 0 {
         let _infallible = writeln!(
-            listed,
+            details,
             "{in_history} of them exist only in snapshots, history windows or forks"
         );
     }
     format!(
-        "if region {} were destroyed now, of {} objects these would be lost:\n{table}\n{listed}",
+        "if region {} were destroyed now, of {} objects these would be lost:\n{table}\n{details}",
         plan.region, plan.looked_at
     )
 }

@@ -18,18 +18,18 @@ use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use super::Admin;
-use super::client::{Answer, Client, Connection};
+use super::client::{ApiResponse, Client, Connection};
 use crate::text::progress::Progress;
 
 /// Time after which the status counts as slow. It normally arrives sooner, even if one database
 /// server hangs.
 const SLOW_AFTER: Duration = Duration::from_secs(4);
 /// Timeout for the findings. A server needs about 3 s for them if the database hangs.
-const FINDINGS_DEADLINE: Duration = Duration::from_secs(6);
+const FINDINGS_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long to wait for a starting server. A server reports that state for only 20 s, so this limit
 /// matters if it keeps restarting.
-const START_DEADLINE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 const START_POLL: Duration = Duration::from_millis(500);
 
 const EXIT_WARNING: i32 = 3;
@@ -59,27 +59,27 @@ impl Admin {
         // With `--json` alone, programs expect the full status, so wait out a failover as for any
         // other request.
         let may_stop_early = args.check || !self.json;
-        let answer = tokio::select! {
-            answer = self.status_after_start() => answer,
+        let response = tokio::select! {
+            response = self.status_after_start() => response,
             findings = database_outage(&unsigned), if may_stop_early => {
                 return self.partial_status(args, findings, "it did not arrive in time");
             }
         };
-        let answer = match answer {
-            Ok(answer) => answer,
+        let response = match response {
+            Ok(response) => response,
             // A server that waits too long for its database can still report its findings.
-            Err(error) => match open_findings(&unsigned).await {
+            Err(error) => match fetch_findings_unsigned(&unsigned).await {
                 None => return Err(error),
                 findings => return self.partial_status(args, findings, &error.to_string()),
             },
         };
-        if !answer.may_be_fault_of_server() {
-            return self.full_status(args, &answer.good()?);
+        if !response.may_be_fault_of_server() {
+            return self.full_status(args, &response.error_for_status()?);
         }
-        let is_refused = answer.is_forbidden();
-        let error = answer.good().err().map(|it| it.to_string());
+        let is_refused = response.is_forbidden();
+        let error = response.error_for_status().err().map(|it| it.to_string());
         let error = error.unwrap_or_default();
-        let findings = open_findings(&unsigned).await;
+        let findings = fetch_findings_unsigned(&unsigned).await;
         // If the server reports no clock skew of its own, this machine's clock is wrong.
         if is_refused
             && !findings
@@ -94,25 +94,29 @@ impl Admin {
 
     /// Fetches the status. Waits while the server is starting, such as after an upgrade, because it
     /// has no verdict yet.
-    async fn status_after_start(&self) -> anyhow::Result<Answer<StatusView>> {
-        let (began, mut progress) = (Instant::now(), None);
+    async fn status_after_start(&self) -> anyhow::Result<ApiResponse<StatusView>> {
+        let (started, mut progress) = (Instant::now(), None);
         loop {
-            let answer = self.client.send(api::GetStatus::new()).await?;
-            let is_starting = answer.is_unavailable() && answer.text().contains(STARTING);
-            if !is_starting || began.elapsed() > START_DEADLINE {
-                return Ok(answer);
+            let response = self.client.send(api::GetStatus::new()).await?;
+            let is_starting = response.is_unavailable() && response.text().contains(STARTING);
+            if !is_starting || started.elapsed() > START_TIMEOUT {
+                return Ok(response);
             }
             progress.get_or_insert_with(|| Progress::start(self.json, "the server is starting"));
             sleep(START_POLL).await;
         }
     }
 
-    fn full_status(&self, args: &StatusArgs, answer: &Answer<StatusView>) -> anyhow::Result<()> {
-        self.print(answer, report::status)?;
+    fn full_status(
+        &self,
+        args: &StatusArgs,
+        response: &ApiResponse<StatusView>,
+    ) -> anyhow::Result<()> {
+        self.print(response, report::status)?;
         if !args.check {
             return Ok(());
         }
-        exit_with(answer.json()?.verdict)
+        exit_with(response.json()?.verdict)
     }
 
     fn partial_status(
@@ -121,7 +125,7 @@ impl Admin {
         findings: Option<Vec<Finding>>,
         error: &str,
     ) -> anyhow::Result<()> {
-        let findings = explained(findings, error);
+        let findings = with_status_failure(findings, error);
         let verdict = Verdict::of(&findings);
         self.print_value(&PartialStatus { verdict, findings }, |status| {
             report::findings(verdict, &status.findings)
@@ -148,7 +152,7 @@ async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
         _ => false,
     };
     sleep(SLOW_AFTER).await;
-    let Some(mut findings) = open_findings(unsigned).await else {
+    let Some(mut findings) = fetch_findings_unsigned(unsigned).await else {
         // A client on another machine gets no findings, so only a timeout can detect a status that
         // never arrives.
         sleep(4 * SLOW_AFTER).await;
@@ -157,19 +161,19 @@ async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
     // Keep polling, because a database lock is reported only after a few seconds.
     while !findings.iter().any(is_outage) {
         sleep(SLOW_AFTER).await;
-        findings = open_findings(unsigned).await.unwrap_or_default();
+        findings = fetch_findings_unsigned(unsigned).await.unwrap_or_default();
     }
     Some(findings)
 }
 
-async fn open_findings(unsigned: &Client) -> Option<Vec<Finding>> {
+async fn fetch_findings_unsigned(unsigned: &Client) -> Option<Vec<Finding>> {
     let request = api::GetReadiness::new().findings(Some("")).request();
-    let answer = timeout(FINDINGS_DEADLINE, unsigned.send(request)).await;
-    answer.ok()?.ok()?.json().ok()?.findings
+    let response = timeout(FINDINGS_TIMEOUT, unsigned.send(request)).await;
+    response.ok()?.ok()?.json().ok()?.findings
 }
 
 /// Adds a finding for the failed status request, unless a critical finding explains the failure.
-fn explained(findings: Option<Vec<Finding>>, error: &str) -> Vec<Finding> {
+fn with_status_failure(findings: Option<Vec<Finding>>, error: &str) -> Vec<Finding> {
     let next_step = match findings {
         Some(_) => {
             "Run `holdfast admin status` again. If this persists, read the logs of the workers."
@@ -209,8 +213,8 @@ mod tests {
     fn a_status_that_fails_is_always_critical() {
         let finding = |severity, code| Finding::new(severity, code, "", "", "");
         let codes = |findings| {
-            let explained = explained(findings, "no worker").into_iter();
-            explained.map(|it| it.code).collect::<Vec<_>>()
+            let all = with_status_failure(findings, "no worker").into_iter();
+            all.map(|it| it.code).collect::<Vec<_>>()
         };
         assert_eq!(codes(None), [Code::StatusIncomplete]);
         let warning = finding(Severity::Warning, Code::ZoneOffline);

@@ -76,7 +76,11 @@ impl Admin {
                 tokio::time::sleep(POLL_EVERY).await;
             }
             trace.cursor = Some(page.cursor);
-            page = self.poll(|| trace.request()).await?.good()?.json()?;
+            page = self
+                .poll(|| trace.request())
+                .await?
+                .error_for_status()?
+                .json()?;
         }
     }
 }

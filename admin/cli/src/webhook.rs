@@ -34,9 +34,9 @@ pub enum WebhookCommand {
     /// them.
     Letters(LettersArgs),
     /// Send dead letters again. They may arrive after newer events for the same keys.
-    Retry(LettersChosen),
+    Retry(LetterSelection),
     /// Discard dead letters. Their events are never delivered.
-    Discard(LettersChosen),
+    Discard(LetterSelection),
 }
 
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub struct LettersArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct LettersChosen {
+pub struct LetterSelection {
     /// The webhook's name.
     #[arg(value_name = "NAME")]
     name: String,
@@ -104,18 +104,18 @@ impl Admin {
             }
             WebhookCommand::Test(WebhookName { name }) => self.test_webhook(&name).await,
             WebhookCommand::Letters(args) => self.list_letters(args).await,
-            WebhookCommand::Retry(chosen) => {
-                let request = api::RetryDeadLetters::new(&chosen.name).with(&chosen.body());
-                self.order_letters(request, "will be retried").await
+            WebhookCommand::Retry(selection) => {
+                let request = api::RetryDeadLetters::new(&selection.name).with(&selection.body());
+                self.change_letters(request, "will be retried").await
             }
-            WebhookCommand::Discard(chosen) => {
-                let request = api::DiscardDeadLetters::new(&chosen.name).with(&chosen.body());
-                self.order_letters(request, "discarded").await
+            WebhookCommand::Discard(selection) => {
+                let request = api::DiscardDeadLetters::new(&selection.name).with(&selection.body());
+                self.change_letters(request, "discarded").await
             }
             WebhookCommand::Delete(WebhookName { name }) => {
                 let request = api::DeleteWebhook::new(name).request();
-                let answer = self.client.call(request).await?;
-                self.print(&answer, |view: &DeletedView| {
+                let response = self.client.call(request).await?;
+                self.print(&response, |view: &DeletedView| {
                     format!("removed {}\n", view.deleted)
                 })
             }
@@ -131,7 +131,7 @@ impl Admin {
         if token.as_ref().is_some_and(String::is_empty) {
             bail!("the first line of the token file is empty");
         }
-        let asked = CreateWebhook {
+        let body = CreateWebhook {
             name: args.name,
             url: args.url,
             token,
@@ -139,8 +139,8 @@ impl Admin {
             allow_loopback: args.allow_loopback,
             allow_link_local: args.allow_link_local,
         };
-        let answer = self.client.call(api::CreateWebhook.with(&asked)).await?;
-        self.print(&answer, |view: &WebhookView| format!("{}\n", view.arn))
+        let response = self.client.call(api::CreateWebhook.with(&body)).await?;
+        self.print(&response, |view: &WebhookView| format!("{}\n", view.arn))
     }
 
     async fn list_letters(&self, args: LettersArgs) -> anyhow::Result<()> {
@@ -150,23 +150,23 @@ impl Admin {
         self.show(page.request(), letters).await
     }
 
-    async fn order_letters(
+    async fn change_letters(
         &self,
         request: ApiRequest<LettersDoneView>,
         done: &str,
     ) -> anyhow::Result<()> {
-        let answer = self.client.call(request).await?;
-        self.print(&answer, |view: &LettersDoneView| {
+        let response = self.client.call(request).await?;
+        self.print(&response, |view: &LettersDoneView| {
             format!("{} dead letters of {} {done}\n", view.letters, view.webhook)
         })
     }
 
     async fn test_webhook(&self, name: &str) -> anyhow::Result<()> {
         let request = api::TestWebhook::new(name).request();
-        let answer = self.client.call(request).await?;
-        let found: WebhookTestView = answer.json()?;
+        let response = self.client.call(request).await?;
+        let found: WebhookTestView = response.json()?;
         if self.json {
-            out(&answer.text())?;
+            out(&response.text())?;
         }
         match found.error {
             None if self.json => Ok(()),
@@ -176,7 +176,7 @@ impl Admin {
     }
 }
 
-impl LettersChosen {
+impl LetterSelection {
     fn body(&self) -> LettersAsked {
         LettersAsked {
             letters: self.letters.clone(),
@@ -278,7 +278,7 @@ fn status(view: &WebhookStatusView) -> String {
             delivery.dead_letters, delivery.dead_letters_asked
         ));
     }
-    for letter in view.dead_letters.iter().take(SHOWN) {
+    for letter in view.dead_letters.iter().take(MAX_LETTERS_SHOWN) {
         text.push_str(&format!(
             "  {} {} {}/{}: {}\n",
             letter.id, letter.event, letter.bucket, letter.key, letter.reason
@@ -315,4 +315,4 @@ fn age(since_ms: u64) -> String {
 }
 
 /// Maximum number of dead letters shown. `--json` has more, with their bodies.
-const SHOWN: usize = 10;
+const MAX_LETTERS_SHOWN: usize = 10;

@@ -11,8 +11,8 @@ use holdfast_admin_api::iam::entities::{EntityKind, EntityView};
 use super::Run;
 use super::file::KeyEntry;
 use super::plan::Cluster;
-use super::plan::iam::note_of;
-use super::plan::keys::note_of_user;
+use super::plan::iam::note_name;
+use super::plan::keys::user_note_name;
 
 impl Run<'_> {
     pub(super) async fn read_access(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -40,7 +40,7 @@ impl Run<'_> {
         let limited: Vec<String> = entries
             .filter(|it| it.quota.is_some() || it.rate_limit.is_some())
             .map(|it| it.name.get_ref().clone())
-            .filter(|name| cluster.entity(&note_of("account", None, name)).is_some())
+            .filter(|name| cluster.entity(&note_name("account", None, name)).is_some())
             .collect();
         for name in limited {
             let limits = self
@@ -53,7 +53,7 @@ impl Run<'_> {
 
     async fn read_keys(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
         for user in self.file.user.clone() {
-            let note = note_of_user(&user);
+            let note = user_note_name(&user);
             let Some(wanted) = user.keys.filter(|_| cluster.entity(&note).is_some()) else {
                 continue;
             };
@@ -124,14 +124,14 @@ impl Run<'_> {
             }
             for &kind in &kinds {
                 for entity in self.admin.all_entities(kind, account).await?.entities {
-                    entities.insert(note_of(&kind.to_string(), account, &entity.name), entity);
+                    entities.insert(note_name(&kind.to_string(), account, &entity.name), entity);
                 }
             }
         }
         entities.extend(
             accounts
                 .into_iter()
-                .map(|it| (note_of("account", None, &it.name), it)),
+                .map(|it| (note_name("account", None, &it.name), it)),
         );
         Ok(entities)
     }

@@ -69,7 +69,7 @@ impl Admin {
             eprintln!(
                 "warning: the export has no [gateway], because this key lacks admin:GetGatewaySettings"
             );
-        } else if response.good()?.json()?.minio_compat {
+        } else if response.error_for_status()?.json()?.minio_compat {
             file.push(Entry::new(GATEWAY).with("minio_compat", Some(true)));
         }
         Ok(())
@@ -146,7 +146,7 @@ impl Admin {
         // The export must still work if the access key lacks this action.
         let (retention, gap) = match retention.is_forbidden() {
             true => (RetentionView::default(), Some(NO_RETENTION)),
-            false => (retention.good()?.json()?, None),
+            false => (retention.error_for_status()?.json()?, None),
         };
         // If some rules can't be exported, export none: applying a partial list would remove the
         // other rules.

@@ -215,7 +215,7 @@ impl PolicyEntry {
     }
 
     /// Returns a change with all settings that the file gives for this policy.
-    pub(super) fn whole(&self) -> PolicyChange {
+    pub(super) fn to_change(&self) -> PolicyChange {
         PolicyChange {
             name: Some(self.name().to_owned()),
             layout: Some(self.layout.to_string()),
@@ -260,7 +260,7 @@ impl BucketEntry {
 
 impl ClusterFile {
     /// Reads a cluster file without loading the documents and secrets that it refers to.
-    pub(super) fn read_alone(file: &Path) -> anyhow::Result<Self> {
+    pub(super) fn read_without_includes(file: &Path) -> anyhow::Result<Self> {
         let name = file.display();
         let text =
             read_text(file).map_err(|error| anyhow::anyhow!("can't read {name}: {error}"))?;
@@ -268,7 +268,7 @@ impl ClusterFile {
     }
 
     pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        let (name, mut parsed) = (file.display(), Self::read_alone(file)?);
+        let (name, mut parsed) = (file.display(), Self::read_without_includes(file)?);
         let folder = file.parent().unwrap_or(Path::new("."));
         let loaded = parsed
             .load_documents(folder)
@@ -284,7 +284,7 @@ impl ClusterFile {
         let text = &text.replace("\r\n", "\n");
         let mut file: Self = toml::from_str(text).map_err(|error| Invalid {
             at: error.span().map(|span| position(text, span.start)),
-            reason: in_words(error.message()),
+            reason: friendly_message(error.message()),
         })?;
         if file.node.is_empty()
             && file.policy.is_empty()
@@ -308,21 +308,21 @@ impl ClusterFile {
     }
 
     fn check(&self, text: &str) -> Result<(), Invalid> {
-        once("node", text, self.node.iter().map(|it| &it.name))?;
-        once("policy", text, self.policy.iter().map(|it| &it.name))?;
-        once("bucket", text, self.bucket.iter().map(|it| &it.name))?;
-        once("worker", text, self.worker.iter().map(|it| &it.name))?;
-        once("link", text, self.link.iter().map(|it| &it.name))?;
+        check_names("node", text, self.node.iter().map(|it| &it.name))?;
+        check_names("policy", text, self.policy.iter().map(|it| &it.name))?;
+        check_names("bucket", text, self.bucket.iter().map(|it| &it.name))?;
+        check_names("worker", text, self.worker.iter().map(|it| &it.name))?;
+        check_names("link", text, self.link.iter().map(|it| &it.name))?;
         self.check_regions(text)?;
         self.check_iam(text)?;
         self.check_roles(text)?;
         if let Some(worker) = self.worker.iter().find(|it| !(1..=100).contains(&it.pace)) {
             let reason = "`pace` is a percentage from 1 to 100".to_owned();
-            return Err(at(text, &worker.name, reason));
+            return Err(invalid_at(text, &worker.name, reason));
         }
         for policy in &self.policy {
-            let checked = policy.whole().new_policy();
-            checked.map_err(|error| at(text, &policy.name, error.to_string()))?;
+            let checked = policy.to_change().new_policy();
+            checked.map_err(|error| invalid_at(text, &policy.name, error.to_string()))?;
         }
         for bucket in &self.bucket {
             if !is_bucket_name(bucket.name()) {
@@ -330,22 +330,22 @@ impl ClusterFile {
                 let reason = format!(
                     "`{name}` is not a valid bucket name: use 3 to 63 of a-z, 0-9, `.` and `-`"
                 );
-                return Err(at(text, &bucket.name, reason));
+                return Err(invalid_at(text, &bucket.name, reason));
             }
             let history = bucket.history(&HistorySettingsView::default()).validate();
-            history.map_err(|error| at(text, &bucket.name, error.to_string()))?;
+            history.map_err(|error| invalid_at(text, &bucket.name, error.to_string()))?;
             if let Some(reason) = bucket.retention_problem() {
-                return Err(at(text, &bucket.name, reason));
+                return Err(invalid_at(text, &bucket.name, reason));
             }
             if bucket.account.as_deref() == Some("") {
                 let reason = "`account` is empty; leave it out for the first account".to_owned();
-                return Err(at(text, &bucket.name, reason));
+                return Err(invalid_at(text, &bucket.name, reason));
             }
         }
         for node in &self.node {
             if node.zone.as_deref() == Some("") {
                 let reason = format!("the zone of node {} is empty", node.name());
-                return Err(at(text, &node.name, reason));
+                return Err(invalid_at(text, &node.name, reason));
             }
             let is_listed = |folder: &&String| node.drives.iter().flatten().any(|it| it == *folder);
             if let Some(folder) = node.drive_classes.keys().find(|it| !is_listed(it)) {
@@ -353,7 +353,7 @@ impl ClusterFile {
                     "`drive_classes` of node {} names `{folder}`: list it under `drives` too",
                     node.name()
                 );
-                return Err(at(text, &node.name, reason));
+                return Err(invalid_at(text, &node.name, reason));
             }
             let mut seen = BTreeSet::new();
             for drive in node.drives.iter().flatten() {
@@ -363,7 +363,7 @@ impl ClusterFile {
                     _ => continue,
                 };
                 let reason = format!("drive `{drive}` of node {} {reason}", node.name());
-                return Err(at(text, &node.name, reason));
+                return Err(invalid_at(text, &node.name, reason));
             }
         }
         Ok(())
@@ -371,7 +371,7 @@ impl ClusterFile {
 }
 
 /// Checks that each name is valid and occurs only once.
-fn once<'a>(
+fn check_names<'a>(
     kind: &str,
     text: &str,
     names: impl Iterator<Item = &'a Spanned<String>>,
@@ -380,7 +380,7 @@ fn once<'a>(
     for name in names {
         let plain = name.get_ref();
         if plain.is_empty() || plain.contains(|it: char| it == '/' || it.is_whitespace()) {
-            return Err(at(
+            return Err(invalid_at(
                 text,
                 name,
                 format!("`{plain}` is not a valid {kind} name"),
@@ -388,22 +388,22 @@ fn once<'a>(
         }
         if !seen.insert(plain) {
             let reason = format!("{kind} {plain} is defined twice");
-            return Err(at(text, name, reason));
+            return Err(invalid_at(text, name, reason));
         }
     }
     Ok(())
 }
 
-fn at(text: &str, place: &Spanned<String>, reason: String) -> Invalid {
+fn invalid_at(text: &str, spanned: &Spanned<String>, reason: String) -> Invalid {
     Invalid {
-        at: Some(position(text, place.span().start)),
+        at: Some(position(text, spanned.span().start)),
         reason,
     }
 }
 
 /// Replaces the TOML parser's unhelpful messages for some frequent mistakes.
-fn in_words(message: &str) -> String {
-    for (said, better) in [
+fn friendly_message(message: &str) -> String {
+    for (original, better) in [
         (
             "unknown field `minio_compat`",
             "put minio_compat in the section [gateway]",
@@ -420,7 +420,7 @@ fn in_words(message: &str) -> String {
         // The parser's message for `name = n1`.
         ("expected `nan`", "put text in quotes, like \"n1\""),
     ] {
-        if message.contains(said) {
+        if message.contains(original) {
             return better.to_owned();
         }
     }

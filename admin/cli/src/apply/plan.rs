@@ -94,9 +94,9 @@ pub(super) struct Cluster {
 
 /// The kinds of change that need a command-line flag.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Allowed {
+pub(super) struct PlanOptions {
     /// `--yes`: override manual changes, and make changes that destroy history.
-    pub(super) by_hand: bool,
+    pub(super) override_manual: bool,
     /// `--prune`: remove the items that the file does not name.
     pub(super) prune: bool,
     /// `--force`: accept policies that the drives can't hold.
@@ -139,9 +139,9 @@ pub(super) enum Stage {
 pub(super) struct Change {
     pub(super) stage: Stage,
     /// Description of the change. It is unique, so it also identifies the change.
-    pub(super) words: String,
+    pub(super) description: String,
     /// Description of the follow-up changes that are planned once this change is made.
-    pub(super) then: String,
+    pub(super) follow_up: String,
     pub(super) request: ApiRequest,
 }
 
@@ -152,22 +152,22 @@ pub(super) struct Remark {
     pub(super) reason: String,
 }
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed) -> Plan {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions) -> Plan {
     let mut plan = Plan::default();
-    regions::plan(file, cluster, allowed, &mut plan);
-    nodes::plan(file, cluster, allowed, &mut plan);
-    policies::plan(file, cluster, allowed, &mut plan);
-    buckets::plan(file, cluster, allowed, &mut plan);
-    bucket_access::plan(file, cluster, allowed, &mut plan);
-    history::plan(file, cluster, allowed, &mut plan);
-    retention::plan(file, cluster, allowed, &mut plan);
-    iam::plan(file, cluster, allowed, &mut plan);
-    keys::plan(file, cluster, allowed, &mut plan);
-    account_limits::plan(file, cluster, allowed, &mut plan);
-    bandwidth::plan(file, cluster, allowed, &mut plan);
-    links::plan(file, cluster, allowed, &mut plan);
-    gateway::plan(file, cluster, allowed, &mut plan);
-    workers::plan(file, cluster, allowed, &mut plan);
+    regions::plan(file, cluster, options, &mut plan);
+    nodes::plan(file, cluster, options, &mut plan);
+    policies::plan(file, cluster, options, &mut plan);
+    buckets::plan(file, cluster, options, &mut plan);
+    bucket_access::plan(file, cluster, options, &mut plan);
+    history::plan(file, cluster, options, &mut plan);
+    retention::plan(file, cluster, options, &mut plan);
+    iam::plan(file, cluster, options, &mut plan);
+    keys::plan(file, cluster, options, &mut plan);
+    account_limits::plan(file, cluster, options, &mut plan);
+    bandwidth::plan(file, cluster, options, &mut plan);
+    links::plan(file, cluster, options, &mut plan);
+    gateway::plan(file, cluster, options, &mut plan);
+    workers::plan(file, cluster, options, &mut plan);
     plan.changes.sort_by_key(|change| change.stage);
     plan
 }
@@ -175,31 +175,31 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed) -> P
 /// Returns the updates to the applied record for the cluster's current state. `None` removes a
 /// note.
 pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, Option<String>> {
-    let mut is_so = Notes::new();
-    regions::note(file, cluster, &mut is_so);
-    bandwidth::note(file, cluster, &mut is_so);
-    links::note(file, cluster, &mut is_so);
-    gateway::note(file, cluster, &mut is_so);
-    workers::note(file, cluster, &mut is_so);
-    nodes::note(file, cluster, &mut is_so);
-    policies::note(file, cluster, &mut is_so);
-    buckets::note(file, cluster, &mut is_so);
-    bucket_access::note(file, cluster, &mut is_so);
-    history::note(file, cluster, &mut is_so);
-    iam::note(file, cluster, &mut is_so);
-    keys::note(file, cluster, &mut is_so);
-    retention::note(file, cluster, &mut is_so);
-    account_limits::note(file, cluster, &mut is_so);
-    let is_gone = |name: &&String| !named(file, name) && !cluster.has(name);
-    let gone = cluster.applied.keys().filter(is_gone);
-    let mut notes: BTreeMap<_, _> = gone.map(|name| (name.clone(), None)).collect();
-    is_so.retain(|name, value| cluster.applied.get(name) != Some(value));
-    notes.extend(is_so.into_iter().map(|(name, value)| (name, Some(value))));
+    let mut current = Notes::new();
+    regions::note(file, cluster, &mut current);
+    bandwidth::note(file, cluster, &mut current);
+    links::note(file, cluster, &mut current);
+    gateway::note(file, cluster, &mut current);
+    workers::note(file, cluster, &mut current);
+    nodes::note(file, cluster, &mut current);
+    policies::note(file, cluster, &mut current);
+    buckets::note(file, cluster, &mut current);
+    bucket_access::note(file, cluster, &mut current);
+    history::note(file, cluster, &mut current);
+    iam::note(file, cluster, &mut current);
+    keys::note(file, cluster, &mut current);
+    retention::note(file, cluster, &mut current);
+    account_limits::note(file, cluster, &mut current);
+    let is_deleted = |name: &&String| !is_in_file(file, name) && !cluster.has(name);
+    let deleted = cluster.applied.keys().filter(is_deleted);
+    let mut notes: BTreeMap<_, _> = deleted.map(|name| (name.clone(), None)).collect();
+    current.retain(|name, value| cluster.applied.get(name) != Some(value));
+    notes.extend(current.into_iter().map(|(name, value)| (name, Some(value))));
     notes
 }
 
 /// Returns whether the file names the item that `note` refers to.
-fn named(file: &ClusterFile, note: &str) -> bool {
+fn is_in_file(file: &ClusterFile, note: &str) -> bool {
     let (kind, rest) = note.split_once('/').unwrap_or((note, ""));
     let name = rest.split('/').next().unwrap_or_default();
     match kind {
@@ -264,19 +264,22 @@ struct Setting {
     /// The value in the file, or `None` if the file omits the setting.
     wanted: Option<String>,
     /// The default value, which the setting has until it is first changed.
-    untouched: Option<String>,
+    default_value: Option<String>,
 }
 
 impl Setting {
-    fn is_as_wanted(&self) -> bool {
+    fn matches_file(&self) -> bool {
         self.wanted.as_ref().is_none_or(|it| *it == self.now)
     }
 
     /// Returns whether the file may change the setting. Without `--yes`, the setting must still
     /// have its last applied value, or its default if no value was recorded.
-    fn may_change(&self, cluster: &Cluster, allowed: Allowed) -> bool {
-        let known = cluster.applied.get(&self.note).or(self.untouched.as_ref());
-        allowed.by_hand || known == Some(&self.now)
+    fn may_change(&self, cluster: &Cluster, options: PlanOptions) -> bool {
+        let last_applied = cluster
+            .applied
+            .get(&self.note)
+            .or(self.default_value.as_ref());
+        options.override_manual || last_applied == Some(&self.now)
     }
 
     /// Returns the last part of the note name, such as `policy` for `bucket/films/policy`.
@@ -293,7 +296,7 @@ impl Setting {
     /// detected.
     fn note(self, cluster: &Cluster, notes: &mut Notes) {
         let is_first = !cluster.was_applied(&self.note);
-        if self.is_as_wanted() && (self.wanted.is_some() || is_first) {
+        if self.matches_file() && (self.wanted.is_some() || is_first) {
             notes.insert(self.note, self.now);
         }
     }
@@ -304,7 +307,7 @@ type Notes = BTreeMap<String, String>;
 
 impl Plan {
     /// Reports a manual change that is left in place.
-    fn leave_by_hand(&mut self, what: String, reason: &str) {
+    fn keep_manual_change(&mut self, what: String, reason: &str) {
         self.leave(what, format!("{reason} (override with --yes)"));
     }
 
@@ -313,7 +316,7 @@ impl Plan {
         self.left.push(Remark { what, reason });
     }
 
-    fn warn(&mut self, what: String, reason: impl Into<String>) {
+    fn add_problem(&mut self, what: String, reason: impl Into<String>) {
         let reason = reason.into();
         self.problems.push(Remark { what, reason });
     }
@@ -329,9 +332,9 @@ impl Plan {
         what: &str,
         settings: &'a [Setting],
         cluster: &Cluster,
-        allowed: Allowed,
+        options: PlanOptions,
     ) -> Vec<&'a Setting> {
-        let changing = |it: &&Setting| self.needs_change(what, it, cluster, allowed);
+        let changing = |it: &&Setting| self.needs_change(what, it, cluster, options);
         settings.iter().filter(changing).collect()
     }
 
@@ -342,16 +345,16 @@ impl Plan {
         what: &str,
         setting: &Setting,
         cluster: &Cluster,
-        allowed: Allowed,
+        options: PlanOptions,
     ) -> bool {
-        if setting.is_as_wanted() {
+        if setting.matches_file() {
             return false;
         }
-        let may_change = setting.may_change(cluster, allowed);
+        let may_change = setting.may_change(cluster, options);
         if !may_change {
             let (name, now, wanted) = (setting.name(), &setting.now, setting.wanted());
             let reason = format!("{name} was set by hand to {now}, but the file says {wanted}");
-            self.leave_by_hand(what.to_owned(), &reason);
+            self.keep_manual_change(what.to_owned(), &reason);
         }
         may_change
     }
@@ -364,13 +367,13 @@ impl Plan {
         what: &str,
         settings: impl IntoIterator<Item = (Setting, ApiRequest)>,
         cluster: &Cluster,
-        allowed: Allowed,
+        options: PlanOptions,
     ) {
         for (setting, request) in settings {
-            if self.needs_change(what, &setting, cluster, allowed) {
+            if self.needs_change(what, &setting, cluster, options) {
                 let label = setting.name().replace('_', " ");
-                let words = format!("set the {label} of {what}: {}", setting.wanted());
-                self.changes.push(change(stage, words, request));
+                let description = format!("set the {label} of {what}: {}", setting.wanted());
+                self.changes.push(change(stage, description, request));
             }
         }
     }
@@ -387,11 +390,11 @@ fn digest(document: &str) -> String {
     hex::encode(&Sha256::digest(json.to_string())[..12])
 }
 
-fn change<V>(stage: Stage, words: String, request: ApiRequest<V>) -> Change {
+fn change<V>(stage: Stage, description: String, request: ApiRequest<V>) -> Change {
     Change {
         stage,
-        words,
-        then: String::new(),
+        description,
+        follow_up: String::new(),
         request: request.untyped(),
     }
 }

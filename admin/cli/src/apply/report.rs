@@ -20,7 +20,7 @@ pub(super) enum Outcome {
 
 pub(super) struct Report {
     is_json: bool,
-    is_dry: bool,
+    is_dry_run: bool,
     changes: Vec<(Change, Outcome)>,
 }
 
@@ -44,38 +44,43 @@ struct ChangeView {
 }
 
 impl Report {
-    pub(super) fn new(is_json: bool, is_dry: bool) -> Self {
+    pub(super) fn new(is_json: bool, is_dry_run: bool) -> Self {
         Self {
             is_json,
-            is_dry,
+            is_dry_run,
             changes: Vec::new(),
         }
     }
 
     /// Returns whether `change` was already attempted.
     pub(super) fn has(&self, change: &Change) -> bool {
-        self.changes.iter().any(|(it, _)| it.words == change.words)
+        self.changes
+            .iter()
+            .any(|(it, _)| it.description == change.description)
     }
 
     pub(super) fn has_failed(&self, change: &Change) -> bool {
-        let mut tried = self.changes.iter().filter(|it| it.0.words == change.words);
+        let mut tried = self
+            .changes
+            .iter()
+            .filter(|it| it.0.description == change.description);
         tried.any(|it| matches!(it.1, Outcome::Failed(_)))
     }
 
     pub(super) fn add(&mut self, change: Change, outcome: Outcome) -> anyhow::Result<()> {
-        let words = &change.words;
-        self.say(&match &outcome {
-            Outcome::Done => format!("{words}: done"),
-            Outcome::TooEarly(reason) => format!("{words}: not yet: {reason}"),
+        let description = &change.description;
+        self.print_line(&match &outcome {
+            Outcome::Done => format!("{description}: done"),
+            Outcome::TooEarly(reason) => format!("{description}: not yet: {reason}"),
             Outcome::Failed(reason) | Outcome::Unavailable(reason) => {
-                format!("{words}: FAILED: {reason}")
+                format!("{description}: FAILED: {reason}")
             }
         })?;
         self.changes.push((change, outcome));
         Ok(())
     }
 
-    fn say(&self, line: &str) -> anyhow::Result<()> {
+    fn print_line(&self, line: &str) -> anyhow::Result<()> {
         if self.is_json {
             return Ok(());
         }
@@ -85,25 +90,29 @@ impl Report {
     /// Prints the summary. `last` is the final plan, which lists the remaining differences from the
     /// file.
     pub(super) fn finish(mut self, last: Plan) -> anyhow::Result<()> {
-        if self.is_dry {
+        if self.is_dry_run {
             for change in &last.changes {
-                self.say(&format!("would {}{}", change.words, change.then))?;
+                self.print_line(&format!("would {}{}", change.description, change.follow_up))?;
             }
         }
         for Remark { what, reason } in &last.left {
-            self.say(&format!("not changed: {what}: {reason}"))?;
+            self.print_line(&format!("not changed: {what}: {reason}"))?;
         }
         for Remark { what, reason } in &last.problems {
-            self.say(&format!("! {what}: {reason}"))?;
+            self.print_line(&format!("! {what}: {reason}"))?;
         }
         // A failed change counts as done if the final plan no longer needs it. That happens when a
         // request was repeated after a lost response, or when another client made the same change.
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_));
-        let is_open = |change: &Change| last.changes.iter().any(|it| it.words == change.words);
+        let is_pending = |change: &Change| {
+            last.changes
+                .iter()
+                .any(|it| it.description == change.description)
+        };
         let mut changes = std::mem::take(&mut self.changes);
-        for (change, outcome) in changes.iter_mut().filter(|(it, _)| !is_open(it)) {
+        for (change, outcome) in changes.iter_mut().filter(|(it, _)| !is_pending(it)) {
             if has_failed(outcome) {
-                self.say(&format!("{}: done after all", change.words))?;
+                self.print_line(&format!("{}: done after all", change.description))?;
             }
             *outcome = Outcome::Done;
         }
@@ -112,7 +121,7 @@ impl Report {
         let failed = failed + last.problems.len();
         let is_idle = self.changes.is_empty() && last.changes.is_empty();
         if is_idle && failed == 0 {
-            self.say(match last.left.is_empty() {
+            self.print_line(match last.left.is_empty() {
                 true => "nothing to do: the store matches the file",
                 false => "nothing else to do",
             })?;
@@ -135,19 +144,19 @@ impl Report {
                 Outcome::Failed(reason) | Outcome::Unavailable(reason) => ("failed", Some(reason)),
             };
             ChangeView {
-                what: change.words,
+                what: change.description,
                 state,
                 reason,
             }
         });
-        let planned = last.changes.into_iter().filter(|_| self.is_dry);
+        let planned = last.changes.into_iter().filter(|_| self.is_dry_run);
         let planned = planned.map(|change| ChangeView {
-            what: change.words + &change.then,
+            what: change.description + &change.follow_up,
             state: "planned",
             reason: None,
         });
         View {
-            dry_run: self.is_dry,
+            dry_run: self.is_dry_run,
             changes: tried.chain(planned).collect(),
             left: last.left,
             problems: last.problems,

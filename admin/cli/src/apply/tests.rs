@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::file::ClusterFile;
-use super::plan::{Allowed, Change, Cluster, Plan, notes, plan};
+use super::plan::{Change, Cluster, Plan, PlanOptions, notes, plan};
 
 const FILE: &str = r#"
 [[node]]
@@ -39,16 +39,16 @@ quota = { bytes = "1GiB" }
 name = "notes"
 "#;
 
-const PLAIN: Allowed = Allowed {
-    by_hand: false,
+const PLAIN: PlanOptions = PlanOptions {
+    override_manual: false,
     prune: false,
     force: false,
 };
-const YES: Allowed = Allowed {
-    by_hand: true,
+const YES: PlanOptions = PlanOptions {
+    override_manual: true,
     ..PLAIN
 };
-const PRUNE: Allowed = Allowed {
+const PRUNE: PlanOptions = PlanOptions {
     prune: true,
     ..PLAIN
 };
@@ -73,19 +73,22 @@ impl FakeCluster {
         })
     }
 
-    fn run(&mut self, file: &str, allowed: Allowed) -> RunResult {
-        self.run_until(file, allowed, usize::MAX)
+    fn run(&mut self, file: &str, options: PlanOptions) -> RunResult {
+        self.run_until(file, options, usize::MAX)
     }
 
     /// Simulates a run that is interrupted after `cut` changes, before it updates the applied
     /// record.
-    fn run_until(&mut self, file: &str, allowed: Allowed, cut: usize) -> RunResult {
+    fn run_until(&mut self, file: &str, options: PlanOptions, cut: usize) -> RunResult {
         let file = ClusterFile::parse(file).unwrap();
         let mut done: Vec<String> = Vec::new();
         self.0.zones_are_fresh = false;
         loop {
-            let last = plan(&file, &self.0, allowed);
-            let next = last.changes.iter().find(|it| !done.contains(&it.words));
+            let last = plan(&file, &self.0, options);
+            let next = last
+                .changes
+                .iter()
+                .find(|it| !done.contains(&it.description));
             let Some(next) = next.filter(|_| done.len() < cut) else {
                 if done.len() < cut {
                     self.note(&file);
@@ -94,7 +97,7 @@ impl FakeCluster {
             };
             self.make(next);
             self.0.zones_are_fresh |= next.request.path == "/admin/v1/nodes";
-            done.push(next.words.clone());
+            done.push(next.description.clone());
         }
     }
 
@@ -314,8 +317,8 @@ fn a_new_cluster_becomes_what_the_file_says_and_a_second_run_changes_nothing() {
 
 #[test]
 fn a_run_that_was_cut_anywhere_is_finished_by_the_next() {
-    let mut whole = FakeCluster::new();
-    let changes = whole.run(FILE, PLAIN).done.len();
+    let mut uninterrupted = FakeCluster::new();
+    let changes = uninterrupted.run(FILE, PLAIN).done.len();
     for cut in 0..changes {
         let mut lab = FakeCluster::new();
         lab.run_until(FILE, PLAIN, cut);
@@ -326,7 +329,7 @@ fn a_run_that_was_cut_anywhere_is_finished_by_the_next() {
             "cut after {cut}: {:?}",
             left(&next)
         );
-        assert_eq!(lab.state(), whole.state(), "cut after {cut}");
+        assert_eq!(lab.state(), uninterrupted.state(), "cut after {cut}");
     }
 }
 
@@ -435,8 +438,8 @@ fn the_folder_of_a_missing_drive_is_no_new_drive() {
         lab.run(&file, PLAIN);
         lab.drive("n1-d2").state = DriveState::Missing;
         lab.node("n1").new_folders.push("/d/2".to_owned());
-        for allowed in [PLAIN, YES] {
-            let ran = lab.run(&file, allowed);
+        for options in [PLAIN, YES] {
+            let ran = lab.run(&file, options);
             assert!(ran.done.is_empty(), "{:?}", ran.done);
             let problem = &ran.last.problems[0];
             assert_eq!(problem.what, "drive /d/2 of node n1");
@@ -503,8 +506,8 @@ fn what_the_file_does_not_name_stays_unless_it_is_pruned() {
     // A pruned item that returns to the file is treated as new.
     assert_eq!(lab.run(&three, PLAIN).done.len(), 3);
 
-    let all = Allowed {
-        by_hand: true,
+    let all = PlanOptions {
+        override_manual: true,
         ..PRUNE
     };
     let only_n1 = "[[node]]\nname = \"n1\"\ndrives = [\"/d/1\"]";

@@ -46,8 +46,8 @@ impl Admin {
     /// Replaces a bucket's quota. An omitted limit is removed.
     pub(super) async fn set_quota(&self, args: BucketQuotaArgs) -> anyhow::Result<()> {
         let request = api::SetBucketQuota::new(args.name).with(&args.quota.quota());
-        let answer = self.client.call(request).await?;
-        self.print(&answer, |bucket: &BucketView| {
+        let response = self.client.call(request).await?;
+        self.print(&response, |bucket: &BucketView| {
             format!(
                 "quota of bucket {}: {}\n",
                 bucket.name,

@@ -48,18 +48,18 @@ impl Admin {
     /// Replaces a bucket's rate limit. An omitted limit is removed.
     pub(super) async fn limit_bucket(&self, args: BucketRateArgs) -> anyhow::Result<()> {
         let request = api::SetBucketRateLimit::new(args.name).with(&args.rate.limit());
-        let answer = self.client.call(request).await?;
-        self.print(&answer, |bucket: &BucketView| {
-            format!("bucket {}: {}\n", bucket.name, in_words(&bucket.rate_limit))
+        let response = self.client.call(request).await?;
+        self.print(&response, |bucket: &BucketView| {
+            format!("bucket {}: {}\n", bucket.name, describe(&bucket.rate_limit))
         })
     }
 
     /// Replaces a key's rate limit. An omitted limit is removed.
     pub(crate) async fn limit_key(&self, args: KeyRateArgs) -> anyhow::Result<()> {
         let request = api::SetKeyRateLimit::new(args.access_key).with(&args.rate.limit());
-        let answer = self.client.call(request).await?;
-        self.print(&answer, |key: &KeyView| {
-            format!("key {}: {}\n", key.access_key, in_words(&key.rate_limit))
+        let response = self.client.call(request).await?;
+        self.print(&response, |key: &KeyView| {
+            format!("key {}: {}\n", key.access_key, describe(&key.rate_limit))
         })
     }
 }
@@ -88,7 +88,7 @@ pub(crate) fn short(limit: &RateLimitView) -> String {
     }
 }
 
-fn in_words(limit: &RateLimitView) -> String {
+fn describe(limit: &RateLimitView) -> String {
     match (limit.requests_per_second, limit.bytes_per_second) {
         (None, None) => "no rate limit".to_owned(),
         (Some(requests), None) => format!("at most {requests} requests a second"),
@@ -124,7 +124,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                (short(&limit).as_str(), in_words(&limit).as_str()),
+                (short(&limit).as_str(), describe(&limit).as_str()),
                 (table, words)
             );
         }

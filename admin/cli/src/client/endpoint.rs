@@ -21,12 +21,19 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Parses `http://host[:port][/]` or `https://host[:port][/]`. With a `ca_file`, trusts only
-    /// the certificates in that file and the server certificates in the files `also`.
-    pub fn parse(text: &str, ca_file: Option<&Path>, also: &[&Path]) -> anyhow::Result<Self> {
+    /// the certificates in that file and the server certificates in the files `also_trusted`.
+    pub fn parse(
+        text: &str,
+        ca_file: Option<&Path>,
+        also_trusted: &[&Path],
+    ) -> anyhow::Result<Self> {
         Self::with_wire(text, |scheme, host| match (scheme, ca_file) {
             ("https", Some(file)) => {
-                let also = also.iter().copied();
-                Wire::trusting(also.fold(Trust::of_file(file)?, Trust::or_server_in), host)
+                let also_trusted = also_trusted.iter().copied();
+                Wire::trusting(
+                    also_trusted.fold(Trust::of_file(file)?, Trust::or_server_in),
+                    host,
+                )
             }
             ("https", None) => Wire::tls(host),
             _ => Ok(Wire::Plain),

@@ -89,12 +89,12 @@ impl Admin {
                  searches the last 256 MiB of its audit file.{missing} For an older request, search the audit log"
             );
         };
-        self.print_value(&event, past)
+        self.print_value(&event, format_audit_event)
     }
 }
 
 /// Formats the decisions recorded for a past request, regardless of the current policies.
-fn past(event: &AuditEvent) -> String {
+fn format_audit_event(event: &AuditEvent) -> String {
     let mut lines = Vec::from_iter(
         event
             .principal
@@ -117,7 +117,7 @@ fn past(event: &AuditEvent) -> String {
             "  {} on {}: {}",
             it.action,
             it.resource,
-            word(it.allowed)
+            decision_text(it.allowed)
         ));
         lines.push(format!("    {}", it.reason));
     }
@@ -126,7 +126,7 @@ fn past(event: &AuditEvent) -> String {
     format!("{}\n{lines}", trace::line(event))
 }
 
-const fn word(is_allowed: bool) -> &'static str {
+const fn decision_text(is_allowed: bool) -> &'static str {
     if is_allowed { "allowed" } else { "denied" }
 }
 
@@ -149,9 +149,10 @@ fn condition(text: &str) -> Result<(String, String), String> {
 }
 
 fn explanation(view: &ExplanationView) -> String {
-    let mut text = format!("{} for {}\n", word(view.allowed), view.principal);
+    let mut text = format!("{} for {}\n", decision_text(view.allowed), view.principal);
     for step in &view.steps {
-        let (action, resource, outcome) = (&step.action, &step.resource, word(step.allowed));
+        let (action, resource, outcome) =
+            (&step.action, &step.resource, decision_text(step.allowed));
         let _ = writeln!(
             text,
             "  {action} on {resource}: {outcome}\n    {}",

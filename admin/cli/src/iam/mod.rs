@@ -298,9 +298,9 @@ impl Admin {
 
     async fn change_iam(&self, account: Option<&str>, change: &IamRequest) -> anyhow::Result<()> {
         let request = api::ChangeIam::new().account(account).with(change);
-        let answer = self.client.call(request).await?;
-        self.print(&answer, show::changed)?;
-        for warning in answer.json()?.warnings {
+        let response = self.client.call(request).await?;
+        self.print(&response, show::changed)?;
+        for warning in response.json()?.warnings {
             eprintln!("warning: {warning}");
         }
         Ok(())

@@ -51,7 +51,8 @@ impl Admin {
         change: &BucketAccessRequest,
     ) -> anyhow::Result<()> {
         let request = api::ChangeBucketAccess::new(bucket).with(change);
-        self.show(request, |view| visible(bucket, view)).await
+        self.show(request, |view| describe_access(bucket, view))
+            .await
     }
 }
 
@@ -63,7 +64,7 @@ fn prefix(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn visible(bucket: &str, view: &BucketAccessView) -> String {
+fn describe_access(bucket: &str, view: &BucketAccessView) -> String {
     let mut text = String::new();
     for prefix in view.published.iter().filter(|_| !view.blocked) {
         let which = match prefix.as_str() {

@@ -270,10 +270,10 @@ impl<'a> Importer<'a> {
                 .map(str::to_owned),
         );
         for name in names {
-            for here in self.keys_of(&name).await? {
-                let (id, user) = (here.access_key.clone(), export.users.get(&name));
+            for local_key in self.keys_of(&name).await? {
+                let (id, user) = (local_key.access_key.clone(), export.users.get(&name));
                 let reason = match user.and_then(|user| Some((user, user.keys.get(&id)?))) {
-                    _ if here.state != "enabled" || !is_imported(&here) => continue,
+                    _ if local_key.state != "enabled" || !is_imported(&local_key) => continue,
                     None => "is not in this export",
                     Some((user, key)) if user.is_disabled || key.is_disabled() => {
                         "is disabled in MinIO"
@@ -410,8 +410,8 @@ impl<'a> Importer<'a> {
             let request = api::ChangeIam::new().account(self.account).with(&change);
             let response = self.admin.client.send(request).await.context(Interrupted)?;
             let changed = match response.is_invalid() || response.is_conflict() {
-                true => response.good()?,
-                false => response.good().context(Interrupted)?,
+                true => response.error_for_status()?,
+                false => response.error_for_status().context(Interrupted)?,
             };
             for warning in changed.json()?.warnings {
                 eprintln!("warning: {change}: {warning}");

@@ -76,7 +76,7 @@ impl Export {
     pub(super) fn read(path: &Path, root_user: Option<&str>) -> anyhow::Result<Self> {
         let folders = folders_of(&path.to_string_lossy()).ok();
         let mut export = match folders.filter(|it| it.iter().any(|it| it.is_dir())) {
-            None => Self::of_zip(path, root_user)?,
+            None => Self::from_zip(path, root_user)?,
             Some(folders) => {
                 let key = std::env::var(KMS_VARIABLE).ok().filter(|it| !it.is_empty());
                 let key = key.map(|it| StaticKey::parse(&it)).transpose()?;
@@ -89,7 +89,7 @@ impl Export {
         Ok(export)
     }
 
-    fn of_zip(path: &Path, root_user: Option<&str>) -> anyhow::Result<Self> {
+    fn from_zip(path: &Path, root_user: Option<&str>) -> anyhow::Result<Self> {
         let name = path.display();
         let file = File::open(path).with_context(|| format!("can't read {name}"))?;
         (ZipArchive::new(file).map_err(anyhow::Error::from))

@@ -33,30 +33,30 @@ impl Admin {
             !links.is_empty(),
             "nothing is being imported from the folders of a stopped MinIO"
         );
-        let open = imports
+        let unfinished = imports
             .iter()
             .filter(|it| it.source_is_volume && it.phase != ImportPhase::Finished);
-        let open: Vec<_> = open.map(|it| it.bucket.clone()).collect();
-        if yes && !open.is_empty() {
-            self.wait_for_imports(&open).await?;
+        let unfinished: Vec<_> = unfinished.map(|it| it.bucket.clone()).collect();
+        if yes && !unfinished.is_empty() {
+            self.wait_for_imports(&unfinished).await?;
         }
         let progress = Progress::start(self.json, "reading MinIO's folders");
         let mut forecasts = BTreeMap::new();
         for link in &links {
-            let chosen = imports
+            let selected = imports
                 .iter()
                 .filter(|it| !buckets.all && is_from(it, link));
             let request = VolumeRequest {
                 start: yes,
                 accept_less_parity,
-                buckets: chosen.map(|it| it.bucket.clone()).collect(),
+                buckets: selected.map(|it| it.bucket.clone()).collect(),
                 ..VolumeRequest::default()
             };
             let request = api::ReleaseVolume::new(&link.name).with(&request);
             forecasts.insert(link.url.clone(), self.fetch(request).await?);
         }
         progress.stop();
-        self.print_value(&forecasts, forecast)?;
+        self.print_value(&forecasts, describe_forecast)?;
         ensure!(
             forecasts.values().all(|it| it.obstacles.is_empty()),
             "nothing was changed, and the release would not start now"
@@ -66,8 +66,8 @@ impl Admin {
             "nothing was changed. With --yes, each key is copied and verified, and then its files are deleted from MinIO's \
              folders. You can't return to MinIO afterwards"
         );
-        if !open.is_empty() {
-            let view = self.wait_for_imports(&open).await?;
+        if !unfinished.is_empty() {
+            let view = self.wait_for_imports(&unfinished).await?;
             let incomplete = "the release is incomplete: the remaining keys keep their files in MinIO's folders, and are served";
             self.report(&view).context(incomplete)?;
             ensure!(
@@ -82,8 +82,11 @@ impl Admin {
                 retire: true,
                 ..VolumeRequest::default()
             };
-            self.show(api::ReleaseVolume::new(&link.name).with(&request), retired)
-                .await?;
+            self.show(
+                api::ReleaseVolume::new(&link.name).with(&request),
+                describe_retirement,
+            )
+            .await?;
         }
         Ok(())
     }
@@ -105,7 +108,7 @@ fn list(heading: &str, lines: &[String]) -> String {
     }
 }
 
-fn forecast(volumes: &BTreeMap<String, VolumeView>) -> String {
+fn describe_forecast(volumes: &BTreeMap<String, VolumeView>) -> String {
     let mut text = String::new();
     for (folders, view) in volumes {
         text += &leftovers(&printable(folders), view);
@@ -151,7 +154,7 @@ fn leftovers(folders: &str, view: &VolumeView) -> String {
     text
 }
 
-fn retired(view: &VolumeView) -> String {
+fn describe_retirement(view: &VolumeView) -> String {
     let mut text = String::new();
     if !view.kept_buckets.is_empty() {
         text += &format!(

@@ -87,7 +87,7 @@ impl Admin {
             return self.preview_imports(request, buckets).await;
         }
         self.fetch(api::AddLink::new(&link).with(&source)).await?;
-        let known = self.fetch(api::ListImports).await?.imports;
+        let existing = self.fetch(api::ListImports).await?.imports;
         let routes = self.fetch(api::GetLinkStatus::new()).await?.routes;
         let new = NewImport {
             link,
@@ -106,7 +106,7 @@ impl Admin {
                 outcomes.len() as u64,
                 buckets.len() as u64,
             ));
-            let is_repeated = known.iter().any(|it| {
+            let is_repeated = existing.iter().any(|it| {
                 let is_same_store = match &it.link {
                     Some(link) => *link == new.link,
                     None => it
@@ -118,7 +118,7 @@ impl Admin {
             }) && routes.iter().any(|it| it.bucket == *bucket && it.is_mirror)
                 == new.mirror_back;
             let started = match is_repeated {
-                true if known
+                true if existing
                     .iter()
                     .any(|it| it.bucket == *bucket && it.link.is_none()) =>
                 {
@@ -182,7 +182,7 @@ impl Admin {
             }
         }
         progress.stop();
-        self.print_value(&previews, previewed)?;
+        self.print_value(&previews, describe_previews)?;
         let is_complete = previews
             .values()
             .all(|it| it.obstacles.is_empty() && it.problems.is_empty());
@@ -222,7 +222,7 @@ fn started(outcomes: &BTreeMap<String, Outcome>) -> String {
     text
 }
 
-fn previewed(previews: &BTreeMap<String, PreviewView>) -> String {
+fn describe_previews(previews: &BTreeMap<String, PreviewView>) -> String {
     let mut text = String::new();
     for (bucket, preview) in previews {
         text += &format!(

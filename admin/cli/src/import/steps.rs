@@ -24,7 +24,7 @@ use crate::{Admin, done};
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Maximum total length of the object keys in one request. Even with JSON escapes they stay below
 /// the body limit.
-const KEY_BYTES_AT_ONCE: usize = 8 << 10;
+const MAX_KEY_BYTES_PER_REQUEST: usize = 8 << 10;
 const LATE_WRITES_SHOWN: usize = 50;
 
 impl Admin {
@@ -33,7 +33,7 @@ impl Admin {
         let mut view = self
             .poll(|| api::ListImports.request())
             .await?
-            .good()?
+            .error_for_status()?
             .json()?;
         view.imports
             .retain(|it| buckets.is_empty() || buckets.contains(&it.bucket));
@@ -51,11 +51,11 @@ impl Admin {
         }
     }
 
-    /// Returns the named buckets, or with `--all` the buckets whose import satisfies `is_meant`.
-    async fn chosen(
+    /// Returns the named buckets, or with `--all` the buckets whose import satisfies `predicate`.
+    async fn select_buckets(
         &self,
         buckets: Buckets,
-        is_meant: fn(&ImportView) -> bool,
+        predicate: fn(&ImportView) -> bool,
     ) -> anyhow::Result<Vec<String>> {
         let imports = self
             .existing_imports(&buckets.names)
@@ -63,7 +63,7 @@ impl Admin {
             .imports
             .into_iter();
         let names: Vec<_> = imports
-            .filter(|it| !buckets.all || is_meant(it))
+            .filter(|it| !buckets.all || predicate(it))
             .map(|it| it.bucket)
             .collect();
         ensure!(!names.is_empty(), "no bucket is being imported");
@@ -94,7 +94,7 @@ impl Admin {
         let mut lines = text.lines().filter(|it| !it.is_empty()).peekable();
         while lines.peek().is_some() {
             let (mut keys, mut len) = (Vec::new(), 0);
-            while let Some(key) = lines.next_if(|_| len < KEY_BYTES_AT_ONCE) {
+            while let Some(key) = lines.next_if(|_| len < MAX_KEY_BYTES_PER_REQUEST) {
                 len += key.len() + 1;
                 keys.push(key.to_owned());
             }
@@ -116,7 +116,7 @@ impl Admin {
             self.warn_of_other_buckets().await?;
         }
         let buckets = self
-            .chosen(buckets, |it| it.phase != ImportPhase::Finished)
+            .select_buckets(buckets, |it| it.phase != ImportPhase::Finished)
             .await?;
         let view = self.order_imports(&buckets, order).await?;
         self.report(&view)?;
@@ -158,10 +158,10 @@ impl Admin {
         for link in BTreeSet::from_iter(imports.iter().filter_map(|it| it.link.as_ref())) {
             let mut others = self.fetch(api::ListLinkBuckets::new(link)).await?.buckets;
             others.retain(|name| {
-                let mut of_link = imports
+                let mut link_imports = imports
                     .iter()
                     .filter(|it| it.link.as_ref().is_none_or(|it| it == link));
-                of_link.all(|it| it.source_bucket.as_ref().unwrap_or(&it.bucket) != name)
+                link_imports.all(|it| it.source_bucket.as_ref().unwrap_or(&it.bucket) != name)
             });
             if !others.is_empty() {
                 eprintln!(
@@ -174,8 +174,8 @@ impl Admin {
     }
 
     pub(super) async fn stop_imports(&self, buckets: Buckets, yes: bool) -> anyhow::Result<()> {
-        let buckets = self.chosen(buckets, |_| true).await?;
-        if let Some(open) = self
+        let buckets = self.select_buckets(buckets, |_| true).await?;
+        if let Some(unfinished) = self
             .imports_of(&buckets)
             .await?
             .imports
@@ -185,7 +185,7 @@ impl Admin {
             bail!(
                 "nothing was changed: the import of bucket {} is not finished. With --yes, objects that have not arrived \
                  disappear from it, COMPLIANCE locks stay GOVERNANCE, and writes that were not mirrored stay only here",
-                open.bucket
+                unfinished.bucket
             );
         }
         self.report_failed_keys(&buckets, yes).await?;
@@ -209,21 +209,25 @@ impl Admin {
     async fn report_late_writes(&self, import: &ImportView, yes: bool) -> anyhow::Result<()> {
         let (bucket, step) = (&import.bucket, "checking the source");
         let progress = Progress::start(self.json, step);
-        let (mut first, mut late, mut checked, mut after) = (Vec::new(), 0, 0, None);
+        let (mut first_found, mut late_count, mut checked, mut after) = (Vec::new(), 0, 0, None);
         loop {
             let request = api::FindLateWrites::new(bucket).with(&LateWritesRequest { after });
             let response = self.client.send(request).await?;
             if response.is_forbidden() {
                 return Ok(());
             }
-            let page = response.good()?.json()?;
+            let page = response.error_for_status()?.json()?;
             if let Some(cause) = page.unreachable {
                 eprintln!(
                     "warning: can't check whether clients still write to the source of {bucket}: {cause}"
                 );
             }
-            (late, checked) = (late + page.keys.len() as u64, checked + page.versions);
-            first.extend(page.keys.into_iter().take(LATE_WRITES_SHOWN - first.len()));
+            (late_count, checked) = (late_count + page.keys.len() as u64, checked + page.versions);
+            first_found.extend(
+                page.keys
+                    .into_iter()
+                    .take(LATE_WRITES_SHOWN - first_found.len()),
+            );
             progress.set(Position::new(
                 step,
                 checked,
@@ -235,14 +239,14 @@ impl Admin {
             }
         }
         progress.stop();
-        if late > 0 {
+        if late_count > 0 {
             eprint!(
                 "warning: only the source has these objects:\n{}",
-                problem_lines(bucket, &first, late)
+                problem_lines(bucket, &first_found, late_count)
             );
         }
         ensure!(
-            late == 0 || yes,
+            late_count == 0 || yes,
             "nothing was changed: a client has written to the source of bucket {bucket} since its import finished. Point that \
              client at this store, copy these objects here with a client, and repeat this command. --yes gives them up"
         );
@@ -270,14 +274,14 @@ impl Admin {
     }
 
     pub(super) async fn revert_imports(&self, buckets: Buckets) -> anyhow::Result<()> {
-        let buckets = self.chosen(buckets, |_| true).await?;
-        let (progress, mut most) = (Progress::start(self.json, "mirroring"), 0);
+        let buckets = self.select_buckets(buckets, |_| true).await?;
+        let (progress, mut max_pending) = (Progress::start(self.json, "mirroring"), 0);
         let mut has_compared = false;
         loop {
             let routes = self
                 .poll(|| api::GetLinkStatus::new().request())
                 .await?
-                .good()?
+                .error_for_status()?
                 .json()?
                 .routes;
             let mut pending = 0;
@@ -304,8 +308,12 @@ impl Admin {
                     self.fetch(api::CompareLinks::new(name)).await?;
                 }
             }
-            most = pending.max(most);
-            progress.set(Position::new("mirroring", most - pending, most));
+            max_pending = pending.max(max_pending);
+            progress.set(Position::new(
+                "mirroring",
+                max_pending - pending,
+                max_pending,
+            ));
             tokio::time::sleep(POLL_EVERY).await;
         }
         progress.stop();
@@ -360,13 +368,13 @@ impl Admin {
         let progress = Progress::start(self.json, "importing");
         loop {
             let view = self.imports_of(buckets).await?;
-            let Some(first) = view.imports.iter().find(|it| it.phase.is_running()) else {
+            let Some(running) = view.imports.iter().find(|it| it.phase.is_running()) else {
                 return Ok(view);
             };
-            let step = first
+            let step = running
                 .error
                 .as_ref()
-                .map_or_else(|| phase(first), |error| format!("waiting ({error})"));
+                .map_or_else(|| phase(running), |error| format!("waiting ({error})"));
             let sum = |field: fn(&ImportView) -> u64| view.imports.iter().map(field).sum();
             progress.set(Position::bytes(
                 step,
@@ -412,12 +420,12 @@ fn table(view: &ImportsView) -> String {
     ]);
     let mut details = String::new();
     for import in &view.imports {
-        let (name, has_share) = (
+        let (name, shows_progress) = (
             &import.bucket,
             import.phase.is_running() && import.versions_total > 0,
         );
-        let share = |done, total| {
-            if has_share {
+        let progress_text = |done, total| {
+            if shows_progress {
                 format!("{done} of {total}")
             } else {
                 done
@@ -430,11 +438,11 @@ fn table(view: &ImportsView) -> String {
                 (link, _) => link.clone().unwrap_or("-".to_owned()),
             },
             phase(import),
-            share(
+            progress_text(
                 import.versions_done.to_string(),
                 import.versions_total.to_string(),
             ),
-            share(bytes(import.bytes_done), bytes(import.bytes_total)),
+            progress_text(bytes(import.bytes_done), bytes(import.bytes_total)),
             import.left_seconds.map_or("-".to_owned(), duration),
             import.problems.to_string(),
         ]);

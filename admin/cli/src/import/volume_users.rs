@@ -40,7 +40,7 @@ impl Admin {
             false => Vec::new(),
         };
         *key_rights = keys(&export)
-            .map(|(id, (user, key))| (id.clone(), rights(&export, user, key)))
+            .map(|(id, (user, key))| (id.clone(), rights_hash(&export, user, key)))
             .collect();
         let args = ImportIamArgs {
             file: PathBuf::new(),
@@ -61,24 +61,24 @@ impl Admin {
     async fn disable_changed_keys(
         &self,
         export: &Export,
-        known: &BTreeMap<String, String>,
+        previous_hashes: &BTreeMap<String, String>,
     ) -> anyhow::Result<Vec<String>> {
-        let (now, mut lines) = (BTreeMap::from_iter(keys(export)), Vec::new());
+        let (exported, mut lines) = (BTreeMap::from_iter(keys(export)), Vec::new());
         for user in self.all_entities(EntityKind::User, None).await?.entities {
-            let here = self
+            let local_keys = self
                 .fetch(api::ListIamKeys::new().user(Some(&user.name)).request())
                 .await?
                 .keys;
-            for id in here
+            for id in local_keys
                 .into_iter()
                 .filter(|it| it.state == "enabled" && it.description.starts_with(ORIGIN))
                 .map(|it| it.access_key)
             {
-                let is_changed = match (known.get(&id), now.get(&id)) {
+                let is_changed = match (previous_hashes.get(&id), exported.get(&id)) {
                     (None, _) => false,
                     (Some(_), None) => true,
                     (Some(before), Some((user, key))) => {
-                        *before != rights(export, user, key)
+                        *before != rights_hash(export, user, key)
                             || self.client.is_secret_wrong(&id, &key.secret_key).await
                     }
                 };
@@ -106,18 +106,18 @@ fn keys(export: &Export) -> impl Iterator<Item = (&String, (&User, &Key))> {
 
 /// Returns a hash of everything, except the secret, that determines a key's rights. The policies
 /// are translated first, which sorts the lists that MinIO reorders.
-fn rights(export: &Export, user: &User, key: &Key) -> String {
+fn rights_hash(export: &Export, user: &User, key: &Key) -> String {
     let sorted = |policy: &Value| {
         translate(policy, PolicyKind::Identity, usize::MAX)
             .ok()
             .map(|it| it.document)
     };
-    let of_groups = user
+    let group_policies = user
         .groups
         .iter()
         .filter_map(|it| export.groups.get(it))
         .flat_map(|it| &it.policies);
-    let names = user.policies.iter().chain(of_groups);
+    let names = user.policies.iter().chain(group_policies);
     let policies = Vec::from_iter(names.filter_map(|it| export.policies.get(it)).map(sorted));
     let all = json!([
         policies,

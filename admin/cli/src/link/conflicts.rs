@@ -74,17 +74,17 @@ impl Admin {
         };
         let (mut differences, mut after) = (Vec::new(), None::<String>);
         loop {
-            let answer = self
+            let response = self
                 .client
                 .send(api::ListLinkDifferences::new(bucket).after(after))
                 .await?;
-            if answer.is_forbidden() {
+            if response.is_forbidden() {
                 eprintln!(
                     "warning: conflicts are not shown: that needs the right admin:ListLinkDifferences"
                 );
                 return self.print_value(&replicas, replica_table);
             }
-            let page = answer.good()?.json()?;
+            let page = response.error_for_status()?.json()?;
             differences.extend(page.differences);
             after = page.next;
             if after.is_none() {
@@ -112,44 +112,44 @@ impl Admin {
     /// Returns whether the source may have data that this store lacks. Objects that the mirror left
     /// out don't count, because this store has them.
     pub(crate) async fn has_mirror_conflict(&self, mirror: &RouteView) -> anyhow::Result<bool> {
-        let is_meant = |it: &LinkDifferenceView| {
+        let predicate = |it: &LinkDifferenceView| {
             it.destination.as_ref() == Some(&mirror.destination)
                 && it.kind != DifferenceKind::LeftOut
         };
         Ok(mirror.differences > 0
-            && self.has_open_difference(&mirror.bucket, is_meant).await? != Some(false))
+            && self.has_open_difference(&mirror.bucket, predicate).await? != Some(false))
     }
 
     /// Returns whether an imported object conflicts with the source, which may have lost the
     /// object.
     pub(crate) async fn has_import_conflict(&self, bucket: &str) -> anyhow::Result<bool> {
-        let is_meant = |it: &LinkDifferenceView| {
+        let predicate = |it: &LinkDifferenceView| {
             it.destination.is_none() && it.key.is_some() && it.kind == DifferenceKind::Conflict
         };
-        Ok(self.has_open_difference(bucket, is_meant).await? == Some(true))
+        Ok(self.has_open_difference(bucket, predicate).await? == Some(true))
     }
 
-    /// Returns whether an unresolved conflict satisfies `is_meant`, or `None` if the access key may
+    /// Returns whether an unresolved conflict satisfies `predicate`, or `None` if the access key may
     /// not list conflicts.
     async fn has_open_difference(
         &self,
         bucket: &str,
-        is_meant: impl Fn(&LinkDifferenceView) -> bool,
+        predicate: impl Fn(&LinkDifferenceView) -> bool,
     ) -> anyhow::Result<Option<bool>> {
         let mut after = None::<String>;
         loop {
-            let answer = self
+            let response = self
                 .client
                 .send(api::ListLinkDifferences::new(bucket).after(after))
                 .await?;
-            if answer.is_forbidden() {
+            if response.is_forbidden() {
                 return Ok(None);
             }
-            let page = answer.good()?.json()?;
+            let page = response.error_for_status()?.json()?;
             let is_found = page
                 .differences
                 .iter()
-                .any(|it| is_meant(it) && it.keep != Some(Choice::Both));
+                .any(|it| predicate(it) && it.keep != Some(Choice::Both));
             if is_found || page.next.is_none() {
                 return Ok(Some(is_found));
             }

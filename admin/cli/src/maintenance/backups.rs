@@ -125,9 +125,9 @@ impl Admin {
         });
         // The backup is a single request, so the only progress to show is the elapsed time.
         let progress = Progress::start(self.json, "backing up the metadata");
-        let answer = self.client.call(request).await?;
+        let response = self.client.call(request).await?;
         progress.stop();
-        self.print(&answer, |taken: &BackupView| {
+        self.print(&response, |taken: &BackupView| {
             format!(
                 "{}: {}; the data that it refers to is kept until {}\n",
                 taken.place,
@@ -160,7 +160,7 @@ impl Admin {
         let response = self.client.send(api::ListRestorePoints.request()).await?;
         let points = match response.is_forbidden() {
             true => Vec::new(),
-            false => response.good()?.json()?.restore_points,
+            false => response.error_for_status()?.json()?.restore_points,
         };
         for point in points.iter().filter(|it| it.expires_ms.is_none()) {
             eprintln!(

@@ -21,13 +21,13 @@ impl Admin {
     /// Shows the clock. With `--confirm`, confirms it first.
     pub(crate) async fn clock(&self, args: &ClockArgs) -> anyhow::Result<()> {
         if !args.confirm {
-            return self.show(api::GetClock, words).await;
+            return self.show(api::GetClock, describe).await;
         }
-        self.show(api::ConfirmClock, words).await
+        self.show(api::ConfirmClock, describe).await
     }
 }
 
-fn words(clock: &ClockView) -> String {
+fn describe(clock: &ClockView) -> String {
     match doubt(clock) {
         None => format!("{}; the clock is trusted\n", dates::minute(clock.shown_ms)),
         Some(doubt) => format!("{doubt}\n"),
@@ -36,7 +36,7 @@ fn words(clock: &ClockView) -> String {
 
 /// Returns why the clock is not trusted and what to do, or `None` if it is trusted.
 pub(crate) fn doubt(clock: &ClockView) -> Option<String> {
-    let what_helps = match clock.doubt? {
+    let remedy = match clock.doubt? {
         ClockDoubt::Unsynchronised => {
             "Deletion resumes when the system reports a synchronised clock."
         }
@@ -44,7 +44,7 @@ pub(crate) fn doubt(clock: &ClockView) -> Option<String> {
     };
     Some(format!(
         "the clock is not trusted: it shows {}, but {} was expected. Time-based deletion is \
-         paused. {what_helps} If the clock is correct, run `holdfast admin clock --confirm`",
+         paused. {remedy} If the clock is correct, run `holdfast admin clock --confirm`",
         dates::minute(clock.shown_ms),
         dates::minute(clock.expected_ms)
     ))
@@ -64,7 +64,7 @@ mod tests {
             trusted_ms: 951_782_400_000,
         };
         assert_eq!(
-            words(&trusted),
+            describe(&trusted),
             "2000-02-29 00:00 UTC; the clock is trusted\n"
         );
         let jumped = ClockView {
@@ -73,7 +73,7 @@ mod tests {
             shown_ms: trusted.shown_ms + 26 * 3_600_000 + 120_000,
             ..trusted
         };
-        let text = words(&jumped);
+        let text = describe(&jumped);
         for part in ["2000-03-01 02:02 UTC", "2000-02-29 00:00 UTC", "--confirm"] {
             assert!(text.contains(part), "{text}");
         }

@@ -29,7 +29,7 @@ pub struct AdminVerifyArgs {
 }
 
 /// How long the verifying process may be unreachable.
-const PATIENCE: Duration = Duration::from_secs(60);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Admin {
     pub(crate) async fn verify(&self, args: &AdminVerifyArgs) -> anyhow::Result<()> {
@@ -52,7 +52,7 @@ impl Admin {
             let done = (view.done, view.total, view.is_total_estimated);
             let found = (view.broken, view.degraded);
             progress.set(position(&view.phase, done, found));
-            view = self.look_again().await?;
+            view = self.poll_verification().await?;
         }
         progress.stop();
         match (view.state, view.report) {
@@ -70,13 +70,13 @@ impl Admin {
 
     /// Waits briefly and fetches the verification's state. Failed requests are retried, because the
     /// verifying process is busy and may miss a few.
-    async fn look_again(&self) -> anyhow::Result<VerifyView> {
-        let asked = Instant::now();
+    async fn poll_verification(&self) -> anyhow::Result<VerifyView> {
+        let started = Instant::now();
         loop {
             tokio::time::sleep(REDRAW_EVERY).await;
             match self.fetch(api::GetVerification).await {
-                Err(_) if asked.elapsed() < PATIENCE => {}
-                answer => return answer,
+                Err(_) if started.elapsed() < UNREACHABLE_TIMEOUT => {}
+                response => return response,
             }
         }
     }

@@ -182,7 +182,7 @@ impl Admin {
             RepairCommand::Status(_) => {
                 self.show(api::GetRepair, repair).await?;
                 if !self.json {
-                    out(&self.waited_for().await?)?;
+                    out(&self.awaited_drive().await?)?;
                 }
                 Ok(())
             }
@@ -197,7 +197,7 @@ impl Admin {
             DriveCommand::List => self.show(api::ListDrives, show::drives).await,
             DriveCommand::Add(args) => self.show(api::AddDrive.with(&args.body()?), added).await,
             DriveCommand::Drain { drive, cancel } => {
-                let drive = self.drive_named(&drive).await?;
+                let drive = self.resolve_drive(&drive).await?;
                 let request = match cancel {
                     true => api::UndrainDrive::new(drive).request(),
                     false => api::DrainDrive::new(drive).request(),
@@ -205,7 +205,7 @@ impl Admin {
                 self.show(request, done).await
             }
             DriveCommand::Replace { old, new } => {
-                let old = self.drive_named(&old).await?;
+                let old = self.resolve_drive(&old).await?;
                 self.show(api::ReplaceDrive::new(old).with(&new.body()?), added)
                     .await
             }
@@ -214,7 +214,7 @@ impl Admin {
                 class,
                 force,
             } => {
-                let request = api::SetDriveClass::new(self.drive_named(&drive).await?);
+                let request = api::SetDriveClass::new(self.resolve_drive(&drive).await?);
                 self.show(request.with(&SetDriveClass { class, force }), done)
                     .await
             }
@@ -223,13 +223,13 @@ impl Admin {
     }
 
     /// Resolves a drive's name to its id.
-    async fn drive_named(&self, name: &str) -> anyhow::Result<DriveId> {
+    async fn resolve_drive(&self, name: &str) -> anyhow::Result<DriveId> {
         // A full id is accepted without a lookup, because a removed drive is in no list.
         if let Ok(id) = name.parse() {
             return Ok(id);
         }
         let view = self.fetch(api::ListDrives).await?;
-        one_named(&view.drives, name)?
+        find_drive(&view.drives, name)?
             .id
             .parse()
             .context("the server returned an invalid drive id")
@@ -237,19 +237,19 @@ impl Admin {
 
     async fn remove_drive(&self, args: RemoveArgs) -> anyhow::Result<()> {
         let RemoveArgs { drive, lost, yes } = args;
-        let drive = self.drive_named(&drive).await?;
+        let drive = self.resolve_drive(&drive).await?;
         let lost = lost.then_some(if yes { "accept" } else { "tell" });
         let request = api::RemoveDrive::new(drive).lost(lost).request();
-        let answer = self.client.call(request).await?;
-        self.print(&answer, removed)?;
-        if answer.json()?.removed {
+        let response = self.client.call(request).await?;
+        self.print(&response, removed)?;
+        if response.json()?.removed {
             return Ok(());
         }
         bail!("nothing was changed: add --yes to declare the drive lost")
     }
 
     /// Returns a line that names the offline drive that repair is waiting for, or an empty string.
-    async fn waited_for(&self) -> anyhow::Result<String> {
+    async fn awaited_drive(&self) -> anyhow::Result<String> {
         let view = self.fetch(api::ListWorkers).await?;
         let mut lost = view.workers.iter().filter(|it| it.name == "lost-drives");
         let doing = lost.next().map_or("", |worker| worker.doing.as_str());
@@ -278,13 +278,13 @@ impl Admin {
 
 /// Finds the drive whose folder is `name`, or else the drive whose id begins with `name`. A short
 /// name such as `2` is not matched against ids, because it is more likely a misspelt folder.
-fn one_named<'a>(drives: &'a [DriveView], name: &str) -> anyhow::Result<&'a DriveView> {
+fn find_drive<'a>(drives: &'a [DriveView], name: &str) -> anyhow::Result<&'a DriveView> {
     let name = name.trim_end_matches('/');
     let is_folder = |drive: &&DriveView| {
         !name.is_empty() && (drive.path == name || drive.path.ends_with(&format!("/{name}")))
     };
     let is_id = |drive: &&DriveView| {
-        name.len() >= LEAST_OF_ID && drive.id.starts_with(&name.to_ascii_lowercase())
+        name.len() >= MIN_ID_PREFIX_LEN && drive.id.starts_with(&name.to_ascii_lowercase())
     };
     let mut found: Vec<&DriveView> = drives.iter().filter(is_folder).collect();
     if found.is_empty() {
@@ -301,15 +301,15 @@ fn one_named<'a>(drives: &'a [DriveView], name: &str) -> anyhow::Result<&'a Driv
 }
 
 /// Minimum length of an id prefix that names a drive. Tables show that many characters.
-const LEAST_OF_ID: usize = 8;
+const MIN_ID_PREFIX_LEN: usize = 8;
 
 /// Formats the output of `admin worker list`.
 fn workers(view: &WorkersView) -> String {
     // Usually one process runs all workers. One line then replaces the RUN BY column.
     let is_elsewhere = |worker: &WorkerView| worker.lease.as_ref().is_some_and(|it| !it.here);
-    let names_runners = view.workers.iter().any(is_elsewhere);
+    let shows_run_by = view.workers.iter().any(is_elsewhere);
     let mut names = vec!["WORKER", "STATE", "PACE", "DONE", "ETA", "DOING"];
-    if names_runners {
+    if shows_run_by {
         names.insert(5, "RUN BY");
     }
     let mut table = headed(&names);
@@ -326,13 +326,13 @@ fn workers(view: &WorkersView) -> String {
             number(progress.map_or_else(String::new, eta)),
             Cell::new(doing(worker)),
         ];
-        if names_runners {
+        if shows_run_by {
             row.insert(5, Cell::new(run_by(worker, None)));
         }
         table.add_row(row);
     }
     let mut leased = view.workers.iter().filter(|it| it.lease.is_some());
-    match leased.next().filter(|_| !names_runners) {
+    match leased.next().filter(|_| !shows_run_by) {
         Some(worker) => format!(
             "{}\nrun by {}\n",
             table.trim_fmt(),
@@ -387,7 +387,7 @@ fn repair(view: &RepairView) -> String {
             }
         ));
         let mut table = headed(&["CAN LOSE", "BLOBS", "FRAGMENTS", "BYTES", "AT RISK FOR"]);
-        for (spares, owed) in &view.by_spares {
+        for (spares, backlog) in &view.by_spares {
             let can_lose = match spares {
                 ..0 => "unreadable now".to_owned(),
                 0 => "nothing more".to_owned(),
@@ -395,10 +395,10 @@ fn repair(view: &RepairView) -> String {
             };
             table.add_row([
                 Cell::new(can_lose),
-                number(owed.blobs.to_string()),
-                number(owed.fragments.to_string()),
-                number(bytes(owed.bytes)),
-                number(duration(owed.oldest_seconds)),
+                number(backlog.blobs.to_string()),
+                number(backlog.fragments.to_string()),
+                number(bytes(backlog.bytes)),
+                number(duration(backlog.oldest_seconds)),
             ]);
         }
         text.push_str(&format!("{table}\n"));
@@ -423,8 +423,8 @@ fn repair(view: &RepairView) -> String {
 
 fn added(view: &AddedView) -> String {
     let mut text = format!("{} is drive {}\n{}\n", view.path, view.drive, view.note);
-    if let Some(at_stake) = &view.stake {
-        text.push_str(&stake(at_stake));
+    if let Some(dependents) = &view.stake {
+        text.push_str(&describe_dependents(dependents));
     }
     text
 }
@@ -434,13 +434,14 @@ fn removed(view: &RemovedView) -> String {
         true => format!("drive {} is removed\n", view.drive),
         false => format!("if drive {} is declared lost:\n", view.drive),
     };
-    if let Some(at_stake) = &view.stake {
-        text.push_str(&stake(at_stake));
+    if let Some(dependents) = &view.stake {
+        text.push_str(&describe_dependents(dependents));
     }
     text + &show::promise(view.promise.as_ref())
 }
 
-fn stake(stake: &DriveDependents) -> String {
+/// Formats what the loss of a drive means for the blobs that have fragments on it.
+fn describe_dependents(stake: &DriveDependents) -> String {
     let mut text = format!(
         "{} fragments ({}) will be rebuilt on other drives{}\n",
         stake.fragments,
@@ -577,7 +578,7 @@ mod tests {
             drive("0a22ce00", "/d/drives/02"),
             drive("0b22ce00", "/e/drives/02"),
         ];
-        let of = |name| one_named(&drives, name).map(|drive| drive.path.as_str());
+        let of = |name| find_drive(&drives, name).map(|drive| drive.path.as_str());
         for name in ["0a11ce00", "0A11CE00", "01", "drives/01", "/d/drives/01/"] {
             assert_eq!(of(name).unwrap(), "/d/drives/01", "{name}");
         }
@@ -604,7 +605,7 @@ mod tests {
 
     #[test]
     fn a_repair_says_what_is_at_risk_and_how_long_it_takes() {
-        let owed = |fragments, oldest_seconds| OwedView {
+        let backlog = |fragments, oldest_seconds| OwedView {
             blobs: 3,
             fragments,
             bytes: 2 << 30,
@@ -613,7 +614,12 @@ mod tests {
         let view = RepairView {
             state: "busy".to_owned(),
             as_of_ms: 1,
-            by_spares: [(-1, owed(9, 59)), (0, owed(6, 3600)), (1, owed(3, 60))].into(),
+            by_spares: [
+                (-1, backlog(9, 59)),
+                (0, backlog(6, 3600)),
+                (1, backlog(3, 60)),
+            ]
+            .into(),
             progress: progress(3 << 30, 6 << 30, Some(90)),
             repaired_fragments: 4,
             repaired_bytes: 1 << 20,

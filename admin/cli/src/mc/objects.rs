@@ -148,7 +148,7 @@ pub(super) async fn copy(
     paths: &[String],
     is_recursive: bool,
 ) -> anyhow::Result<()> {
-    let place = |text: &str| {
+    let resolve = |text: &str| {
         anyhow::Ok(
             aliases
                 .find(text)?
@@ -156,11 +156,11 @@ pub(super) async fn copy(
         )
     };
     let (last, sources) = paths.split_last().context("name a source and a target")?;
-    let to = place(last)?;
+    let to = resolve(last)?;
     let is_folder =
         is_recursive || sources.len() > 1 || last.ends_with('/') || to.is_folder().await?;
     for text in sources {
-        let (from, name) = (place(text)?, text.rsplit('/').next().unwrap_or_default());
+        let (from, name) = (resolve(text)?, text.rsplit('/').next().unwrap_or_default());
         // Otherwise a mistyped alias would be taken for a local folder, and the script would
         // succeed.
         ensure!(
@@ -264,7 +264,7 @@ impl FileOrObject {
             }
             Self::Object(target) => {
                 let response = target.request(Method::GET, &target.key).send().await?;
-                let is_kept = |name: &str| {
+                let is_copied = |name: &str| {
                     name.starts_with("x-amz-meta-")
                         || [
                             "cache-control",
@@ -274,8 +274,11 @@ impl FileOrObject {
                         ]
                         .contains(&name)
                 };
-                let kept = response.headers.iter().filter(|it| is_kept(it.0.as_str()));
-                let headers = kept
+                let copied = response
+                    .headers
+                    .iter()
+                    .filter(|it| is_copied(it.0.as_str()));
+                let headers = copied
                     .map(|(name, value)| {
                         (
                             name.to_string(),

@@ -43,7 +43,7 @@ impl Admin {
         let outage = self.outage(&args.name).await?;
         let mut buckets = args.choices(&outage)?;
         if buckets.is_empty() {
-            buckets = ask(&args.name, &outage)?;
+            buckets = prompt_choices(&args.name, &outage)?;
         }
         let request = api::DeclareRegionDown::new(&args.name).with(&RegionDown { buckets });
         let answer = self.client.call(request).await?;
@@ -79,7 +79,7 @@ impl DownArgs {
 }
 
 /// Prompts the operator for each bucket whose own policy makes writes wait for the region.
-fn ask(region: &str, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Outage>> {
+fn prompt_choices(region: &str, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Outage>> {
     let mut choices = BTreeMap::new();
     for PromiseView { bucket, commit, .. } in &outage.buckets {
         let Some(commit) = commit else { continue };

@@ -63,8 +63,8 @@ enum PinCommand {
     /// List the pins within a prefix.
     List {
         /// The bucket and a prefix, such as s3://data/.
-        #[arg(value_name = "S3-URL", value_parser = place)]
-        place: Place,
+        #[arg(value_name = "S3-URL", value_parser = parse_location)]
+        place: Location,
     },
     /// Release a pin. The region drops the copies that nothing else keeps there.
     Release(Target),
@@ -73,8 +73,8 @@ enum PinCommand {
 #[derive(Debug, Args)]
 struct Target {
     /// The bucket and the prefix, such as s3://data/set-7/.
-    #[arg(value_name = "S3-URL", value_parser = place)]
-    place: Place,
+    #[arg(value_name = "S3-URL", value_parser = parse_location)]
+    place: Location,
     /// The region that keeps the objects [default: the endpoint's].
     #[arg(long)]
     region: Option<String>,
@@ -84,18 +84,18 @@ struct Target {
 }
 
 #[derive(Debug, Clone)]
-struct Place {
+struct Location {
     bucket: String,
     prefix: String,
 }
 
-fn place(text: &str) -> Result<Place, &'static str> {
+fn parse_location(text: &str) -> Result<Location, &'static str> {
     let path = text.strip_prefix("s3://").unwrap_or(text);
     match path.split_once('/').unwrap_or((path, "")) {
         (bucket, _) if bucket.is_empty() || bucket.contains(':') => {
             Err("write it like s3://data/set-7/")
         }
-        (bucket, prefix) => Ok(Place {
+        (bucket, prefix) => Ok(Location {
             bucket: bucket.to_owned(),
             prefix: prefix.to_owned(),
         }),
@@ -132,7 +132,7 @@ impl PinArgs {
                     .next()
                     .context("the response has no pin")?;
                 if wait {
-                    status = await_end(&client, status, timeout, self.json).await?;
+                    status = wait_until_settled(&client, status, timeout, self.json).await?;
                     if status.objects == 0 {
                         let _expires_anyway =
                             pin.request(&client, "x-holdfast-pin-delete").send().await;
@@ -165,17 +165,17 @@ impl PinArgs {
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "s3://{}/{}", self.bucket, self.prefix.escape_debug())
     }
 }
 
 impl Target {
-    fn request(&self, client: &Client, word: &str) -> Request {
+    fn request(&self, client: &Client, subresource: &str) -> Request {
         let request = client
             .request(Method::POST, &self.place.bucket, "")
-            .query(word, &self.name);
+            .query(subresource, &self.name);
         request
             .query("prefix", &self.place.prefix)
             .optional_query("region", self.region.as_deref())
@@ -224,7 +224,7 @@ fn connect(endpoint: Option<String>) -> anyhow::Result<Client> {
     Ok(Client::new(transport))
 }
 
-async fn list(client: &Client, place: &Place) -> Result<Vec<PinStatus>, Error> {
+async fn list(client: &Client, place: &Location) -> Result<Vec<PinStatus>, Error> {
     let request = client
         .request(Method::GET, &place.bucket, "")
         .query("x-holdfast-pin", "");
@@ -277,23 +277,23 @@ async fn fetch(request: Request, bucket: &str, root: &str) -> Result<Vec<PinStat
 }
 
 /// Polls until the pin is ready or can no longer become ready.
-async fn await_end(
+async fn wait_until_settled(
     client: &Client,
     mut pin: PinStatus,
     timeout: Option<Duration>,
     json: bool,
 ) -> anyhow::Result<PinStatus> {
-    let place = Place {
+    let place = Location {
         bucket: pin.bucket.clone(),
         prefix: pin.prefix.clone(),
     };
-    let (progress, began, mut answered) = (
+    let (progress, started, mut last_success) = (
         Progress::start(json, "listing objects"),
         Instant::now(),
         Instant::now(),
     );
     while matches!(pin.state, PinState::Listing | PinState::Copying) {
-        if timeout.is_some_and(|it| began.elapsed() >= it) {
+        if timeout.is_some_and(|it| started.elapsed() >= it) {
             bail!(
                 "timed out: {} has {} of {} that were found in {place}. The copying continues",
                 pin.region,
@@ -304,14 +304,16 @@ async fn await_end(
         tokio::time::sleep(POLL).await;
         let pins = match list(client, &place).await {
             Ok(pins) => pins,
-            Err(error) if may_pass(&error) && answered.elapsed() < FAILURE_TIMEOUT => continue,
+            Err(error) if is_transient(&error) && last_success.elapsed() < FAILURE_TIMEOUT => {
+                continue;
+            }
             Err(error) => {
                 return Err(
                     anyhow!(error).context(format!("can't read the state of the pin on {place}"))
                 );
             }
         };
-        answered = Instant::now();
+        last_success = Instant::now();
         let found = pins
             .into_iter()
             .find(|it| (&it.prefix, &it.region, &it.name) == (&pin.prefix, &pin.region, &pin.name));
@@ -329,7 +331,7 @@ async fn await_end(
     Ok(pin)
 }
 
-fn may_pass(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     match error {
         Error::Status { status, .. } => status.is_server_error(),
         Error::Connection(_) | Error::Stalled(_) | Error::Throttled { .. } => true,
@@ -358,7 +360,7 @@ fn check(pin: &PinStatus) -> anyhow::Result<()> {
     }
 }
 
-fn describe(pin: &PinStatus, place: &Place) -> String {
+fn describe(pin: &PinStatus, place: &Location) -> String {
     let (region, until) = (&pin.region, dates::minute(pin.expires_ms));
     match pin.state {
         PinState::Ready => format!(

@@ -44,13 +44,13 @@ pub struct RestoreArgs {
 
 /// The output of `--json`. For a dry run, it describes what the real run would do.
 #[derive(Debug, Default, Serialize)]
-struct Restored {
+struct RestoreReport {
     restored: u64,
     /// The restored and undeleted objects, by bucket and key.
     objects: Vec<ReturnedObjectView>,
     failed: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    points: Vec<FromPoint>,
+    points: Vec<PointReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     of_earlier_losses: Vec<LossPointView>,
     /// The buckets and keys that a dry run has counted. Unlike a real run, a dry run finds them
@@ -60,7 +60,7 @@ struct Restored {
 }
 
 #[derive(Debug, Serialize)]
-struct FromPoint {
+struct PointReport {
     #[serde(flatten)]
     point: LossPointView,
     restored: u64,
@@ -76,7 +76,7 @@ impl RestoreArgs {
     }
 }
 
-impl Restored {
+impl RestoreReport {
     fn is_new(&self, bucket: &str, key: &str) -> bool {
         !self.counted.contains(&(bucket.to_owned(), key.to_owned()))
     }
@@ -95,10 +95,13 @@ impl Admin {
         points.retain(|it| args.includes(&it.bucket));
         points.sort_by(|a, b| (&a.bucket, b.taken_ms).cmp(&(&b.bucket, a.taken_ms)));
         let progress = Progress::start(self.json, "restoring objects");
-        let mut all = Restored::default();
+        let mut all = RestoreReport::default();
         for point in points {
             match point.is_used {
-                true => self.recover(point, &args, &mut all, &progress).await?,
+                true => {
+                    self.restore_from_point(point, &args, &mut all, &progress)
+                        .await?
+                }
                 false => all.of_earlier_losses.push(point),
             }
         }
@@ -124,7 +127,7 @@ impl Admin {
     async fn restore_others(
         &self,
         args: &RestoreArgs,
-        all: &mut Restored,
+        all: &mut RestoreReport,
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let first = api::RestoreLostObjects::new().bucket(args.bucket.clone());
@@ -149,7 +152,7 @@ impl Admin {
     async fn preview_others(
         &self,
         args: &RestoreArgs,
-        all: &mut Restored,
+        all: &mut RestoreReport,
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let mut next = Some(api::ListLostVersions::new());
@@ -174,11 +177,11 @@ impl Admin {
         Ok(())
     }
 
-    async fn recover(
+    async fn restore_from_point(
         &self,
         point: LossPointView,
         args: &RestoreArgs,
-        all: &mut Restored,
+        all: &mut RestoreReport,
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let body = RecoveryRequest {
@@ -188,7 +191,7 @@ impl Admin {
             dry_run: args.dry_run,
             old_access: args.old_access,
         };
-        let mut done = FromPoint {
+        let mut report = PointReport {
             point,
             restored: 0,
             undeleted: 0,
@@ -197,7 +200,7 @@ impl Admin {
         };
         let mut after = None;
         loop {
-            let bucket = &done.point.bucket;
+            let bucket = &report.point.bucket;
             let mut page = self
                 .fetch(api::RecoverObjects::new(bucket).after(after).with(&body))
                 .await?;
@@ -205,15 +208,15 @@ impl Admin {
             page.undeleted.retain(|key| all.is_new(bucket, key));
             page.objects.retain(|it| all.is_new(bucket, &it.key));
             all.objects.extend(page.objects);
-            done.restored += page.restored.len() as u64;
-            done.undeleted += page.undeleted.len() as u64;
-            done.left_deleted += page.left_deleted;
+            report.restored += page.restored.len() as u64;
+            report.undeleted += page.undeleted.len() as u64;
+            report.left_deleted += page.left_deleted;
             all.failed.extend(
                 page.failed
                     .iter()
                     .map(|it| format!("{bucket}/{}: {}", it.key, it.reason)),
             );
-            done.keys.extend(
+            report.keys.extend(
                 page.restored
                     .into_iter()
                     .chain(page.undeleted)
@@ -222,17 +225,17 @@ impl Admin {
             progress.set(all.position());
             after = page.next;
             if after.is_none() {
-                all.restored += done.restored;
-                let counted = done.keys.iter().map(|key| (bucket.clone(), key.clone()));
+                all.restored += report.restored;
+                let counted = report.keys.iter().map(|key| (bucket.clone(), key.clone()));
                 all.counted.extend(counted);
-                all.points.push(done);
+                all.points.push(report);
                 return Ok(());
             }
         }
     }
 }
 
-fn describe(all: &Restored, args: &RestoreArgs) -> String {
+fn describe(all: &RestoreReport, args: &RestoreArgs) -> String {
     let mut lines = vec![match args.dry_run {
         true => format!(
             "dry run: would restore the previous version of {} objects",
@@ -260,14 +263,16 @@ fn describe(all: &Restored, args: &RestoreArgs) -> String {
         )
     };
     lines.extend(all.of_earlier_losses.iter().map(unused));
-    lines.join("\n") + "\n" + &String::from_iter(all.points.iter().map(|it| of_point(it, args)))
+    lines.join("\n")
+        + "\n"
+        + &String::from_iter(all.points.iter().map(|it| describe_point(it, args)))
 }
 
-fn of_point(done: &FromPoint, args: &RestoreArgs) -> String {
+fn describe_point(report: &PointReport, args: &RestoreArgs) -> String {
     let LossPointView {
         bucket, snapshot, ..
-    } = &done.point;
-    let time = time_text(done.point.taken_ms);
+    } = &report.point;
+    let time = time_text(report.point.taken_ms);
     let verb = if args.dry_run {
         "would bring"
     } else {
@@ -275,24 +280,24 @@ fn of_point(done: &FromPoint, args: &RestoreArgs) -> String {
     };
     let mut text = format!(
         "bucket {bucket}: snapshot {snapshot}, the state of {time}, {verb} back {} lost objects and {} deleted keys\n",
-        done.restored, done.undeleted
+        report.restored, report.undeleted
     );
-    if done.restored > 0 {
+    if report.restored > 0 {
         text += "  Each lost object gets its newest surviving version, which may be newer than the snapshot\n";
     }
-    if done.left_deleted > 0 {
+    if report.left_deleted > 0 {
         let _infallible = writeln!(
             text,
             "  {} keys that were deleted after it stay deleted. To list them: `holdfast admin replication restore \
              --bucket {bucket} --undelete --dry-run`",
-            done.left_deleted
+            report.left_deleted
         );
     }
-    if done.point.lost > 0 {
+    if report.point.lost > 0 {
         let _infallible = writeln!(
             text,
             "  {} of its own objects are lost, so a table may be incomplete in it",
-            done.point.lost
+            report.point.lost
         );
     }
     text + &format!(

@@ -9,11 +9,11 @@ use holdfast_model::history::point::time_text;
 use crate::text::show::{headed, number};
 
 /// Maximum number of rows in a table. `--json` has all rows.
-const SHOWN: usize = 20;
+const MAX_ROWS: usize = 20;
 
 /// Formats the last part of `replication status`.
 pub(super) fn describe(view: &ReplicationView) -> String {
-    let mut text = kept(&view.loss_points);
+    let mut text = describe_loss_points(&view.loss_points);
     if !view.safe_points.is_empty() {
         text += &format!(
             "\nautomatic snapshots (safe points):\n{}",
@@ -41,7 +41,7 @@ pub(super) fn surviving(points: &[SafePointView], now_ms: u64) -> String {
 }
 
 /// Formats one line for each safe point that was kept as a snapshot when a region was lost.
-pub(super) fn kept(points: &[LossPointView]) -> String {
+pub(super) fn describe_loss_points(points: &[LossPointView]) -> String {
     let line = |it: &LossPointView| {
         format!(
             "snapshot {} keeps bucket {} as it was at {}{}, for `holdfast admin replication restore`; the bucket's points \
@@ -90,7 +90,7 @@ fn table(points: &[SafePointView], now_ms: u64) -> String {
         "WAITS FOR",
     ]);
     let mut buckets = std::collections::BTreeSet::new();
-    for point in points.iter().take(SHOWN) {
+    for point in points.iter().take(MAX_ROWS) {
         let age = state(point, |as_of_ms| {
             format!("{} ago", duration(now_ms.saturating_sub(as_of_ms) / 1000))
         });
@@ -117,7 +117,7 @@ fn table(points: &[SafePointView], now_ms: u64) -> String {
             ),
         ]);
     }
-    match points.len().saturating_sub(SHOWN) {
+    match points.len().saturating_sub(MAX_ROWS) {
         0 => format!("{table}\n"),
         more => format!("{table}\nand {more} that are no older: `--json` lists all\n"),
     }

@@ -48,7 +48,7 @@ pub(super) struct Totals {
     pub(super) protected: u64,
 }
 
-/// Selects how [`Admin::walk_diff`] prints each key.
+/// Selects how [`Admin::scan_diff`] prints each key.
 #[derive(Clone, Copy)]
 pub(super) enum Listing {
     Nothing,
@@ -64,7 +64,7 @@ impl Admin {
             .prefix(args.prefix.as_ref());
         if self.json {
             return self
-                .walk_diff(diff, |_| true, Listing::Json)
+                .scan_diff(diff, |_| true, Listing::Json)
                 .await
                 .map(drop);
         }
@@ -74,7 +74,7 @@ impl Admin {
             removed,
             ..
         } = self
-            .walk_diff(diff, |_| true, Listing::Lines(diff_line))
+            .scan_diff(diff, |_| true, Listing::Lines(diff_line))
             .await?;
         out(&format!(
             "{added} added, {changed} changed, {removed} removed\n"
@@ -82,7 +82,7 @@ impl Admin {
     }
 
     /// Reads all pages of a diff, and counts and prints the entries that are `wanted`.
-    pub(super) async fn walk_diff(
+    pub(super) async fn scan_diff(
         &self,
         mut diff: api::ListDifferences,
         wanted: impl Fn(&DiffEntryView) -> bool,
@@ -144,7 +144,11 @@ impl Admin {
                 (false, false) => break,
             }
             list.after = Some(page.next);
-            page = self.poll(|| list.request()).await?.good()?.json()?;
+            page = self
+                .poll(|| list.request())
+                .await?
+                .error_for_status()?
+                .json()?;
         }
         out(&match self.json {
             true => json.end(&json!({"next": page.next, "has_more": false})),

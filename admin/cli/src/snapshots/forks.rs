@@ -161,7 +161,7 @@ impl Admin {
             if response.is_not_found() {
                 break;
             }
-            let fork = response.good()?.json()?;
+            let fork = response.error_for_status()?.json()?;
             progress.set(Position::new(job.step, fork.objects_done, job.total));
         }
         progress.stop();

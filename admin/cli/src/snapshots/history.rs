@@ -135,9 +135,9 @@ fn describe(history: &HistoryView) -> String {
     if let Some(until_ms) = settings.window_locked_until_ms.filter(|it| *it > now_ms()) {
         window += &format!(", locked until {}", time(until_ms));
     }
-    let mut held = versions(history.kept);
+    let mut history_size = versions(history.kept);
     if history.is_pruning {
-        held += " (being updated)";
+        history_size += " (being updated)";
     }
     let mut lines = vec![
         ("bucket", history.bucket.clone()),
@@ -152,7 +152,7 @@ fn describe(history: &HistoryView) -> String {
     );
     lines.extend([
         ("change feed", or_off(settings.feed_seconds, exact)),
-        ("only in history", held),
+        ("only in history", history_size),
         ("size limit", size_limit(history)),
     ]);
     fields(&lines)

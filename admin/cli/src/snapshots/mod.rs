@@ -23,7 +23,7 @@ use self::named::{CopyArgs, CreateArgs, DeleteArgs, LockArgs};
 use self::restore::RestoreArgs;
 use self::schedule::ScheduleArgs;
 use super::Admin;
-use super::client::Answer;
+use super::client::ApiResponse;
 use crate::text::progress::REDRAW_EVERY;
 use crate::text::units;
 
@@ -79,11 +79,11 @@ impl Admin {
     pub(super) async fn poll<V: DeserializeOwned>(
         &self,
         request: impl Fn() -> ApiRequest<V>,
-    ) -> anyhow::Result<Answer<V>> {
+    ) -> anyhow::Result<ApiResponse<V>> {
         let started = Instant::now();
         loop {
             let response = self.client.send(request()).await;
-            let has_failed = response.as_ref().map_or(true, Answer::is_unavailable);
+            let has_failed = response.as_ref().map_or(true, ApiResponse::is_unavailable);
             if !has_failed || started.elapsed() > OUTAGE_TIMEOUT {
                 return response;
             }

@@ -68,7 +68,7 @@ impl Admin {
         if args.cancel {
             return self.show(api::CancelRestore::new(bucket), describe).await;
         }
-        let restore = match self.point_of(&args).await? {
+        let restore = match self.resolve_point(&args).await? {
             None => self.fetch(api::GetRestore::new(bucket)).await?,
             Some(point) if !args.yes => return self.preview_restore(&args, &point).await,
             Some(point) => {
@@ -105,7 +105,7 @@ impl Admin {
     }
 
     /// Returns the point to restore, or `None` if the command refers to an existing restore.
-    async fn point_of(&self, args: &RestoreArgs) -> anyhow::Result<Option<String>> {
+    async fn resolve_point(&self, args: &RestoreArgs) -> anyhow::Result<Option<String>> {
         let Some(region) = &args.newest_in else {
             return Ok(args.point.clone());
         };
@@ -130,7 +130,7 @@ impl Admin {
             (true, false) => Listing::Lines(planned_line),
         };
         let wanted = |entry: &DiffEntryView| entry.change != Difference::Added || !args.keep_new;
-        self.walk_diff(diff, wanted, listing).await
+        self.scan_diff(diff, wanted, listing).await
     }
 
     async fn preview_restore(&self, args: &RestoreArgs, point: &str) -> anyhow::Result<()> {
@@ -166,7 +166,7 @@ impl Admin {
             }
             tokio::time::sleep(POLL_EVERY).await;
             let newest = self.poll(|| api::GetRestore::new(&bucket).request());
-            restore = newest.await?.good()?.json()?;
+            restore = newest.await?.error_for_status()?.json()?;
             if restore.undo_snapshot != undo {
                 bail!(
                     "the restore has ended and another has started, so its result is unknown. Snapshot {undo} has \

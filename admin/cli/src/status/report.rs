@@ -66,7 +66,7 @@ fn is_metadata_stalled(view: &StatusView) -> bool {
     codes.any(|code| matches!(code, Code::NoDatabaseStandby | Code::MetadataReadOnly))
 }
 
-fn serves(view: &StatusView) -> String {
+fn service_level(view: &StatusView) -> String {
     let writes = view.readiness.writes && !is_metadata_stalled(view);
     let partial = view.findings.iter().filter_map(|it| {
         let kind = match it.code {
@@ -109,11 +109,11 @@ fn summary(view: &StatusView) -> String {
             view.cluster, view.region, view.layout
         ),
     );
-    row("serves", serves(view));
+    row("serves", service_level(view));
     if let Some(promise) = &view.promise {
         row("protection", promise.sentences.join("\n"));
     }
-    let place = if view.regions.len() > 1 {
+    let in_region = if view.regions.len() > 1 {
         format!(" in {}", view.region)
     } else {
         String::new()
@@ -126,12 +126,12 @@ fn summary(view: &StatusView) -> String {
             drives.online, drives.total, it.name
         )
     });
-    let (own, others) = (drive_counts(&view.drives), String::from_iter(others));
-    row("drives", format!("{own}{place}{others}"));
+    let (local_drives, others) = (drive_counts(&view.drives), String::from_iter(others));
+    row("drives", format!("{local_drives}{in_region}{others}"));
     row(
         "space",
         format!(
-            "{} free of {}{place}, before redundancy",
+            "{} free of {}{in_region}, before redundancy",
             bytes(free),
             bytes(capacity)
         ),
@@ -148,15 +148,15 @@ fn summary(view: &StatusView) -> String {
         "open uploads",
         qualified(view, "open_uploads", &view.open_uploads.to_string()),
     );
-    let elsewhere = view
+    let other_regions = view
         .regions
         .iter()
         .filter(is_elsewhere)
         .filter_map(|it| Some(format!("{} in {}; ", count(it.at_risk?, "blob"), it.name)));
-    let elsewhere: String = elsewhere.collect();
+    let other_regions: String = other_regions.collect();
     row(
         "at risk",
-        format!("{elsewhere}{}{place}", risk(view.at_risk.as_ref())),
+        format!("{other_regions}{}{in_region}", risk(view.at_risk.as_ref())),
     );
     if let Some(risk) = view.at_risk.as_ref().filter(|risk| risk.misplaced > 0) {
         row("misplaced", count(risk.misplaced, "blob"));
@@ -274,12 +274,16 @@ fn nodes(nodes: &[NodeStatus]) -> String {
 }
 
 fn processes(processes: &[ProcessStatus], is_stalled: bool) -> String {
-    let silent = if is_stalled { "unknown" } else { "offline" };
+    let no_heartbeat = if is_stalled { "unknown" } else { "offline" };
     let mut table = headed(&["PROCESS", "STATE", "REGION", "VERSION", "ADDRESS"]);
     for process in processes {
         table.add_row([
             process.roles.join(", ").as_str(),
-            if process.online { "online" } else { silent },
+            if process.online {
+                "online"
+            } else {
+                no_heartbeat
+            },
             &process.region,
             &process.version,
             &process.address,

@@ -101,17 +101,17 @@ impl Admin {
         let request = api::CheckNodeStop::new().nodes(Some(names.join(",")));
         let (names, mut next_report) = (names.join(", "), Instant::now());
         loop {
-            let answer = self.client.call(request.request()).await?;
-            let view: NodeStopView = answer.json()?;
+            let response = self.client.call(request.request()).await?;
+            let view: NodeStopView = response.json()?;
             let reasons = view.reasons.join("; ");
             if view.may_stop {
                 for warning in &view.warnings {
                     eprintln!("warning: {warning}");
                 }
-                return self.print(&answer, |_| format!("{names} may stop\n"));
+                return self.print(&response, |_| format!("{names} may stop\n"));
             }
             if !waits {
-                self.print(&answer, |_| String::new())?;
+                self.print(&response, |_| String::new())?;
                 anyhow::bail!(
                     "{names} may not stop now: {reasons}. `holdfast admin status` has the next step, and --wait waits until it may"
                 );

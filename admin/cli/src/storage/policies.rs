@@ -337,14 +337,14 @@ impl Admin {
     }
 
     pub(crate) async fn reencode(&self, args: ReencodeArgs) -> anyhow::Result<()> {
-        let bucket = match asked(&args)? {
-            Asked::StatusOfAll => return self.show(api::ListReencodes, reencodes).await,
-            Asked::Order("status", bucket) if !args.watch => {
+        let bucket = match reencode_action(&args)? {
+            ReencodeAction::StatusOfAll => return self.show(api::ListReencodes, reencodes).await,
+            ReencodeAction::Control("status", bucket) if !args.watch => {
                 return self.show(api::GetReencode::new(bucket), reencode).await;
             }
-            Asked::Order("status", bucket) => bucket,
-            Asked::Order(order, bucket) => {
-                let request = match order {
+            ReencodeAction::Control("status", bucket) => bucket,
+            ReencodeAction::Control(verb, bucket) => {
+                let request = match verb {
                     "pause" => api::PauseReencode::new(bucket).request(),
                     "resume" => api::ResumeReencode::new(bucket).request(),
                     "cancel" => api::CancelReencode::new(bucket).request(),
@@ -352,17 +352,17 @@ impl Admin {
                 };
                 return self.show(request, reencode).await;
             }
-            Asked::Begin(bucket) => {
+            ReencodeAction::Start(bucket) => {
                 let start = StartReencode {
                     prefix: args.prefix.clone().unwrap_or_default(),
                     dry_run: args.dry_run,
                 };
                 let request = api::StartReencode::new(bucket).with(&start);
-                let answer = self.client.call(request).await?;
+                let response = self.client.call(request).await?;
                 // A dry run is watched even without `--watch`, because its result is ready only
                 // when the counting ends.
                 if !args.watch && (self.json || !args.dry_run) {
-                    return self.print(&answer, reencode);
+                    return self.print(&response, reencode);
                 }
                 bucket
             }
@@ -510,27 +510,27 @@ fn check(view: &PolicyCheckView) -> String {
 
 /// The action that the arguments of `bucket reencode` request.
 #[derive(Debug, PartialEq, Eq)]
-enum Asked<'a> {
+enum ReencodeAction<'a> {
     StatusOfAll,
-    Begin(&'a str),
-    /// One of [`ORDERS`], and the bucket.
-    Order(&'a str, &'a str),
+    Start(&'a str),
+    /// One of [`CONTROL_VERBS`], and the bucket.
+    Control(&'a str, &'a str),
 }
 
-const ORDERS: [&str; 4] = ["status", "pause", "resume", "cancel"];
+const CONTROL_VERBS: [&str; 4] = ["status", "pause", "resume", "cancel"];
 
-fn asked(args: &ReencodeArgs) -> anyhow::Result<Asked<'_>> {
-    let is_order = |word: &str| ORDERS.contains(&word);
-    let asked = match (args.first.as_str(), args.second.as_deref()) {
-        ("status", None) => Asked::StatusOfAll,
-        (order, None) if is_order(order) => {
-            bail!("name the bucket: admin bucket reencode NAME {order}")
+fn reencode_action(args: &ReencodeArgs) -> anyhow::Result<ReencodeAction<'_>> {
+    let is_verb = |word: &str| CONTROL_VERBS.contains(&word);
+    let action = match (args.first.as_str(), args.second.as_deref()) {
+        ("status", None) => ReencodeAction::StatusOfAll,
+        (verb, None) if is_verb(verb) => {
+            bail!("name the bucket: admin bucket reencode NAME {verb}")
         }
-        (bucket, None) => return Ok(Asked::Begin(bucket)),
+        (bucket, None) => return Ok(ReencodeAction::Start(bucket)),
         // A first argument that names an action is taken as the action, even if a bucket has that
         // name.
-        (order, Some(bucket)) if is_order(order) => Asked::Order(order, bucket),
-        (bucket, Some(order)) if is_order(order) => Asked::Order(order, bucket),
+        (verb, Some(bucket)) if is_verb(verb) => ReencodeAction::Control(verb, bucket),
+        (bucket, Some(verb)) if is_verb(verb) => ReencodeAction::Control(verb, bucket),
         (bucket, Some(other)) => bail!(
             "unknown action `{other}`: run admin bucket reencode \
              {bucket} [status|pause|resume|cancel]"
@@ -541,7 +541,7 @@ fn asked(args: &ReencodeArgs) -> anyhow::Result<Asked<'_>> {
             "--prefix and --dry-run apply only when starting a re-encode: admin bucket reencode NAME"
         );
     }
-    Ok(asked)
+    Ok(action)
 }
 
 fn reencodes(view: &ReencodesView) -> String {
@@ -678,19 +678,51 @@ mod tests {
             watch: false,
         };
         for (first, second, expected) in [
-            ("films", None, Asked::Begin("films")),
-            ("status", None, Asked::StatusOfAll),
-            ("films", Some("status"), Asked::Order("status", "films")),
-            ("status", Some("films"), Asked::Order("status", "films")),
-            ("films", Some("pause"), Asked::Order("pause", "films")),
-            ("resume", Some("films"), Asked::Order("resume", "films")),
-            ("films", Some("cancel"), Asked::Order("cancel", "films")),
-            ("pause", Some("status"), Asked::Order("pause", "status")),
+            ("films", None, ReencodeAction::Start("films")),
+            ("status", None, ReencodeAction::StatusOfAll),
+            (
+                "films",
+                Some("status"),
+                ReencodeAction::Control("status", "films"),
+            ),
+            (
+                "status",
+                Some("films"),
+                ReencodeAction::Control("status", "films"),
+            ),
+            (
+                "films",
+                Some("pause"),
+                ReencodeAction::Control("pause", "films"),
+            ),
+            (
+                "resume",
+                Some("films"),
+                ReencodeAction::Control("resume", "films"),
+            ),
+            (
+                "films",
+                Some("cancel"),
+                ReencodeAction::Control("cancel", "films"),
+            ),
+            (
+                "pause",
+                Some("status"),
+                ReencodeAction::Control("pause", "status"),
+            ),
         ] {
             let args = args(first, second);
-            assert_eq!(asked(&args).unwrap(), expected, "{first} {second:?}");
+            assert_eq!(
+                reencode_action(&args).unwrap(),
+                expected,
+                "{first} {second:?}"
+            );
         }
-        let refused = |first, second| asked(&args(first, second)).unwrap_err().to_string();
+        let refused = |first, second| {
+            reencode_action(&args(first, second))
+                .unwrap_err()
+                .to_string()
+        };
         assert_eq!(
             refused("pause", None),
             "name the bucket: admin bucket reencode NAME pause"
@@ -703,11 +735,14 @@ mod tests {
             dry_run: true,
             ..args("films", Some("pause"))
         };
-        assert!(asked(&dry).is_err(), "it would pause in earnest");
+        assert!(reencode_action(&dry).is_err(), "it would pause in earnest");
         let dry = ReencodeArgs {
             dry_run: true,
             ..args("films", None)
         };
-        assert_eq!(asked(&dry).unwrap(), Asked::Begin("films"));
+        assert_eq!(
+            reencode_action(&dry).unwrap(),
+            ReencodeAction::Start("films")
+        );
     }
 }

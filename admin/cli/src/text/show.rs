@@ -22,11 +22,11 @@ pub(crate) fn promise(view: Option<&ProtectionView>) -> String {
 
 /// Formats the output of `admin ready`.
 pub(crate) fn ready(view: &ReadyView) -> String {
-    let word = |yes: bool| if yes { "yes" } else { "no" };
+    let yes_no = |yes: bool| if yes { "yes" } else { "no" };
     let mut text = format!(
         "reads {}, writes {}\n",
-        word(view.readiness.reads),
-        word(view.readiness.writes)
+        yes_no(view.readiness.reads),
+        yes_no(view.readiness.writes)
     );
     for reason in &view.readiness.reasons {
         line(&mut text, &format!("! {reason}"));
@@ -37,8 +37,8 @@ pub(crate) fn ready(view: &ReadyView) -> String {
 /// Formats the output of `admin drive list`.
 pub(crate) fn drives(view: &DrivesView) -> String {
     let table = drive_table(&view.drives);
-    let unwell = view.drives.iter().filter(|it| !it.reason.is_empty());
-    let reasons = unwell.map(|it| format!("{} is {}: {}\n", short(&it.id), it.state, it.reason));
+    let unhealthy = view.drives.iter().filter(|it| !it.reason.is_empty());
+    let reasons = unhealthy.map(|it| format!("{} is {}: {}\n", short(&it.id), it.state, it.reason));
     let reasons: String = reasons.collect();
     format!(
         "{table}{reasons}{}",
@@ -179,9 +179,9 @@ pub(crate) fn keys(view: &KeysView) -> String {
 
 /// Formats the output of `admin master-key list`.
 pub(crate) fn master_keys(view: &MasterKeysView) -> String {
-    let is_lacked = view.keys.iter().any(|key| !key.lacked_by.is_empty());
+    let is_missing_somewhere = view.keys.iter().any(|key| !key.lacked_by.is_empty());
     let columns = ["MASTER KEY", "STATE", "CREATED", "PROTECTS", "MISSING ON"];
-    let columns = &columns[..4 + usize::from(is_lacked)];
+    let columns = &columns[..4 + usize::from(is_missing_somewhere)];
     let mut table = headed(columns);
     for key in &view.keys {
         let more = if key.or_more { " or more" } else { "" };
@@ -223,7 +223,7 @@ pub(crate) fn drive_table(drives: &[DriveView]) -> String {
     let has_nodes = drives.iter().any(|it| it.node != drives[0].node);
     for drive in drives {
         let id = short(&drive.id);
-        let place = match has_nodes {
+        let location = match has_nodes {
             true => format!("{}:{}", drive.node, drive.path),
             false => drive.path.clone(),
         };
@@ -232,7 +232,7 @@ pub(crate) fn drive_table(drives: &[DriveView]) -> String {
             Cell::new(drive.state),
             number(bytes(drive.capacity_bytes)),
             number(bytes(drive.free_bytes)),
-            Cell::new(place),
+            Cell::new(location),
         ];
         row.extend(has_classes.then(|| Cell::new(&drive.class)));
         table.add_row(row);

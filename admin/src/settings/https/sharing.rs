@@ -82,8 +82,8 @@ impl Https {
         let wire = self.peer_wire().ok_or("this needs [peers] certs")?;
         let request = Request::get(PATH).body(()).map_err(|it| it.to_string())?;
         let response = send_over(Some(wire), address, &request.into_parts().0, Bytes::new()).await;
-        let response = response
-            .map_err(|(ForwardError::NotSent(cause) | ForwardError::Sent(cause))| cause)?;
+        let response =
+            response.map_err(|(ForwardError::NotSent(cause) | ForwardError::Sent(cause))| cause)?;
         if !response.status().is_success() {
             return Err(format!("refused with {}", response.status()));
         }

@@ -13,7 +13,7 @@ impl Admin {
         if response.is_forbidden() {
             eprintln!("warning: the export has no links, because this key lacks admin:ListLinks");
         } else {
-            let view: LinksView = response.good()?.json()?;
+            let view: LinksView = response.error_for_status()?.json()?;
             for link in view.links {
                 file.push(entry(link)?);
             }

@@ -13,7 +13,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
-use super::{ClusterFile, at};
+use super::{ClusterFile, invalid_at};
 use crate::iam::document::read_text;
 use crate::text::invalid::Invalid;
 
@@ -102,10 +102,10 @@ impl ClusterFile {
             !name.is_empty() && name.chars().all(is_allowed)
         };
         let mut seen = BTreeSet::new();
-        for (kind, account, place) in self.iam_names() {
+        for (kind, account, spanned) in self.iam_names() {
             let name = match kind {
-                PROVIDER => provider_name(place.get_ref()),
-                _ => place.get_ref(),
+                PROVIDER => provider_name(spanned.get_ref()),
+                _ => spanned.get_ref(),
             };
             let reason = if let Some(bad) = (kind != PROVIDER)
                 .then_some(name)
@@ -121,14 +121,14 @@ impl ClusterFile {
             } else {
                 continue;
             };
-            return Err(at(text, place, reason));
+            return Err(invalid_at(text, spanned, reason));
         }
         match self
             .group
             .iter()
             .find(|it| it.groups.is_some() || it.keys.is_some())
         {
-            Some(group) => Err(at(
+            Some(group) => Err(invalid_at(
                 text,
                 &group.name,
                 "only a [[user]] can have `groups` or `keys`".to_owned(),

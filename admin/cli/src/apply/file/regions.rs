@@ -7,7 +7,7 @@ use holdfast_types::Region;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{ClusterFile, at, once, values};
+use super::{ClusterFile, check_names, invalid_at, values};
 use crate::text::invalid::Invalid;
 
 /// `[[region]]`.
@@ -65,13 +65,14 @@ impl ClusterFile {
 
     pub(super) fn check_regions(&self, text: &str) -> Result<(), Invalid> {
         let names = || self.region.iter().map(|it| &it.name);
-        once("region", text, names())?;
+        check_names("region", text, names())?;
         let ends = self
             .bandwidth_limit
             .iter()
             .flat_map(|it| [&it.from, &it.to]);
         for name in names().chain(ends) {
-            Region::parse(name.get_ref()).map_err(|error| at(text, name, error.to_string()))?;
+            Region::parse(name.get_ref())
+                .map_err(|error| invalid_at(text, name, error.to_string()))?;
         }
         let mut seen = BTreeSet::new();
         for limit in &self.bandwidth_limit {
@@ -85,7 +86,7 @@ impl ClusterFile {
             } else {
                 continue;
             };
-            return Err(at(text, &limit.from, reason));
+            return Err(invalid_at(text, &limit.from, reason));
         }
         Ok(())
     }

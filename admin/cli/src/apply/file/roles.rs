@@ -14,7 +14,7 @@ use toml::Spanned;
 
 use super::iam::load;
 use super::values::Quantity;
-use super::{ClusterFile, HolderEntry, at};
+use super::{ClusterFile, HolderEntry, invalid_at};
 use crate::iam::document::read_text;
 use crate::text::invalid::Invalid;
 use crate::text::units;
@@ -81,7 +81,7 @@ impl RoleEntry {
     }
 
     pub(in crate::apply) fn settings(&self) -> RoleSettings {
-        let of_issuer = self.issuer.as_ref().map(|it| {
+        let issuer_trust = self.issuer.as_ref().map(|it| {
             web_identity_trust(
                 it,
                 &self.subjects,
@@ -90,7 +90,7 @@ impl RoleEntry {
             )
         });
         RoleSettings {
-            trust: of_issuer.or_else(|| self.trust.clone()),
+            trust: issuer_trust.or_else(|| self.trust.clone()),
             description: self.description.clone(),
             max_session_seconds: self.max_session,
         }
@@ -115,20 +115,20 @@ impl RoleEntry {
 
 impl ProviderEntry {
     pub(in crate::apply) fn settings(&self) -> OidcSettings {
-        let own = self.clone();
+        let entry = self.clone();
         OidcSettings {
-            issuer: own.issuer.into_inner(),
-            audiences: own.audiences,
-            ca: own.ca,
-            keys_url: own.keys_url,
-            token_file: own.token_file,
-            console_client: own.console_client,
-            client_secret_file: own.client_secret_file,
-            scopes: own.scopes,
-            groups_claim: own.groups_claim,
-            subject_claims: own.subject_claims,
-            userinfo: own.userinfo,
-            groups: own.groups,
+            issuer: entry.issuer.into_inner(),
+            audiences: entry.audiences,
+            ca: entry.ca,
+            keys_url: entry.keys_url,
+            token_file: entry.token_file,
+            console_client: entry.console_client,
+            client_secret_file: entry.client_secret_file,
+            scopes: entry.scopes,
+            groups_claim: entry.groups_claim,
+            subject_claims: entry.subject_claims,
+            userinfo: entry.userinfo,
+            groups: entry.groups,
         }
     }
 }
@@ -137,7 +137,7 @@ impl ClusterFile {
     pub(super) fn check_roles(&self, text: &str) -> Result<(), Invalid> {
         for role in &self.role {
             role.check()
-                .map_err(|reason| at(text, &role.name, reason))?;
+                .map_err(|reason| invalid_at(text, &role.name, reason))?;
         }
         let is_url = |it: &str| it.starts_with("https://") || it.starts_with("http://");
         match self
@@ -145,7 +145,7 @@ impl ClusterFile {
             .iter()
             .find(|it| !is_url(it.issuer.get_ref()))
         {
-            Some(it) => Err(at(
+            Some(it) => Err(invalid_at(
                 text,
                 &it.issuer,
                 "`issuer` is a URL, such as https://id.example.com".to_owned(),

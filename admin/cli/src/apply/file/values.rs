@@ -38,7 +38,7 @@ pub(super) fn folders<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
     let folders = Vec::<PathBuf>::deserialize(deserializer)?.into_iter();
-    Ok(Some(folders.map(plain).collect()))
+    Ok(Some(folders.map(normalize_folder).collect()))
 }
 
 pub(super) fn drive_classes<'de, D: Deserializer<'de>>(
@@ -46,11 +46,11 @@ pub(super) fn drive_classes<'de, D: Deserializer<'de>>(
 ) -> Result<BTreeMap<String, DriveClass>, D::Error> {
     let classes = BTreeMap::<String, DriveClass>::deserialize(deserializer)?.into_iter();
     Ok(classes
-        .map(|(folder, class)| (plain(folder.into()), class))
+        .map(|(folder, class)| (normalize_folder(folder.into()), class))
         .collect())
 }
 
-fn plain(folder: PathBuf) -> String {
+fn normalize_folder(folder: PathBuf) -> String {
     let folder: PathBuf = folder.components().collect();
     folder.display().to_string()
 }

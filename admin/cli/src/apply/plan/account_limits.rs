@@ -5,16 +5,16 @@ use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
 
-use super::buckets::limits;
-use super::iam::note_of;
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage};
+use super::buckets::quota_text;
+use super::iam::note_name;
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage};
 use crate::apply::file::{AccountEntry, ClusterFile};
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.account {
         let what = format!("account {}", entry.name.get_ref());
         let settings = settings(entry, cluster);
-        plan.set_each(Stage::Identity, &what, settings, cluster, allowed);
+        plan.set_each(Stage::Identity, &what, settings, cluster, options);
     }
 }
 
@@ -31,7 +31,7 @@ fn settings(entry: &AccountEntry, cluster: &Cluster) -> Vec<(Setting, ApiRequest
     let Some(now) = cluster.account_limits.get(name) else {
         return Vec::new();
     };
-    let note = note_of("account", None, name);
+    let note = note_name("account", None, name);
     let set_quota = api::SetAccountQuota::new(name).with(&entry.quota.unwrap_or_default());
     let set_rate = api::SetAccountRateLimit::new(name).with(&entry.rate_limit.unwrap_or_default());
     vec![
@@ -47,9 +47,9 @@ fn settings(entry: &AccountEntry, cluster: &Cluster) -> Vec<(Setting, ApiRequest
 pub(super) fn quota(owner: &str, now: &QuotaView, wanted: Option<QuotaView>) -> Setting {
     Setting {
         note: format!("{owner}/quota"),
-        now: limits(now),
-        wanted: wanted.as_ref().map(limits),
-        untouched: Some(limits(&QuotaView::default())),
+        now: quota_text(now),
+        wanted: wanted.as_ref().map(quota_text),
+        default_value: Some(quota_text(&QuotaView::default())),
     }
 }
 
@@ -61,14 +61,14 @@ pub(super) fn rate_limit(
 ) -> Setting {
     Setting {
         note: format!("{owner}/rate_limit"),
-        now: rates(now),
-        wanted: wanted.as_ref().map(rates),
-        untouched: Some(rates(&RateLimitView::default())),
+        now: rate_limit_text(now),
+        wanted: wanted.as_ref().map(rate_limit_text),
+        default_value: Some(rate_limit_text(&RateLimitView::default())),
     }
 }
 
 /// Formats a rate limit with exact numbers, because rounding could hide a change.
-pub(super) fn rates(limit: &RateLimitView) -> String {
+pub(super) fn rate_limit_text(limit: &RateLimitView) -> String {
     match (limit.requests_per_second, limit.bytes_per_second) {
         (None, None) => "no limit".to_owned(),
         (Some(requests), None) => format!("{requests} requests a second"),

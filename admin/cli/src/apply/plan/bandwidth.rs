@@ -4,45 +4,46 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::regions::bandwidth::{BandwidthLimitView, SetBandwidthLimit};
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
 use crate::apply::file::{BandwidthEntry, ClusterFile};
 
 const NONE: &str = "no limit";
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bandwidth_limit {
         let (what, settings) = (describe(&entry.key()), [setting(entry, cluster)]);
-        for setting in plan.changing(&what, &settings, cluster, allowed) {
+        for setting in plan.changing(&what, &settings, cluster, options) {
             let [from, to, during] = entry.key();
             let limit = SetBandwidthLimit {
                 bytes_per_second: entry.bytes_per_second,
                 during: Some(during),
             };
             let request = api::SetBandwidthLimit::new(from, to).with(&limit);
-            let words = format!("set the {what}: {}", setting.wanted());
-            plan.changes.push(change(Stage::Policy, words, request));
+            let description = format!("set the {what}: {}", setting.wanted());
+            plan.changes
+                .push(change(Stage::Policy, description, request));
         }
     }
-    if allowed.prune {
-        prune(file, cluster, allowed, plan);
+    if options.prune {
+        prune(file, cluster, options, plan);
     }
 }
 
-fn prune(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for key in cluster.bandwidth_limits.iter().flatten().map(key_of) {
-        let (what, note) = (describe(&key), note_of(&key));
+        let (what, note) = (describe(&key), note_name(&key));
         if is_named(file, &note) {
             continue;
         }
-        if !allowed.by_hand && !cluster.was_applied(&note) {
-            plan.leave_by_hand(what, "it was set by hand");
+        if !options.override_manual && !cluster.was_applied(&note) {
+            plan.keep_manual_change(what, "it was set by hand");
             continue;
         }
         let [from, to, during] = key;
         let remove = api::RemoveBandwidthLimit::new(from, to).during(Some(during));
-        let words = format!("remove the {what}");
+        let description = format!("remove the {what}");
         plan.changes
-            .push(change(Stage::Prune, words, remove.request()));
+            .push(change(Stage::Prune, description, remove.request()));
     }
 }
 
@@ -54,14 +55,14 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 
 pub(super) fn is_named(file: &ClusterFile, note: &str) -> bool {
     let mut entries = file.bandwidth_limit.iter();
-    entries.any(|entry| note_of(&entry.key()) == note)
+    entries.any(|entry| note_name(&entry.key()) == note)
 }
 
 /// Returns whether the limit that `note` refers to exists. Also returns true if the limits were not
 /// read.
 pub(super) fn may_exist(cluster: &Cluster, note: &str) -> bool {
     let limits = cluster.bandwidth_limits.as_ref();
-    limits.is_none_or(|all| all.iter().any(|limit| note_of(&key_of(limit)) == note))
+    limits.is_none_or(|all| all.iter().any(|limit| note_name(&key_of(limit)) == note))
 }
 
 fn setting(entry: &BandwidthEntry, cluster: &Cluster) -> Setting {
@@ -69,10 +70,10 @@ fn setting(entry: &BandwidthEntry, cluster: &Cluster) -> Setting {
     let mut limits = cluster.bandwidth_limits.iter().flatten();
     let found = limits.find(|limit| key_of(limit) == entry.key());
     Setting {
-        note: note_of(&entry.key()),
+        note: note_name(&entry.key()),
         now: found.map_or_else(|| NONE.to_owned(), |it| rate(it.bytes_per_second)),
         wanted: Some(rate(entry.bytes_per_second)),
-        untouched: Some(NONE.to_owned()),
+        default_value: Some(NONE.to_owned()),
     }
 }
 
@@ -80,7 +81,7 @@ fn key_of(limit: &BandwidthLimitView) -> [String; 3] {
     [&limit.from, &limit.to, &limit.during].map(String::clone)
 }
 
-fn note_of([from, to, during]: &[String; 3]) -> String {
+fn note_name([from, to, during]: &[String; 3]) -> String {
     format!("bandwidth/{from}/{to}/{during}/bytes_per_second")
 }
 

@@ -4,13 +4,13 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
 const NONE: &str = "none";
 
 /// Runs after the buckets are planned.
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bucket {
         let (name, new) = (entry.name(), BucketAccessView::default());
         let what = format!("bucket {name}");
@@ -25,9 +25,9 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             None => &new,
         };
         let settings = settings(entry, now);
-        let (mut request, mut words) = (BucketAccessRequest::default(), Vec::new());
-        for setting in plan.changing(&what, &settings, cluster, allowed) {
-            words.push(format!("{} = {}", setting.name(), setting.wanted()));
+        let (mut request, mut description) = (BucketAccessRequest::default(), Vec::new());
+        for setting in plan.changing(&what, &settings, cluster, options) {
+            description.push(format!("{} = {}", setting.name(), setting.wanted()));
             if setting.name() == "public" {
                 request.unpublish_all = true;
                 request.publish = entry.public.iter().flatten().cloned().collect();
@@ -35,11 +35,11 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 request.policy.clone_from(&entry.access_policy);
             }
         }
-        if !words.is_empty() {
-            let words = format!("set the access to {what}: {}", words.join(", "));
+        if !description.is_empty() {
+            let description = format!("set the access to {what}: {}", description.join(", "));
             let request = api::ChangeBucketAccess::new(name).with(&request);
             plan.changes
-                .push(change(Stage::BucketAccess, words, request));
+                .push(change(Stage::BucketAccess, description, request));
         }
     }
 }
@@ -54,11 +54,11 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 }
 
 fn settings(entry: &BucketEntry, now: &BucketAccessView) -> Vec<Setting> {
-    let setting = |name: &str, now: String, wanted: String, untouched: &str| Setting {
+    let setting = |name: &str, now: String, wanted: String, default_value: &str| Setting {
         note: format!("bucket/{}/{name}", entry.name()),
         now,
         wanted: Some(wanted),
-        untouched: Some(untouched.to_owned()),
+        default_value: Some(default_value.to_owned()),
     };
     let public = entry.public.as_ref().map(|wanted| {
         let blocked = if now.blocked { " but blocked" } else { "" };

@@ -12,26 +12,26 @@ use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::FIRST_NAME;
 use holdfast_model::read_mode::ReadMode;
 
-use super::account_limits::{self, rates};
-use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change};
+use super::account_limits::{self, rate_limit_text};
+use super::{Change, Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bucket {
         let name = entry.name();
         let found = cluster.buckets.iter().find(|it| it.name == name);
         let obstacle = missing_policy(file, entry, cluster, plan);
         if let Some(reason) = obstacle.or_else(|| wrong_owner(file, entry, found, cluster)) {
-            plan.warn(format!("bucket {name}"), reason);
+            plan.add_problem(format!("bucket {name}"), reason);
             continue;
         }
         match found {
             Some(bucket) => {
                 let (what, settings) = (format!("bucket {name}"), settings(entry, bucket, cluster));
-                plan.set_each(Stage::BucketSetting, &what, settings, cluster, allowed);
+                plan.set_each(Stage::BucketSetting, &what, settings, cluster, options);
             }
-            None if !allowed.by_hand && cluster.was_applied(&note_of(name)) => {
-                plan.leave_by_hand(format!("bucket {name}"), "it was deleted by hand");
+            None if !options.override_manual && cluster.was_applied(&note_name(name)) => {
+                plan.keep_manual_change(format!("bucket {name}"), "it was deleted by hand");
             }
             None => create(entry, plan),
         }
@@ -91,14 +91,14 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
         let Some(bucket) = buckets.find(|it| it.name == entry.name()) else {
             continue;
         };
-        notes.insert(note_of(entry.name()), String::new());
+        notes.insert(note_name(entry.name()), String::new());
         for (setting, _) in settings(entry, bucket, cluster) {
             setting.note(cluster, notes);
         }
     }
 }
 
-fn note_of(bucket: &str) -> String {
+fn note_name(bucket: &str) -> String {
     format!("bucket/{bucket}")
 }
 
@@ -117,9 +117,9 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
         .rate_limit
         .filter(|it| *it != RateLimitView::default());
     let later = [
-        regions.map(|it| format!(", confined to {}", places(&it))),
-        quota.map(|it| format!(", a quota of {}", limits(&it))),
-        rate_limit.map(|it| format!(", a rate limit of {}", rates(&it))),
+        regions.map(|it| format!(", confined to {}", regions_text(&it))),
+        quota.map(|it| format!(", a quota of {}", quota_text(&it))),
+        rate_limit.map(|it| format!(", a rate limit of {}", rate_limit_text(&it))),
         entry
             .read_mode
             .as_ref()
@@ -130,13 +130,13 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
         .filter(|it| entry.switch(it) == Some(!it.default))
         .map(|it| format!(", {}", it.text.in_plan));
     let account = entry.account.as_ref().map(|it| format!(" in account {it}"));
-    let words = format!(
+    let description = format!(
         "create bucket {name}{} with policy {policy}",
         account.unwrap_or_default()
     );
     plan.changes.push(Change {
-        then: later.into_iter().flatten().chain(switches).collect(),
-        ..change(Stage::Bucket, words, api::CreateBucket.with(&body))
+        follow_up: later.into_iter().flatten().chain(switches).collect(),
+        ..change(Stage::Bucket, description, api::CreateBucket.with(&body))
     });
 }
 
@@ -146,21 +146,24 @@ fn settings(
     bucket: &BucketView,
     cluster: &Cluster,
 ) -> Vec<(Setting, ApiRequest)> {
-    let (name, note) = (entry.name(), note_of(entry.name()));
+    let (name, note) = (entry.name(), note_name(entry.name()));
     let setting = |key: &str, now: &str, wanted: Option<&str>, default: &str| Setting {
         note: format!("{note}/{key}"),
         now: now.to_owned(),
         wanted: wanted.map(str::to_owned),
-        untouched: Some(default.to_owned()),
+        default_value: Some(default.to_owned()),
     };
     let mut settings = Vec::new();
 
     // Regions come first, because a bucket can be confined only while it is empty.
     let regions = regions_of(entry);
-    let (now, wanted) = (places(&bucket.regions), regions.as_deref().map(places));
+    let (now, wanted) = (
+        regions_text(&bucket.regions),
+        regions.as_deref().map(regions_text),
+    );
     let regions = regions.unwrap_or_default();
     settings.push((
-        setting("regions", &now, wanted.as_deref(), &places(&[])),
+        setting("regions", &now, wanted.as_deref(), &regions_text(&[])),
         api::SetBucketRegions::new(name)
             .with(&BucketRegions { regions })
             .untyped(),
@@ -222,7 +225,7 @@ fn regions_of(entry: &BucketEntry) -> Option<Vec<String>> {
     Some(regions.iter().map(ToString::to_string).collect())
 }
 
-fn places(regions: &[String]) -> String {
+fn regions_text(regions: &[String]) -> String {
     match regions {
         [] => "any region".to_owned(),
         regions => regions.join(", "),
@@ -230,7 +233,7 @@ fn places(regions: &[String]) -> String {
 }
 
 /// Formats a quota with exact numbers, because rounding could hide a change.
-pub(super) fn limits(quota: &QuotaView) -> String {
+pub(super) fn quota_text(quota: &QuotaView) -> String {
     match (quota.bytes, quota.objects) {
         (None, None) => "no limit".to_owned(),
         (Some(bytes), None) => format!("{bytes} bytes"),

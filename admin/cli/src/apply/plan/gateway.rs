@@ -3,17 +3,18 @@
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
 use crate::apply::file::ClusterFile;
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     let (Some(wanted), Some(setting)) = (&file.gateway, setting(file, cluster)) else {
         return;
     };
-    if plan.needs_change("gateways", &setting, cluster, allowed) {
-        let words = format!("set minio_compat of all gateways: {}", wanted.minio_compat);
+    if plan.needs_change("gateways", &setting, cluster, options) {
+        let description = format!("set minio_compat of all gateways: {}", wanted.minio_compat);
         let request = api::SetGatewaySettings.with(wanted);
-        plan.changes.push(change(Stage::Policy, words, request));
+        plan.changes
+            .push(change(Stage::Policy, description, request));
     }
 }
 
@@ -28,6 +29,6 @@ fn setting(file: &ClusterFile, cluster: &Cluster) -> Option<Setting> {
         note: "gateway/minio_compat".to_owned(),
         now: cluster.gateway?.minio_compat.to_string(),
         wanted: Some(file.gateway?.minio_compat.to_string()),
-        untouched: Some(false.to_string()),
+        default_value: Some(false.to_string()),
     })
 }

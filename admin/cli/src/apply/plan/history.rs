@@ -8,7 +8,7 @@
 use holdfast_admin_api::snapshots::history::HistorySettingsView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
 use crate::apply::file::{BucketEntry, ClusterFile};
 use crate::snapshots::settings::{exact, losses, replace, schedule};
 
@@ -74,7 +74,7 @@ fn off() -> String {
 }
 
 /// Runs after the buckets are planned.
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in file.bucket.iter().filter(|it| it.has_history()) {
         let what = format!("bucket {}", entry.name());
         // The bucket may belong to another account.
@@ -82,10 +82,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             continue;
         }
         match cluster.histories.get(entry.name()) {
-            Some(now) => update(entry, now, cluster, allowed, plan),
+            Some(now) => update(entry, now, cluster, options, plan),
             // The bucket was deleted by hand.
             None if plan.left.iter().any(|it| it.what == what) => {}
-            None => update(entry, &BucketHistory::default(), cluster, allowed, plan),
+            None => update(entry, &BucketHistory::default(), cluster, options, plan),
         }
     }
 }
@@ -94,13 +94,13 @@ fn update(
     entry: &BucketEntry,
     now: &BucketHistory,
     cluster: &Cluster,
-    allowed: Allowed,
+    options: PlanOptions,
     plan: &mut Plan,
 ) {
     let what = format!("the history of bucket {}", entry.name());
     let (settings, wanted) = (settings(entry, &now.settings), entry.history(&now.settings));
-    let changing = plan.changing(&what, &settings, cluster, allowed);
-    let (mut new, mut words) = (now.settings.clone(), Vec::new());
+    let changing = plan.changing(&what, &settings, cluster, options);
+    let (mut new, mut description) = (now.settings.clone(), Vec::new());
     for key in KEYS
         .iter()
         .filter(|key| changing.iter().any(|it| it.name() == key.name))
@@ -109,10 +109,10 @@ fn update(
         (key.copy)(&mut next, &wanted);
         let assignment = format!("{} = {}", key.name, (key.text)(&next));
         match losses(&new, &next, &now.snapshots).join("; ") {
-            lost if lost.is_empty() => words.push(assignment),
-            lost if allowed.by_hand => words.push(format!("{assignment} ({lost})")),
+            lost if lost.is_empty() => description.push(assignment),
+            lost if options.override_manual => description.push(format!("{assignment} ({lost})")),
             lost => {
-                plan.warn(
+                plan.add_problem(
                     what.clone(),
                     format!("with {assignment}, {lost} (confirm with --yes)"),
                 );
@@ -121,11 +121,11 @@ fn update(
         }
         new = next;
     }
-    if !words.is_empty() {
-        let words = format!("set {what}: {}", words.join(", "));
+    if !description.is_empty() {
+        let description = format!("set {what}: {}", description.join(", "));
         let request = replace(entry.name(), &now.settings, &new);
         plan.changes
-            .push(change(Stage::BucketSetting, words, request));
+            .push(change(Stage::BucketSetting, description, request));
     }
 }
 
@@ -142,12 +142,12 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 }
 
 fn settings(entry: &BucketEntry, now: &HistorySettingsView) -> Vec<Setting> {
-    let (wanted, untouched) = (entry.history(now), HistorySettingsView::default());
+    let (wanted, default_value) = (entry.history(now), HistorySettingsView::default());
     let setting = |key: &Key| Setting {
         note: format!("bucket/{}/{}", entry.name(), key.name),
         now: (key.text)(now),
         wanted: Some((key.text)(&wanted)),
-        untouched: Some((key.text)(&untouched)),
+        default_value: Some((key.text)(&default_value)),
     };
     let given = KEYS.iter().filter(|key| (key.is_given)(entry));
     given.map(setting).collect()
@@ -166,7 +166,7 @@ mod tests {
     };
 
     /// Plans the TOML lines in `keys` for a bucket to which an earlier run gave a one-week window.
-    fn planned(keys: &str, by_hand: bool) -> (Option<HistorySettingsView>, Plan) {
+    fn planned(keys: &str, override_manual: bool) -> (Option<HistorySettingsView>, Plan) {
         let file = ClusterFile::parse(&format!("[[bucket]]\nname = \"films\"\n{keys}")).unwrap();
         let history = BucketHistory {
             settings: WEEK,
@@ -177,15 +177,15 @@ mod tests {
             applied: [("bucket/films/history_window".to_owned(), "7d".to_owned())].into(),
             ..Cluster::default()
         };
-        let (allowed, mut result) = (
-            Allowed {
-                by_hand,
+        let (options, mut result) = (
+            PlanOptions {
+                override_manual,
                 prune: true,
                 force: true,
             },
             Plan::default(),
         );
-        plan(&file, &cluster, allowed, &mut result);
+        plan(&file, &cluster, options, &mut result);
         let sent = result
             .changes
             .first()

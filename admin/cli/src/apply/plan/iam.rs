@@ -17,7 +17,7 @@ use holdfast_admin_api::iam::entities::EntityView;
 use holdfast_identity::arn::provider_name;
 use holdfast_identity::builtin;
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
 use crate::apply::file::{ClusterFile, HolderEntry};
 
 pub(super) const PRESENT: &str = "present";
@@ -25,7 +25,7 @@ pub(super) const ABSENT: &str = "absent";
 
 /// Returns the name of an entity in the applied record and in [`Cluster::iam`]. The first account's
 /// name is empty.
-pub(in crate::apply) fn note_of(kind: &str, account: Option<&str>, name: &str) -> String {
+pub(in crate::apply) fn note_name(kind: &str, account: Option<&str>, name: &str) -> String {
     // Only the name of a provider can contain slashes.
     let name = provider_name(name).replace('/', "|");
     format!("iam/{}/{kind}/{name}", account.unwrap_or_default()).to_lowercase()
@@ -40,11 +40,11 @@ pub(super) fn entity_of(note: &str) -> &str {
 
 pub(super) fn is_named(file: &ClusterFile, note: &str) -> bool {
     let mut names = file.iam_names();
-    names.any(|(kind, account, name)| note_of(kind, account, name.get_ref()) == entity_of(note))
+    names.any(|(kind, account, name)| note_name(kind, account, name.get_ref()) == entity_of(note))
 }
 
 /// An IAM entity as the file describes it.
-struct Wanted {
+struct DesiredEntity {
     note: String,
     account: Option<String>,
     create: IamRequest,
@@ -52,9 +52,9 @@ struct Wanted {
     settings: Vec<(Setting, Option<IamRequest>)>,
 }
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in wanted(file, cluster) {
-        let place = entry
+        let in_account = entry
             .account
             .as_ref()
             .map(|it| format!(" in account {it}"))
@@ -63,12 +63,12 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             let call = api::ChangeIam::new()
                 .account(entry.account.as_ref())
                 .with(request);
-            change(stage, format!("{request}{place}"), call)
+            change(stage, format!("{request}{in_account}"), call)
         };
         let what = describe(&entry.note);
         if cluster.entity(&entry.note).is_none() {
-            if cluster.was_applied(&entry.note) && !allowed.by_hand {
-                plan.leave_by_hand(what, "it was deleted by hand");
+            if cluster.was_applied(&entry.note) && !options.override_manual {
+                plan.keep_manual_change(what, "it was deleted by hand");
                 continue;
             }
             let is_account = matches!(entry.create, IamRequest::CreateAccount { .. });
@@ -80,10 +80,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             plan.changes.push(planned(stage, &entry.create));
         }
         for (setting, request) in &entry.settings {
-            let Some(request) = request.as_ref().filter(|_| !setting.is_as_wanted()) else {
+            let Some(request) = request.as_ref().filter(|_| !setting.matches_file()) else {
                 continue;
             };
-            if setting.may_change(cluster, allowed) {
+            if setting.may_change(cluster, options) {
                 // Removals come last, so that there is no gap when one Deny replaces another.
                 let stage = if setting.wanted() == ABSENT {
                     Stage::Revoke
@@ -93,17 +93,17 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 plan.changes.push(planned(stage, request));
             } else {
                 let reason = format!("it was changed by hand, and the file would {request}");
-                plan.leave_by_hand(what.clone(), &reason);
+                plan.keep_manual_change(what.clone(), &reason);
             }
         }
     }
-    removed::plan(file, cluster, allowed, plan);
+    removed::plan(file, cluster, options, plan);
 }
 
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
     for entry in wanted(file, cluster) {
         if let Some(entity) = cluster.entity(&entry.note) {
-            if removed::is_pruned(&entry.note) {
+            if removed::is_prunable(&entry.note) {
                 removed::note_file(file, cluster, &entry.note, notes);
             }
             notes.insert(entry.note, entity.id.clone());
@@ -123,12 +123,12 @@ fn describe(note: &str) -> String {
     text.replace('|', "/")
 }
 
-fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<Wanted> {
+fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<DesiredEntity> {
     let mut all = Vec::new();
     for entry in &file.account {
         let name = entry.name.get_ref().clone();
-        all.push(Wanted {
-            note: note_of("account", None, &name),
+        all.push(DesiredEntity {
+            note: note_name("account", None, &name),
             account: None,
             create: IamRequest::CreateAccount {
                 name,
@@ -139,20 +139,20 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<Wanted> {
     }
     for entry in &file.iam_policy {
         let (name, account) = (entry.name.get_ref().clone(), entry.account.as_deref());
-        let (note, document) = (note_of("policy", account, &name), entry.document.clone());
+        let (note, document) = (note_name("policy", account, &name), entry.document.clone());
         let stored = cluster.entity(&note).and_then(|it| it.document.as_deref());
         let setting = stored.map(|stored| {
             let setting = Setting {
                 note: format!("{note}/document"),
                 now: digest(stored),
                 wanted: Some(digest(&document)),
-                untouched: None,
+                default_value: None,
             };
             let (policy, document) = (name.clone(), document.clone());
             (setting, Some(IamRequest::UpdatePolicy { policy, document }))
         });
         let create = IamRequest::CreatePolicy { name, document };
-        all.push(Wanted {
+        all.push(DesiredEntity {
             note,
             account: entry.account.clone(),
             create,
@@ -182,20 +182,20 @@ fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<Wanted> {
 /// it, and for an item in the cluster the request removes it.
 pub(super) type Item = (String, IamRequest);
 
-fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster) -> Wanted {
+fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster) -> DesiredEntity {
     let (name, account) = (entry.name.get_ref(), entry.account.as_deref());
     let holder = || kind(name.clone());
     let (note, create) = match holder() {
         HolderName::User(name) => (
-            note_of("user", account, &name),
+            note_name("user", account, &name),
             IamRequest::CreateUser { name },
         ),
         HolderName::Group(name) => (
-            note_of("group", account, &name),
+            note_name("group", account, &name),
             IamRequest::CreateGroup { name },
         ),
         HolderName::Role(name) => (
-            note_of("role", account, &name),
+            note_name("role", account, &name),
             IamRequest::CreateRole {
                 name,
                 settings: Default::default(),
@@ -273,7 +273,7 @@ fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster
             cluster,
         ));
     }
-    Wanted {
+    DesiredEntity {
         note,
         account: entry.account.clone(),
         create,
@@ -313,7 +313,7 @@ pub(super) fn compare(
             note: format!("{prefix}{key}"),
             now: now.unwrap_or_else(|| ABSENT.to_owned()),
             wanted: Some(wanted.unwrap_or_else(|| ABSENT.to_owned())),
-            untouched: Some(ABSENT.to_owned()),
+            default_value: Some(ABSENT.to_owned()),
         };
         (setting, add.or(remove))
     };

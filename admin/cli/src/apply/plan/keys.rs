@@ -5,19 +5,20 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::changes::{IamRequest, ImportedKey};
 
-use super::iam::{ABSENT, Item, PRESENT, compare, note_of};
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use super::iam::{ABSENT, Item, PRESENT, compare, note_name};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
 use crate::apply::file::{ClusterFile, HolderEntry, KeyEntry};
 
 /// IAM's limit on access keys per user.
 const MAX_KEYS: usize = 2;
 
 /// Runs after the users and buckets are planned.
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for user in file.user.iter().filter(|it| it.keys.is_some()) {
         let what = format!("keys of user {}", user.name.get_ref());
-        let note = note_of_user(user);
-        if cluster.entity(&note).is_none() && cluster.was_applied(&note) && !allowed.by_hand {
+        let note = user_note_name(user);
+        if cluster.entity(&note).is_none() && cluster.was_applied(&note) && !options.override_manual
+        {
             continue;
         }
         for key in user.keys.iter().flatten() {
@@ -26,16 +27,16 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
                 let reason = format!(
                     "key {id} has another secret than its file, and a secret can't be changed: give the new secret a new access key"
                 );
-                plan.warn(what.clone(), reason);
+                plan.add_problem(what.clone(), reason);
             }
         }
         let (mut added, mut removed) = (Vec::new(), Vec::new());
         for (setting, request) in settings(user, cluster) {
-            match request.filter(|_| !setting.is_as_wanted()) {
+            match request.filter(|_| !setting.matches_file()) {
                 None => {}
-                Some(request) if !setting.may_change(cluster, allowed) => {
+                Some(request) if !setting.may_change(cluster, options) => {
                     let reason = format!("they were changed by hand, and the file would {request}");
-                    plan.leave_by_hand(what.clone(), &reason);
+                    plan.keep_manual_change(what.clone(), &reason);
                 }
                 Some(request) if setting.wanted() == ABSENT => removed.push(request),
                 Some(request) => added.push(request),
@@ -43,15 +44,15 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
         }
         // Keep the last old key until the user has one of the file's keys. Each round plans one
         // step.
-        let has_one = added.len() < user.keys.as_ref().map_or(0, Vec::len);
-        let free = MAX_KEYS.saturating_sub(cluster.keys.get(&note).map_or(0, |it| it.len()));
-        let (stage, requests) = if added.is_empty() || (has_one && !removed.is_empty()) {
+        let has_wanted_key = added.len() < user.keys.as_ref().map_or(0, Vec::len);
+        let free_slots = MAX_KEYS.saturating_sub(cluster.keys.get(&note).map_or(0, |it| it.len()));
+        let (stage, requests) = if added.is_empty() || (has_wanted_key && !removed.is_empty()) {
             (Stage::Revoke, removed)
-        } else if free == 0 && !removed.is_empty() {
+        } else if free_slots == 0 && !removed.is_empty() {
             removed.truncate(1);
             (Stage::Key, removed)
         } else {
-            added.truncate(free.max(1));
+            added.truncate(free_slots.max(1));
             (Stage::Key, added)
         };
         for request in requests {
@@ -63,7 +64,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
 }
 
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
-    let listed = |it: &&HolderEntry| cluster.keys.contains_key(&note_of_user(it));
+    let listed = |it: &&HolderEntry| cluster.keys.contains_key(&user_note_name(it));
     for user in file.user.iter().filter(listed) {
         for (setting, _) in settings(user, cluster) {
             setting.note(cluster, notes);
@@ -71,12 +72,12 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
     }
 }
 
-pub(in crate::apply) fn note_of_user(user: &HolderEntry) -> String {
-    note_of("user", user.account.as_deref(), user.name.get_ref())
+pub(in crate::apply) fn user_note_name(user: &HolderEntry) -> String {
+    note_name("user", user.account.as_deref(), user.name.get_ref())
 }
 
 fn settings(user: &HolderEntry, cluster: &Cluster) -> Vec<(Setting, Option<IamRequest>)> {
-    let note = note_of_user(user);
+    let note = user_note_name(user);
     let import = |entry: &KeyEntry| -> (String, Item) {
         let key = ImportedKey {
             access_key: entry.pair.access_key.clone(),

@@ -4,21 +4,21 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::links::registry::{LinkFields, LinkView};
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
 use crate::apply::file::{ClusterFile, LinkEntry};
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.link {
         let (name, fields) = (entry.name(), entry.fields());
         let what = format!("link {name}");
         let Some(link) = find(cluster, name) else {
-            if !allowed.by_hand && was_applied(cluster, name) {
-                plan.leave_by_hand(what, "it was removed by hand");
+            if !options.override_manual && was_applied(cluster, name) {
+                plan.keep_manual_change(what, "it was removed by hand");
             } else if fields.secret_key.is_none() {
                 // An export has no secrets, and applying it to another store must succeed.
                 plan.leave(what, "a new link needs `secret_file`");
             } else if fields.access_key.is_none() {
-                plan.warn(what, "a new link needs `access_key`");
+                plan.add_problem(what, "a new link needs `access_key`");
             } else {
                 let request = api::AddLink::new(name).with(&fields);
                 plan.changes
@@ -27,7 +27,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             continue;
         };
         let settings = settings(entry, link);
-        let changing = plan.changing(&what, &settings, cluster, allowed);
+        let changing = plan.changing(&what, &settings, cluster, options);
         let mut names: Vec<_> = changing.iter().map(|it| it.name()).collect();
         if cluster.outdated_secrets.contains(&link.name) {
             names.push("secret");
@@ -35,27 +35,27 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
         if names.contains(&"access_key") && fields.secret_key.is_none() {
             plan.leave(what, "another `access_key` needs its `secret_file`");
         } else if !names.is_empty() {
-            let words = format!("update {what}: {}", names.join(", "));
-            let request = api::UpdateLink::new(name).with(&only(fields, &names));
-            plan.changes.push(change(Stage::Link, words, request));
+            let description = format!("update {what}: {}", names.join(", "));
+            let request = api::UpdateLink::new(name).with(&select_fields(fields, &names));
+            plan.changes.push(change(Stage::Link, description, request));
         }
     }
-    if allowed.prune {
-        prune(file, cluster, allowed, plan);
+    if options.prune {
+        prune(file, cluster, options, plan);
     }
 }
 
-fn prune(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for name in cluster.links.iter().flatten().map(|it| it.name.as_str()) {
         if file.link.iter().any(|it| it.name() == name) {
             continue;
         }
-        if allowed.by_hand || was_applied(cluster, name) {
+        if options.override_manual || was_applied(cluster, name) {
             let request = api::RemoveLink::new(name).request();
             plan.changes
                 .push(change(Stage::Prune, format!("remove link {name}"), request));
         } else {
-            plan.leave_by_hand(format!("link {name}"), "it was added by hand");
+            plan.keep_manual_change(format!("link {name}"), "it was added by hand");
         }
     }
 }
@@ -115,14 +115,14 @@ fn settings(entry: &LinkEntry, link: &LinkView) -> Vec<Setting> {
         note: format!("link/{}/{name}", link.name),
         now,
         wanted,
-        untouched: None,
+        default_value: None,
     };
     values.into_iter().map(setting).collect()
 }
 
 /// Keeps only the fields listed in `names`. The access key also brings its secret and session
 /// token.
-pub(in crate::apply) fn only(fields: LinkFields, names: &[&str]) -> LinkFields {
+pub(in crate::apply) fn select_fields(fields: LinkFields, names: &[&str]) -> LinkFields {
     let has = |name| names.contains(&name);
     LinkFields {
         url: fields.url.filter(|_| has("url")),

@@ -6,31 +6,33 @@ use holdfast_admin_api::storage::drives::{AddDrive, DriveView, SetDriveClass};
 use holdfast_admin_api::storage::nodes::{AddNode, NodeView};
 use holdfast_types::{DriveClass, DriveState};
 
-use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};
+use super::{Change, Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, regions};
 use crate::apply::file::{ClusterFile, NodeEntry};
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.node {
         let found = cluster.nodes.iter().find(|it| it.name == entry.name());
         match (found, regions::remote_region(entry, cluster)) {
-            (None, _) if !allowed.by_hand && cluster.was_applied(&note_of(entry.name())) => {
-                plan.leave_by_hand(format!("node {}", entry.name()), "it was removed by hand");
+            (None, _)
+                if !options.override_manual && cluster.was_applied(&note_name(entry.name())) =>
+            {
+                plan.keep_manual_change(format!("node {}", entry.name()), "it was removed by hand");
             }
             (_, Some(region)) => regions::check_remote(file, entry, region, cluster, plan),
-            (Some(node), None) => keep(entry, node, cluster, allowed, plan),
-            (None, None) => plan.changes.push(join(entry)),
+            (Some(node), None) => update_node(entry, node, cluster, options, plan),
+            (None, None) => plan.changes.push(add_node(entry)),
         }
     }
     // A file without nodes does not manage them, so no node is pruned.
-    if allowed.prune && !file.node.is_empty() {
+    if options.prune && !file.node.is_empty() {
         for node in cluster
             .nodes
             .iter()
             .filter(|it| !regions::is_remote(&it.name, cluster))
         {
             match file.node.iter().find(|it| it.name() == node.name) {
-                Some(entry) => prune_drives(entry, cluster, allowed, plan),
-                None => prune_node(node, cluster, allowed, plan),
+                Some(entry) => prune_drives(entry, cluster, options, plan),
+                None => prune_node(node, cluster, options, plan),
             }
         }
     }
@@ -41,33 +43,33 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
         let Some(node) = cluster.nodes.iter().find(|it| it.name == entry.name()) else {
             continue;
         };
-        notes.insert(note_of(entry.name()), String::new());
+        notes.insert(note_name(entry.name()), String::new());
         address(entry, node).note(cluster, notes);
         for (_, _, class) in classes(entry, cluster) {
             class.note(cluster, notes);
         }
         for path in entry.drives.iter().flatten() {
-            if at(cluster, entry.name(), path).is_some() {
-                notes.insert(note_of_drive(entry.name(), path), String::new());
+            if find_drive(cluster, entry.name(), path).is_some() {
+                notes.insert(drive_note_name(entry.name(), path), String::new());
             }
         }
     }
 }
 
-pub(super) fn note_of(node: &str) -> String {
+pub(super) fn note_name(node: &str) -> String {
     format!("node/{node}")
 }
 
-fn note_of_drive(node: &str, path: &str) -> String {
+fn drive_note_name(node: &str, path: &str) -> String {
     format!("drive/{node}/{path}")
 }
 
 fn address(entry: &NodeEntry, node: &NodeView) -> Setting {
     Setting {
-        note: format!("{}/address", note_of(&node.name)),
+        note: format!("{}/address", note_name(&node.name)),
         now: node.address.clone().unwrap_or_default(),
         wanted: entry.address.clone(),
-        untouched: None,
+        default_value: None,
     }
 }
 
@@ -76,42 +78,43 @@ fn classes<'a>(
     entry: &'a NodeEntry,
     cluster: &'a Cluster,
 ) -> impl Iterator<Item = (&'a DriveView, &'a DriveClass, Setting)> {
-    let own = cluster.drives.iter().filter(move |drive| {
-        at(cluster, entry.name(), &drive.path).is_some_and(|it| it.id == drive.id)
+    let node_drives = cluster.drives.iter().filter(move |drive| {
+        find_drive(cluster, entry.name(), &drive.path).is_some_and(|it| it.id == drive.id)
             && is_named(entry, &drive.path)
     });
-    own.filter_map(move |drive| {
+    node_drives.filter_map(move |drive| {
         let class = entry.class_of(&drive.path)?;
         let setting = Setting {
-            note: format!("{}/class{}", note_of(entry.name()), drive.path),
+            note: format!("{}/class{}", note_name(entry.name()), drive.path),
             now: drive.class.to_string(),
             wanted: Some(class.to_string()),
-            untouched: Some(DriveClass::DEFAULT.to_string()),
+            default_value: Some(DriveClass::DEFAULT.to_string()),
         };
         Some((drive, class, setting))
     })
 }
 
-fn set_classes(entry: &NodeEntry, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
-    for (drive, class, setting) in classes(entry, cluster).filter(|it| !it.2.is_as_wanted()) {
+fn set_classes(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
+    for (drive, class, setting) in classes(entry, cluster).filter(|it| !it.2.matches_file()) {
         let what = format!("drive {} of node {}", drive.path, drive.node);
         let now = &drive.class;
-        if setting.may_change(cluster, allowed) {
+        if setting.may_change(cluster, options) {
             let body = SetDriveClass {
                 class: class.clone(),
-                force: allowed.force,
+                force: options.force,
             };
-            let words = format!("change the class of {what} from {now} to {class}");
+            let description = format!("change the class of {what} from {now} to {class}");
             let request = api::SetDriveClass::new(&drive.id).with(&body);
-            plan.changes.push(change(Stage::Drive, words, request));
+            plan.changes
+                .push(change(Stage::Drive, description, request));
         } else {
             let reason = format!("its class was set by hand to {now}, but the file says {class}");
-            plan.leave_by_hand(what, &reason);
+            plan.keep_manual_change(what, &reason);
         }
     }
 }
 
-fn join(entry: &NodeEntry) -> Change {
+fn add_node(entry: &NodeEntry) -> Change {
     let name = entry.name();
     let drives = match &entry.drives {
         None => "all its folders".to_owned(),
@@ -119,18 +122,18 @@ fn join(entry: &NodeEntry) -> Change {
         Some(drives) => drives.join(", "),
     };
     let address = entry.address.as_ref();
-    let at = address.map_or_else(String::new, |address| format!(" at {address}"));
+    let at_address = address.map_or_else(String::new, |address| format!(" at {address}"));
     let zone = entry.zone.as_ref();
     let zone = zone.map_or_else(String::new, |zone| format!(" in zone {zone}"));
     Change {
-        then: format!(", with {drives} as drives"),
-        ..ask(name, address, format!("add node {name}{at}{zone}"))
+        follow_up: format!(", with {drives} as drives"),
+        ..register_node(name, address, format!("add node {name}{at_address}{zone}"))
     }
 }
 
 /// Builds the request that adds a node. Repeating it is harmless: the server queries the node's
 /// identity again and stores it.
-fn ask(node: &str, address: Option<&String>, words: String) -> Change {
+fn register_node(node: &str, address: Option<&String>, description: String) -> Change {
     let body = AddNode {
         name: node.to_owned(),
         address: address.cloned(),
@@ -139,57 +142,65 @@ fn ask(node: &str, address: Option<&String>, words: String) -> Change {
         moved: false,
         class: None,
     };
-    change(Stage::Node, words, api::AddNode.with(&body))
+    change(Stage::Node, description, api::AddNode.with(&body))
 }
 
-fn keep(entry: &NodeEntry, node: &NodeView, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+fn update_node(
+    entry: &NodeEntry,
+    node: &NodeView,
+    cluster: &Cluster,
+    options: PlanOptions,
+    plan: &mut Plan,
+) {
     let name = entry.name();
     let what = format!("node {name}");
     let address = [address(entry, node)];
-    if let [address] = plan.changing(&what, &address, cluster, allowed)[..] {
+    if let [address] = plan.changing(&what, &address, cluster, options)[..] {
         let (now, wanted) = (&address.now, address.wanted());
-        let words = format!("change the address of node {name} from {now} to {wanted}");
-        plan.changes.push(ask(name, entry.address.as_ref(), words));
+        let description = format!("change the address of node {name} from {now} to {wanted}");
+        plan.changes
+            .push(register_node(name, entry.address.as_ref(), description));
         return;
     }
     if let Some(zone) = entry.zone.as_ref().filter(|zone| **zone != node.zone) {
-        let known = &node.zone;
+        let stored_zone = &node.zone;
         if cluster.zones_are_fresh {
             let reason = format!(
-                "the node reports zone {known}, but the file says {zone}: correct the file, or `zone` in \
+                "the node reports zone {stored_zone}, but the file says {zone}: correct the file, or `zone` in \
                  the node's configuration"
             );
-            plan.warn(what, reason);
+            plan.add_problem(what, reason);
         } else {
-            let words = format!(
-                "refresh the zone of node {name}: it was {known}, and the file says {zone}"
+            let description = format!(
+                "refresh the zone of node {name}: it was {stored_zone}, and the file says {zone}"
             );
-            plan.changes.push(ask(name, node.address.as_ref(), words));
+            plan.changes
+                .push(register_node(name, node.address.as_ref(), description));
         }
         return;
     }
     if !node.online {
-        plan.warn(what, format!("it is offline: {}", node.reason));
+        plan.add_problem(what, format!("it is offline: {}", node.reason));
     }
     let folders = entry.drives.as_ref().unwrap_or(&node.new_folders);
     for path in folders {
-        add_drive(entry, node, path, cluster, allowed, plan);
+        add_drive(entry, node, path, cluster, options, plan);
     }
-    set_classes(entry, cluster, allowed, plan);
-    let own = cluster.drives.iter().filter(|it| it.node == name);
-    for drive in own.filter(|it| is_leaving(it) && is_named(entry, &it.path)) {
+    set_classes(entry, cluster, options, plan);
+    let node_drives = cluster.drives.iter().filter(|it| it.node == name);
+    for drive in node_drives.filter(|it| is_draining(it) && is_named(entry, &it.path)) {
         // Skip a drive that was replaced by another drive in the same folder.
-        if at(cluster, name, &drive.path).is_some_and(|it| it.id != drive.id) {
+        if find_drive(cluster, name, &drive.path).is_some_and(|it| it.id != drive.id) {
             continue;
         }
         let what = format!("drive {} of node {name}", drive.path);
-        if allowed.by_hand {
+        if options.override_manual {
             let request = api::UndrainDrive::new(&drive.id).request();
-            let words = format!("stop draining {what}");
-            let undrain = change(Stage::Drive, words, request);
+            let description = format!("stop draining {what}");
+            let undrain = change(Stage::Drive, description, request);
             plan.changes.push(undrain);
         } else {
-            plan.leave_by_hand(what, "it is being drained");
+            plan.keep_manual_change(what, "it is being drained");
         }
     }
 }
@@ -199,15 +210,15 @@ fn add_drive(
     node: &NodeView,
     path: &String,
     cluster: &Cluster,
-    allowed: Allowed,
+    options: PlanOptions,
     plan: &mut Plan,
 ) {
     let name = entry.name();
     let what = format!("drive {path} of node {name}");
     let is_new = node.new_folders.contains(path);
-    if let Some(drive) = at(cluster, name, path) {
-        if is_new && !is_leaving(drive) {
-            plan.warn(
+    if let Some(drive) = find_drive(cluster, name, path) {
+        if is_new && !is_draining(drive) {
+            plan.add_problem(
                 what,
                 format!(
                     "the folder of drive {0} is empty: is its disk mounted? If the disk is lost, replace the \
@@ -219,9 +230,9 @@ fn add_drive(
         return;
     }
     // The server would refuse the folder of a removed drive until the operator empties it.
-    let was_removed = !is_new && cluster.was_applied(&note_of_drive(name, path));
-    if was_removed && !allowed.by_hand {
-        plan.leave_by_hand(what, "it was removed by hand");
+    let was_removed = !is_new && cluster.was_applied(&drive_note_name(name, path));
+    if was_removed && !options.override_manual {
+        plan.keep_manual_change(what, "it was removed by hand");
         return;
     }
     if !node.online {
@@ -232,7 +243,7 @@ fn add_drive(
             "node {name} has no such unused folder: it must be empty, and listed under `drives` in the \
              node's configuration"
         );
-        plan.warn(what, reason);
+        plan.add_problem(what, reason);
         return;
     }
     let body = AddDrive {
@@ -241,24 +252,24 @@ fn add_drive(
         shared_disk: false,
         class: entry.class_of(path).cloned(),
     };
-    let mut words = format!("add drive {path} on node {name}");
-    words.extend(body.class.iter().map(|class| format!(" in class {class}")));
-    let add = change(Stage::Drive, words, api::AddDrive.with(&body));
+    let mut description = format!("add drive {path} on node {name}");
+    description.extend(body.class.iter().map(|class| format!(" in class {class}")));
+    let add = change(Stage::Drive, description, api::AddDrive.with(&body));
     plan.changes.push(add);
 }
 
 /// Returns the drive at `path` on `node`. If there are several, prefers a drive that is not being
 /// drained.
-fn at<'a>(cluster: &'a Cluster, node: &str, path: &str) -> Option<&'a DriveView> {
+fn find_drive<'a>(cluster: &'a Cluster, node: &str, path: &str) -> Option<&'a DriveView> {
     let drives = cluster.drives.iter();
     drives
         .filter(|it| it.node == node && it.path == path)
-        .min_by_key(|it| is_leaving(it))
+        .min_by_key(|it| is_draining(it))
 }
 
-fn is_leaving(drive: &DriveView) -> bool {
-    let is_away = drive.state != DriveState::Online;
-    drive.state == DriveState::Draining || is_away && drive.draining.is_some()
+fn is_draining(drive: &DriveView) -> bool {
+    let is_offline = drive.state != DriveState::Online;
+    drive.state == DriveState::Draining || is_offline && drive.draining.is_some()
 }
 
 fn is_named(entry: &NodeEntry, path: &String) -> bool {
@@ -266,49 +277,57 @@ fn is_named(entry: &NodeEntry, path: &String) -> bool {
     drives.is_none_or(|drives| drives.contains(path))
 }
 
-fn prune_node(node: &NodeView, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+fn prune_node(node: &NodeView, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     // A node without an address is the `holdfast serve` process itself.
     if node.address.is_none() {
         return;
     }
     let name = &node.name;
-    if !allowed.by_hand && !cluster.was_applied(&note_of(name)) {
-        plan.leave_by_hand(format!("node {name}"), "it was added by hand");
+    if !options.override_manual && !cluster.was_applied(&note_name(name)) {
+        plan.keep_manual_change(format!("node {name}"), "it was added by hand");
         return;
     }
-    let mut own = cluster.drives.iter().filter(|it| it.node == *name);
-    plan.changes.push(if own.all(is_leaving) {
-        let words = format!("remove node {name} once it is empty");
-        change(Stage::Prune, words, api::RemoveNode::new(name).request())
+    let mut node_drives = cluster.drives.iter().filter(|it| it.node == *name);
+    plan.changes.push(if node_drives.all(is_draining) {
+        let description = format!("remove node {name} once it is empty");
+        change(
+            Stage::Prune,
+            description,
+            api::RemoveNode::new(name).request(),
+        )
     } else {
-        let words = format!("drain node {name}");
-        change(Stage::Prune, words, api::DrainNode::new(name).request())
+        let description = format!("drain node {name}");
+        change(
+            Stage::Prune,
+            description,
+            api::DrainNode::new(name).request(),
+        )
     });
 }
 
 /// Drains and removes the drives that the entry omits. An entry without a list of drives stands for
 /// all drives.
-fn prune_drives(entry: &NodeEntry, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+fn prune_drives(entry: &NodeEntry, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     let name = entry.name();
-    let own = cluster.drives.iter().filter(|it| it.node == name);
-    for drive in own.filter(|it| !is_named(entry, &it.path)) {
+    let node_drives = cluster.drives.iter().filter(|it| it.node == name);
+    for drive in node_drives.filter(|it| !is_named(entry, &it.path)) {
         let what = format!("drive {} of node {name}", drive.path);
-        if !allowed.by_hand && !cluster.was_applied(&note_of_drive(name, &drive.path)) {
-            plan.leave_by_hand(what, "it was added by hand");
+        if !options.override_manual && !cluster.was_applied(&drive_note_name(name, &drive.path)) {
+            plan.keep_manual_change(what, "it was added by hand");
             continue;
         }
-        plan.changes.push(if is_leaving(drive) {
-            let words = format!("remove {what} once it is empty");
+        plan.changes.push(if is_draining(drive) {
+            let description = format!("remove {what} once it is empty");
             change(
                 Stage::Prune,
-                words,
+                description,
                 api::RemoveDrive::new(&drive.id).request(),
             )
         } else {
-            let words = format!("drain {what}");
+            let description = format!("drain {what}");
             change(
                 Stage::Prune,
-                words,
+                description,
                 api::DrainDrive::new(&drive.id).request(),
             )
         });

@@ -7,38 +7,38 @@ use holdfast_model::policy::CommitMode;
 use holdfast_model::regions::ObjectFilter;
 use holdfast_types::{DriveClass, FailureDomain, Layout, SizeRule};
 
-use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};
+use super::{Change, Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, regions};
 use crate::apply::file::{ClusterFile, PolicyEntry};
 use crate::storage::policies::copies::region_copy_text;
 use crate::storage::policies::on_demand::rules_text;
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.policy {
         let name = entry.name();
         let what = format!("policy {name}");
         let needed = match cluster.policies.iter().find(|it| it.name == name) {
-            Some(policy) => update(entry, policy, cluster, allowed, plan),
-            None if !allowed.by_hand && cluster.was_applied(&note_of(name)) => {
-                plan.leave_by_hand(what, "it was deleted by hand");
+            Some(policy) => update(entry, policy, cluster, options, plan),
+            None if !options.override_manual && cluster.was_applied(&note_name(name)) => {
+                plan.keep_manual_change(what, "it was deleted by hand");
                 continue;
             }
             None => {
-                let words = format!("create {what}: {}", in_words(entry));
+                let description = format!("create {what}: {}", summary(entry));
                 let body = PolicyChange {
-                    force: allowed.force,
-                    ..entry.whole()
+                    force: options.force,
+                    ..entry.to_change()
                 };
                 let request = api::CreateStoragePolicy.with(&body);
-                Some(change(Stage::Policy, words, request))
+                Some(change(Stage::Policy, description, request))
             }
         };
         match regions::obstacle(file, entry, cluster) {
-            Some(reason) if needed.is_some() => plan.warn(what, reason),
+            Some(reason) if needed.is_some() => plan.add_problem(what, reason),
             _ => plan.changes.extend(needed),
         }
     }
-    if allowed.prune && !file.policy.is_empty() {
-        prune(file, cluster, allowed, plan);
+    if options.prune && !file.policy.is_empty() {
+        prune(file, cluster, options, plan);
     }
 }
 
@@ -48,32 +48,32 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
         let Some(policy) = policies.find(|it| it.name == entry.name()) else {
             continue;
         };
-        notes.insert(note_of(entry.name()), String::new());
+        notes.insert(note_name(entry.name()), String::new());
         for setting in settings(entry, policy) {
             setting.note(cluster, notes);
         }
     }
 }
 
-fn note_of(policy: &str) -> String {
+fn note_name(policy: &str) -> String {
     format!("policy/{policy}")
 }
 
-fn in_words(entry: &PolicyEntry) -> String {
-    let mut words = format!("layout {}", entry.layout);
+fn summary(entry: &PolicyEntry) -> String {
+    let mut description = format!("layout {}", entry.layout);
     if let Some(class) = &entry.drive_class {
-        words += &format!(" on {class}");
+        description += &format!(" on {class}");
     }
     if let Some(protect) = entry.protect {
-        words += &format!(", protects a {}", domain(protect));
+        description += &format!(", protects a {}", domain(protect));
     }
     if let Some(copies) = entry.region_copies.as_ref().filter(|it| !it.is_empty()) {
-        words += &format!(", copies in {}", region_list(copies));
+        description += &format!(", copies in {}", region_list(copies));
     }
     if let Some(commit) = &entry.commit {
-        words += &format!(", commit {commit}");
+        description += &format!(", commit {commit}");
     }
-    words
+    description
 }
 
 /// Formats the region copies in sorted order, because their order has no effect.
@@ -94,10 +94,10 @@ fn domain(domain: FailureDomain) -> &'static str {
 fn settings(entry: &PolicyEntry, policy: &PolicyView) -> Vec<Setting> {
     let layout = layout_settings(entry, policy).into_iter();
     let class = Setting {
-        note: format!("{}/drive_class", note_of(&policy.name)),
+        note: format!("{}/drive_class", note_name(&policy.name)),
         now: policy.drive_class.to_string(),
         wanted: entry.drive_class.as_ref().map(DriveClass::to_string),
-        untouched: Some(DriveClass::DEFAULT.to_string()),
+        default_value: Some(DriveClass::DEFAULT.to_string()),
     };
     layout
         .chain([class])
@@ -106,11 +106,11 @@ fn settings(entry: &PolicyEntry, policy: &PolicyView) -> Vec<Setting> {
 }
 
 fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
-    let setting = |name: &str, now, wanted, untouched| Setting {
-        note: format!("{}/{name}", note_of(&policy.name)),
+    let setting = |name: &str, now, wanted, default_value| Setting {
+        note: format!("{}/{name}", note_name(&policy.name)),
         now,
         wanted,
-        untouched: Some(untouched),
+        default_value: Some(default_value),
     };
     let json = |filters: &[ObjectFilter]| serde_json::to_string(filters).expect("filters are JSON");
     let objective = |seconds: u64| match seconds {
@@ -153,10 +153,10 @@ fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
 
 fn layout_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 6] {
     // The store creates the default policy itself. Generation 1 means that it was never changed.
-    let is_untouched = policy.name == DEFAULT_POLICY && policy.generation == 1;
+    let is_unchanged = policy.name == DEFAULT_POLICY && policy.generation == 1;
     let setting = |name: &str, now: String, wanted: Option<String>| Setting {
-        note: format!("{}/{name}", note_of(&policy.name)),
-        untouched: is_untouched.then(|| now.clone()),
+        note: format!("{}/{name}", note_name(&policy.name)),
+        default_value: is_unchanged.then(|| now.clone()),
         now,
         wanted,
     };
@@ -210,18 +210,18 @@ fn update(
     entry: &PolicyEntry,
     policy: &PolicyView,
     cluster: &Cluster,
-    allowed: Allowed,
+    options: PlanOptions,
     plan: &mut Plan,
 ) -> Option<Change> {
     let name = entry.name();
     let what = format!("policy {name}");
     let settings = settings(entry, policy);
-    let changing = plan.changing(&what, &settings, cluster, allowed);
+    let changing = plan.changing(&what, &settings, cluster, options);
     if changing.is_empty() {
         return None;
     }
     let has = |name: &str| changing.iter().any(|it| it.name() == name);
-    let all = entry.whole();
+    let all = entry.to_change();
     let body = PolicyChange {
         layout: all.layout.filter(|_| has("layout")),
         protect: all.protect.filter(|_| has("protect")),
@@ -236,20 +236,20 @@ fn update(
         filters: all.filters.filter(|_| has("copy_filters")),
         objective_seconds: all.objective_seconds.filter(|_| has("objective")),
         on_demand: all.on_demand.filter(|_| has("copies_on_demand")),
-        force: allowed.force,
+        force: options.force,
         name: None,
     };
-    let words = changing.iter().map(|it| {
+    let description = changing.iter().map(|it| {
         let (name, now, wanted) = (it.name(), &it.now, it.wanted());
         format!("{name} {wanted} instead of {now}")
     });
-    let words: Vec<String> = words.collect();
-    let words = format!("change {what}: {}", words.join(", "));
+    let description: Vec<String> = description.collect();
+    let description = format!("change {what}: {}", description.join(", "));
     let request = api::UpdateStoragePolicy::new(name).with(&body);
-    Some(change(Stage::Policy, words, request))
+    Some(change(Stage::Policy, description, request))
 }
 
-fn prune(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+fn prune(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     let is_named = |policy: &PolicyView| file.policy.iter().any(|it| it.name() == policy.name);
     let others = cluster.policies.iter().filter(|it| !is_named(it));
     for policy in others.filter(|it| it.name != DEFAULT_POLICY) {
@@ -263,12 +263,12 @@ fn prune(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Pla
         let buckets = cluster.buckets.iter().filter(|it| it.policy == *name);
         if let Some(bucket) = buckets.map(|it| &it.name).find(stays) {
             plan.leave(what, format!("bucket {bucket} uses it"));
-        } else if !allowed.by_hand && !cluster.was_applied(&note_of(name)) {
-            plan.leave_by_hand(what, "it was created by hand");
+        } else if !options.override_manual && !cluster.was_applied(&note_name(name)) {
+            plan.keep_manual_change(what, "it was created by hand");
         } else {
             let request = api::DeleteStoragePolicy::new(name).request();
-            let words = format!("delete {what}");
-            let delete = change(Stage::Prune, words, request);
+            let description = format!("delete {what}");
+            let delete = change(Stage::Prune, description, request);
             plan.changes.push(delete);
         }
     }

@@ -10,23 +10,23 @@ use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::regions::{AddRegion, RegionView};
 use holdfast_types::Region;
 
-use super::{Allowed, Cluster, Notes, Plan, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Stage, change};
 use crate::apply::file::{ClusterFile, NodeEntry, PolicyEntry};
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for name in file.region.iter().map(|it| it.name()) {
         if cluster.region(name).is_some() {
             continue;
         }
-        if !allowed.by_hand && cluster.was_applied(&note_of(name)) {
-            plan.leave_by_hand(format!("region {name}"), "it was removed by hand");
+        if !options.override_manual && cluster.was_applied(&note_name(name)) {
+            plan.keep_manual_change(format!("region {name}"), "it was removed by hand");
         } else {
             let request = api::AddRegion.with(&AddRegion { name: name.into() });
             let add = change(Stage::Region, format!("add region {name}"), request);
             plan.changes.push(add);
         }
     }
-    if allowed.prune && !file.region.is_empty() {
+    if options.prune && !file.region.is_empty() {
         let all = cluster.regions.iter().flat_map(|it| &it.regions);
         for region in all.filter(|it| !it.is_first && !is_named(file, &it.name)) {
             let reason = "it is not in the file, but `apply` never removes a region";
@@ -38,10 +38,10 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
 pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
     let names = file.region.iter().map(|it| it.name());
     let added = names.filter(|name| cluster.region(name).is_some());
-    notes.extend(added.map(|name| (note_of(name), String::new())));
+    notes.extend(added.map(|name| (note_name(name), String::new())));
 }
 
-fn note_of(region: &str) -> String {
+fn note_name(region: &str) -> String {
     format!("region/{region}")
 }
 
@@ -55,10 +55,10 @@ pub(in crate::apply) fn remote_region<'a>(
     entry: &'a NodeEntry,
     cluster: &'a Cluster,
 ) -> Option<&'a str> {
-    let here = &cluster.regions.as_ref()?.here;
+    let local_region = &cluster.regions.as_ref()?.here;
     let region = entry.region.as_ref().map(Region::as_str);
     let region = region.or_else(|| other_region_of(entry.name(), cluster));
-    region.filter(|region| region != here)
+    region.filter(|region| region != local_region)
 }
 
 /// Returns whether a node has drives in another region.
@@ -81,12 +81,12 @@ pub(super) fn check_remote(
     cluster: &Cluster,
     plan: &mut Plan,
 ) {
-    let reason = match unknown(file, region, cluster) {
+    let reason = match unknown_region_error(file, region, cluster) {
         Some(reason) => reason,
         None if is_set_up(entry, region, cluster) => return,
         None => format!("it is not set up yet: {}", apply_in(region)),
     };
-    plan.warn(format!("node {}", entry.name()), reason);
+    plan.add_problem(format!("node {}", entry.name()), reason);
 }
 
 /// Returns the reason why a policy can't be created or changed yet, if any.
@@ -106,11 +106,11 @@ pub(super) fn obstacle(
             let is_pending = |node: &NodeEntry| {
                 let has_no_drives = cluster.region(region).is_none_or(|it| it.drives == 0);
                 let has_joined = cluster.nodes.iter().any(|it| it.name == node.name());
-                let was_removed = cluster.was_applied(&super::nodes::note_of(node.name()));
+                let was_removed = cluster.was_applied(&super::nodes::note_name(node.name()));
                 remote_region(node, cluster) == Some(region)
                     && (has_no_drives || !(has_joined || was_removed))
             };
-            unknown(file, region, cluster).or_else(|| {
+            unknown_region_error(file, region, cluster).or_else(|| {
                 let reason = format!(
                     "it needs the drives of region {region}: {}",
                     apply_in(region)
@@ -120,7 +120,7 @@ pub(super) fn obstacle(
         })
 }
 
-fn unknown(file: &ClusterFile, region: &str, cluster: &Cluster) -> Option<String> {
+fn unknown_region_error(file: &ClusterFile, region: &str, cluster: &Cluster) -> Option<String> {
     let is_known = cluster.region(region).is_some() || is_named(file, region);
     (!is_known).then(|| {
         format!("there is no region {region}: correct the name, or add a [[region]] for it")

@@ -8,11 +8,11 @@ use holdfast_admin_api::buckets::retention::{
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::units::count;
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
 /// Runs after the buckets are planned.
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bucket {
         let (name, new) = (entry.name(), RetentionView::default());
         let what = format!("bucket {name}");
@@ -26,24 +26,24 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
         };
         if entry.object_lock == Some(None) && now.object_lock.is_some() {
             let reason = "its object lock can't be turned off. `object_lock = true` removes the default retention";
-            plan.warn(what, reason);
+            plan.add_problem(what, reason);
             continue;
         }
         let settings = settings(entry, now);
-        let (mut request, mut words) = (RetentionChange::default(), Vec::new());
-        for setting in plan.changing(&what, &settings, cluster, allowed) {
-            words.push(format!("{} = {}", setting.name(), setting.wanted()));
+        let (mut request, mut description) = (RetentionChange::default(), Vec::new());
+        for setting in plan.changing(&what, &settings, cluster, options) {
+            description.push(format!("{} = {}", setting.name(), setting.wanted()));
             match setting.name() {
                 "versioning" => request.versioning = entry.versioning(),
                 "object_lock" => request.object_lock = entry.object_lock.flatten(),
                 _ => request.lifecycle.clone_from(&entry.lifecycle),
             }
         }
-        if !words.is_empty() {
-            let words = format!("set the retention of {what}: {}", words.join(", "));
+        if !description.is_empty() {
+            let description = format!("set the retention of {what}: {}", description.join(", "));
             let request = api::ChangeBucketRetention::new(name).with(&request);
             plan.changes
-                .push(change(Stage::BucketSetting, words, request));
+                .push(change(Stage::BucketSetting, description, request));
         }
     }
 }
@@ -58,12 +58,12 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 }
 
 fn settings(entry: &BucketEntry, now: &RetentionView) -> Vec<Setting> {
-    let setting = |name: &str, now: String, wanted: Option<String>, untouched: String| {
+    let setting = |name: &str, now: String, wanted: Option<String>, default_value: String| {
         wanted.map(|wanted| Setting {
             note: format!("bucket/{}/{name}", entry.name()),
             now,
             wanted: Some(wanted),
-            untouched: Some(untouched),
+            default_value: Some(default_value),
         })
     };
     let versioning = entry.versioning().map(|it| it.to_string());

@@ -4,10 +4,10 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::maintenance::workers::{SetPace, WorkersView};
 
-use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
 use crate::apply::file::{ClusterFile, WorkerEntry};
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     let Some(workers) = &cluster.workers else {
         return;
     };
@@ -16,16 +16,17 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
         let what = format!("worker {name}");
         let Some(setting) = setting(entry, workers) else {
             let reason = "there is no such worker: see `holdfast admin worker list`";
-            plan.warn(what, reason);
+            plan.add_problem(what, reason);
             continue;
         };
-        if plan.needs_change(&what, &setting, cluster, allowed) {
+        if plan.needs_change(&what, &setting, cluster, options) {
             let pace = SetPace {
                 percent: Some(percent),
             };
             let request = api::SetWorkerPace::new(name).with(&pace);
-            let words = format!("set the pace of {what}: {percent} %");
-            plan.changes.push(change(Stage::Policy, words, request));
+            let description = format!("set the pace of {what}: {percent} %");
+            plan.changes
+                .push(change(Stage::Policy, description, request));
         }
     }
 }
@@ -46,6 +47,6 @@ fn setting(entry: &WorkerEntry, workers: &WorkersView) -> Option<Setting> {
         note: format!("worker/{}/pace", entry.name()),
         now: chosen.map_or_else(|| DEFAULT.to_owned(), u8::to_string),
         wanted: Some(entry.pace.to_string()),
-        untouched: Some(DEFAULT.to_owned()),
+        default_value: Some(DEFAULT.to_owned()),
     })
 }

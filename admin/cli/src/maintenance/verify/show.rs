@@ -25,38 +25,38 @@ pub fn position(
 
 /// Formats the full report.
 pub(super) fn report(report: &Report) -> String {
-    let looked = &report.looked;
+    let checked = &report.looked;
     let mut text = format!(
         "checked {} versions, {} blobs, {} fragments on {} drives ({})\n",
-        looked.versions,
-        looked.blobs,
-        looked.fragments,
+        checked.versions,
+        checked.blobs,
+        checked.fragments,
         report.drives.len(),
         report.depth.as_str()
     );
-    if looked.hashed > 0 {
+    if checked.hashed > 0 {
         let _ = writeln!(
             text,
             "hashed {} objects of {} bytes",
-            looked.hashed, looked.hashed_bytes
+            checked.hashed, checked.hashed_bytes
         );
     }
     for (count, what) in [
         (
-            looked.encrypted,
+            checked.encrypted,
             "objects are encrypted, and were not hashed",
         ),
-        (looked.unhashable, "objects have no hash to compare with"),
+        (checked.unhashable, "objects have no hash to compare with"),
         (
-            looked.known_unplaced,
+            checked.known_unplaced,
             "fragments are being written or are scheduled for removal",
         ),
         (
-            looked.young_unplaced,
+            checked.young_unplaced,
             "unreferenced fragments are too recent to check",
         ),
         (
-            looked.unreconciled,
+            checked.unreconciled,
             "fragments are unknown to the restored metadata, and are kept until `reconcile \
              --confirm`",
         ),
@@ -98,19 +98,19 @@ pub(super) fn report(report: &Report) -> String {
     text
 }
 
-fn findings(text: &mut String, word: &str, findings: &Findings) {
+fn findings(text: &mut String, label: &str, findings: &Findings) {
     for (invariant, count) in &findings.count {
         let _ = writeln!(
             text,
-            "\n{word}: {invariant}, {}: {count} found",
+            "\n{label}: {invariant}, {}: {count} found",
             invariant.words()
         );
-        for finding in of(findings, *invariant) {
-            one(text, finding);
+        for finding in findings_of(findings, *invariant) {
+            write_finding(text, finding);
         }
-        let told = of(findings, *invariant).count() as u64;
-        if *count > told {
-            let _ = writeln!(text, "  ... and {} more", count - told);
+        let shown = findings_of(findings, *invariant).count() as u64;
+        if *count > shown {
+            let _ = writeln!(text, "  ... and {} more", count - shown);
         }
     }
     if !findings.is_empty() {
@@ -118,14 +118,14 @@ fn findings(text: &mut String, word: &str, findings: &Findings) {
     }
 }
 
-fn of(findings: &Findings, invariant: Invariant) -> impl Iterator<Item = &Finding> {
+fn findings_of(findings: &Findings, invariant: Invariant) -> impl Iterator<Item = &Finding> {
     findings
         .first
         .iter()
         .filter(move |finding| finding.invariant == invariant)
 }
 
-fn one(text: &mut String, finding: &Finding) {
+fn write_finding(text: &mut String, finding: &Finding) {
     let _ = writeln!(text, "  {}", finding.what);
     for object in &finding.objects {
         let version = match &object.version {

@@ -92,12 +92,12 @@ pub(crate) fn objective(text: &str) -> Result<u64, String> {
 /// Formats the lines of `policy show` about copies in other regions.
 pub(super) fn describe(policy: &PolicyView) -> String {
     let mut text = String::new();
-    for named in &policy.regions {
-        let layout = named.layout.as_ref();
+    for copy in &policy.regions {
+        let layout = copy.layout.as_ref();
         let layout = layout.map_or_else(String::new, |layout| format!(", as {layout}"));
-        let class = named.drive_class.as_ref();
+        let class = copy.drive_class.as_ref();
         let class = class.map_or_else(String::new, |class| format!(", on {class}"));
-        let _ = writeln!(text, "  copied to region {}{layout}{class}", named.region);
+        let _ = writeln!(text, "  copied to region {}{layout}{class}", copy.region);
     }
     if !policy.regions.is_empty() {
         let _ = writeln!(text, "  commit mode: {}", policy.commit);
@@ -114,31 +114,31 @@ pub(super) fn describe(policy: &PolicyView) -> String {
 
 /// Describes the objects that a filter selects.
 pub(super) fn describe_filter(filter: &ObjectFilter) -> String {
-    let mut words = vec![match filter.prefix.as_str() {
+    let mut parts = vec![match filter.prefix.as_str() {
         "" => "all keys".to_owned(),
         prefix => format!("keys that begin with `{prefix}`"),
     }];
-    words.extend(
+    parts.extend(
         filter
             .tags
             .iter()
             .map(|(key, value)| format!("tagged {key}={value}")),
     );
     if filter.at_least_bytes > 0 {
-        words.push(format!("from {}", bytes(filter.at_least_bytes)));
+        parts.push(format!("from {}", bytes(filter.at_least_bytes)));
     }
-    words.extend(
+    parts.extend(
         filter
             .below_bytes
             .map(|below| format!("below {}", bytes(below))),
     );
-    words.extend(
+    parts.extend(
         filter
             .storage_class
             .iter()
             .map(|class| format!("of class {class}")),
     );
-    words.join(", ")
+    parts.join(", ")
 }
 
 #[cfg(test)]

@@ -15,10 +15,10 @@ use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::iam::changes::IamRequest;
 
-use super::{Allowed, Cluster, ClusterFile, Notes, Plan, Stage, change, describe, note_of};
+use super::{Cluster, ClusterFile, Notes, Plan, PlanOptions, Stage, change, describe, note_name};
 
 /// Returns whether `--prune` can delete the entity that `note` refers to.
-pub(super) fn is_pruned(note: &str) -> bool {
+pub(super) fn is_prunable(note: &str) -> bool {
     matches!(
         note.split('/').nth(2),
         Some("user" | "role" | "oidc-provider")
@@ -43,11 +43,11 @@ pub(super) fn note_file(file: &ClusterFile, cluster: &Cluster, note: &str, notes
     notes.insert(file_note(note), paths.join("\n"));
 }
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     // Compare by id, because the file can name one account in several ways.
     let named = file.iam_names();
     let named = named.filter_map(|(kind, account, name)| {
-        cluster.entity(&note_of(kind, account, name.get_ref()))
+        cluster.entity(&note_name(kind, account, name.get_ref()))
     });
     let mut seen: BTreeSet<&str> = named.map(|it| it.id.as_str()).collect();
     for (note, applied_id) in &cluster.applied {
@@ -69,7 +69,8 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             "role" => IamRequest::DeleteRole { name },
             "oidc-provider" => IamRequest::DeleteOidcProvider { name },
             _ => {
-                let reason = format!("{STAYS}; delete it with `holdfast admin iam {kind} delete`");
+                let reason =
+                    format!("{KEEPS_RIGHTS}; delete it with `holdfast admin iam {kind} delete`");
                 plan.leave(what, reason);
                 continue;
             }
@@ -89,23 +90,26 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
         }
         // A file in another folder may be the same file after a move. Records written by releases
         // up to 0.23.0 have neither an id nor a path.
-        let is_another = *applied_id != entity.id || origins != [file.path.as_str()];
+        let has_other_origin = *applied_id != entity.id || origins != [file.path.as_str()];
         // If the file has no entity of this kind left, it may have been replaced by an unrelated
         // file.
-        let is_last = file.iam_names().all(|it| it.0 != kind);
-        let needs_yes = is_another || is_last;
-        if !allowed.prune || (needs_yes && !allowed.by_hand) {
+        let is_last_of_kind = file.iam_names().all(|it| it.0 != kind);
+        let needs_yes = has_other_origin || is_last_of_kind;
+        if !options.prune || (needs_yes && !options.override_manual) {
             let yes = if needs_yes { " --yes" } else { "" };
             let also = other.map_or_else(String::new, |it| format!(", and {it} has applied it"));
-            plan.leave(what, format!("{STAYS}{also}; delete it with --prune{yes}"));
+            plan.leave(
+                what,
+                format!("{KEEPS_RIGHTS}{also}; delete it with --prune{yes}"),
+            );
             continue;
         }
         let account = Some(account).filter(|it| !it.is_empty());
-        let place = account.map(|it| format!(" in account {it}"));
-        let words = format!("{request}{}", place.unwrap_or_default());
+        let in_account = account.map(|it| format!(" in account {it}"));
+        let description = format!("{request}{}", in_account.unwrap_or_default());
         let call = api::ChangeIam::new().account(account).with(&request);
-        plan.changes.push(change(Stage::Prune, words, call));
+        plan.changes.push(change(Stage::Prune, description, call));
     }
 }
 
-const STAYS: &str = "it is no longer in the file, but keeps its rights";
+const KEEPS_RIGHTS: &str = "it is no longer in the file, but keeps its rights";

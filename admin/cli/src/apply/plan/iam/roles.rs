@@ -4,10 +4,10 @@ use holdfast_admin_api::iam::changes::{HolderName, IamRequest};
 use holdfast_admin_api::iam::roles::RoleSettings;
 use holdfast_model::oidc::OidcSettings;
 
-use super::{Cluster, Setting, Wanted, digest, holder, note_of, policy_key};
+use super::{Cluster, DesiredEntity, Setting, digest, holder, note_name, policy_key};
 use crate::apply::file::{ProviderEntry, RoleEntry};
 
-pub(super) fn role(entry: &RoleEntry, cluster: &Cluster) -> Wanted {
+pub(super) fn role(entry: &RoleEntry, cluster: &Cluster) -> DesiredEntity {
     let (name, settings) = (entry.name.get_ref(), entry.settings());
     let mut role = holder(&entry.holder(), HolderName::Role, cluster);
     if let Some(stored) = cluster.entity(&role.note).and_then(|it| it.role.clone()) {
@@ -18,7 +18,7 @@ pub(super) fn role(entry: &RoleEntry, cluster: &Cluster) -> Wanted {
                 note: format!("{}/{key}", role.note),
                 now: now.unwrap_or_default(),
                 wanted,
-                untouched: None,
+                default_value: None,
             };
             role.settings.push((
                 setting,
@@ -72,8 +72,8 @@ fn parts(all: RoleSettings) -> [(&'static str, Option<String>, RoleSettings); 3]
     ]
 }
 
-pub(super) fn provider(entry: &ProviderEntry, cluster: &Cluster) -> Wanted {
-    let note = note_of(
+pub(super) fn provider(entry: &ProviderEntry, cluster: &Cluster) -> DesiredEntity {
+    let note = note_name(
         "oidc-provider",
         entry.account.as_deref(),
         entry.issuer.get_ref(),
@@ -86,9 +86,9 @@ pub(super) fn provider(entry: &ProviderEntry, cluster: &Cluster) -> Wanted {
         note: format!("{note}/settings"),
         now: provider_digest(stored),
         wanted: Some(provider_digest(entry.settings())),
-        untouched: None,
+        default_value: None,
     });
-    Wanted {
+    DesiredEntity {
         note,
         account: entry.account.clone(),
         settings: setting
