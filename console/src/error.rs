@@ -62,6 +62,7 @@ impl ConsoleError {
         self.status == StatusCode::SERVICE_UNAVAILABLE
     }
 
+    /// Adds the error to the request's audit log entry.
     pub(crate) fn record_in(&self, trail: &Trail) {
         trail.error(self.code.clone());
         if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&self.status) {

@@ -215,6 +215,7 @@ impl Console {
             .collect()
     }
 
+    /// If the key has [`MAX_JOBS`] jobs, removes the oldest finished one. Fails if all are running.
     async fn evict_oldest_job(&self, user: &User) -> Reply<()> {
         let jobs = self.jobs_of(user).await?;
         if jobs.len() < MAX_JOBS {

@@ -1,4 +1,7 @@
 //! The API for imports and links.
+//!
+//! A *link* is another S3 service, registered with its address and a key. An *import* copies a
+//! bucket into this store from a link.
 
 pub mod differences;
 pub mod imports;

@@ -1,4 +1,10 @@
 //! The API for the status of the store.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *blob* is the stored bytes of one PUT or part. A *debt* is a missing fragment
+//! that repair must rebuild. *Room* is the free space in object bytes, and the *promise* says which
+//! drive losses the store survives. The *journal* is a continuous backup of the metadata on the
+//! drives.
 
 pub mod cluster;
 pub mod probes;

@@ -1,4 +1,6 @@
 //! The API for webhooks.
+//!
+//! A *dead letter* is an event that was set aside after its webhook had refused it for an hour.
 
 pub mod dead_letters;
 

@@ -4,6 +4,10 @@
 //! reads the state and plans again. An interrupted run is therefore finished by the next run. A
 //! failed change does not block the other changes, unless the failure suggests that the database
 //! was lost.
+//!
+//! A *cluster file* is a TOML description of a store: its nodes, policies, buckets and users. At
+//! the end of a run, `apply` saves the values that it set on the server, as *notes*. The next run
+//! compares with them to detect manual changes.
 
 mod access;
 mod export;
@@ -66,7 +70,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval between two `waiting: …` lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of applied records per request, because a request body is limited to 64 KiB.
+/// Maximum number of notes per request, because a request body is limited to 64 KiB.
 const MAX_NOTES_PER_REQUEST: usize = 200;
 
 /// The state of one `apply` run.
@@ -406,6 +410,7 @@ impl Run<'_> {
         }
     }
 
+    /// Saves the values that now match the file, and removes the notes of deleted items.
     async fn save_notes(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let mut notes = notes(&self.file, cluster).into_iter();
         loop {

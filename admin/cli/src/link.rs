@@ -1,4 +1,7 @@
-//! `holdfast admin link`: other S3 services, and the state of replication to other buckets.
+//! `holdfast admin link`: manages links, and shows the state of replication to other buckets.
+//!
+//! A *link* is another S3 service, registered with its address and a key. A *route* is the
+//! replication of one bucket to one destination bucket.
 
 pub(crate) mod conflicts;
 

@@ -1,5 +1,11 @@
 //! `holdfast admin region` and `replication`: manage the regions and show their replication
 //! backlog.
+//!
+//! `region plan` previews what would be lost if a region were destroyed. `region forget` gives a
+//! destroyed region up for good. A *safe point* is the newest automatic snapshot of a bucket of
+//! which a region has every object. A *loss point* is a safe point that was kept as a snapshot when
+//! a region was forgotten. A *fallback* is the previous version of an overwritten key, kept until
+//! the new version has reached every region. A *blob* is the stored bytes of one PUT or part.
 
 pub(crate) mod bandwidth;
 mod outage;

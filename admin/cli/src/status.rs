@@ -2,6 +2,9 @@
 //!
 //! A signature can't be checked without the database, and a gateway needs a worker for the full status. In both
 //! cases `/readyz?findings` still works for a client on the same machine.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. The *verdict* sums them up as healthy, warning or critical.
 
 mod report;
 

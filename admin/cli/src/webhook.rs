@@ -1,4 +1,6 @@
 //! `holdfast admin webhook`: manages the webhooks that receive bucket events.
+//!
+//! A *dead letter* is an event that was set aside after its webhook had refused it for an hour.
 
 use std::path::PathBuf;
 

@@ -136,8 +136,11 @@ pub(crate) struct Background {
     /// The availability of the data in all regions. `None` while it is being counted.
     pub(crate) availability: Option<Availability>,
     pub(crate) offline_seconds: HashMap<DriveId, u64>,
+    /// How long a drive may be offline before its fragments are rebuilt elsewhere.
     pub(crate) drive_gone_seconds: u64,
+    /// The same limit, for when a whole zone is offline.
     pub(crate) zone_gone_seconds: u64,
+    /// Number of missing fragments that repair can't rebuild now.
     pub(crate) blocked_fragments: u64,
     /// Drives whose folders the last inventory could not check.
     pub(crate) unchecked_drives: BTreeSet<DriveId>,

@@ -1,4 +1,5 @@
-//! The API for a bucket's read mode.
+//! The API for a bucket's default read mode. A *read mode* says how stale a read may be, so that a
+//! nearby database standby can serve it.
 
 use serde::{Deserialize, Serialize};
 

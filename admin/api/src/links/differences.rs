@@ -1,4 +1,9 @@
 //! The API for the conflicts of a link or an import.
+//!
+//! A *link* is another S3 service, registered with its address and a key. A *difference* (or
+//! conflict) is a key or setting that differs between the two sides and waits for the operator's
+//! choice. *Here* is this store, and *there* is the other one. A *mirror* is the route that sends
+//! an imported bucket's changes back to its source.
 
 use holdfast_model::links::{Choice, DifferenceKind};
 use serde::{Deserialize, Serialize};

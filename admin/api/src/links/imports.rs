@@ -1,4 +1,9 @@
 //! The API for imports.
+//!
+//! An *import* copies a bucket from another store while clients already use it here. The source is
+//! a *link* (a registered S3 service), or a *volume* (the data folders of a stopped MinIO). A
+//! *mirror* sends the bucket's new writes back to the source. A *release* deletes MinIO's files
+//! once their objects are copied.
 
 use holdfast_model::links::ImportPhase;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,6 @@
 //! The API for the settings of links.
+//!
+//! A *link* is another S3 service, registered with its address and a key.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
 //! The API for the buckets that links replicate.
+//!
+//! A *link* is another S3 service, registered with its address and a key. A *route* is the
+//! replication of one bucket to one destination bucket. A *mirror* is the route that sends an
+//! imported bucket's changes back to its source.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
 //! The API for metadata backups.
+//!
+//! A *restore point* is a state of the metadata from before the database lost rows. The journal on
+//! the drives keeps it, so that it can be recovered. After a restore, nothing is deleted until the
+//! operator confirms it, which is called *reconciling*.
 
 use serde::{Deserialize, Serialize};
 

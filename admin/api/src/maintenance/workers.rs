@@ -1,4 +1,8 @@
 //! The API for background work.
+//!
+//! A *worker* is a background task, such as repair. A worker's *pace* is the percentage of time for
+//! which it may work. A *lease* is the right to run a background task, which one process holds at a
+//! time. A *blob* is the stored bytes of one PUT or part.
 
 use std::collections::BTreeMap;
 

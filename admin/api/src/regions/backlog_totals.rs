@@ -1,5 +1,10 @@
 //! Truncates the replication backlog to its most urgent rows, and adds the totals of the full
 //! backlog.
+//!
+//! A row of `owed` counts the blobs (the stored bytes of PUTs and parts) that one bucket has yet to
+//! copy to one region. A row of `unsearched` is a bucket whose existing objects are still being
+//! scanned for missing copies. A *pin* keeps copies of a prefix's objects in a region's cache until
+//! it expires.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,8 @@
 //! The API for region outages.
+//!
+//! The operator declares a region *down*, and chooses for each bucket whether its writes continue
+//! without that region or stop. A bucket's *commit mode* says how many other regions must have an
+//! object before its write is acknowledged.
 
 use std::collections::BTreeMap;
 

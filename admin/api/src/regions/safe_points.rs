@@ -1,4 +1,8 @@
 //! The API for safe points.
+//!
+//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
+//! A *loss point* is a safe point that was kept as a named snapshot when a destroyed region was
+//! given up.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,7 @@
 //! The API for the record of applied cluster files.
+//!
+//! `holdfast admin apply` saves the value that it last set for each setting, under a name such as
+//! `bucket/films/policy`. The next run compares with it to detect manual changes.
 
 use std::collections::BTreeMap;
 

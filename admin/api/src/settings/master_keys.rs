@@ -1,4 +1,7 @@
 //! The API for master keys.
+//!
+//! A *master key* encrypts the data keys of objects and the secrets of access keys. A *blob* is the
+//! stored bytes of one PUT or part.
 
 use serde::{Deserialize, Serialize};
 

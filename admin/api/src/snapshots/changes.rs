@@ -1,4 +1,7 @@
 //! The API for diffs and change feeds.
+//!
+//! A *diff* lists the keys that differ between two points. A *point* is a snapshot's name, or a
+//! time within the history window. The *change feed* is a bucket's log of written and deleted keys.
 
 use holdfast_model::change::{Change, ChangeEvent, ChangeKind};
 use serde::{Deserialize, Serialize};

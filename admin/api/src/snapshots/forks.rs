@@ -1,4 +1,7 @@
 //! The API for forks.
+//!
+//! A *fork* is a writable bucket that starts as a past state of another bucket, its *base*. A
+//! *point* is a snapshot's name, or a time within the history window.
 
 use holdfast_model::history::snapshot::ForkState;
 use serde::{Deserialize, Serialize};

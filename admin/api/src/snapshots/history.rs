@@ -1,4 +1,7 @@
 //! The API for a bucket's history.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read.
 
 use holdfast_model::history::error::HistoryError;
 use holdfast_model::history::settings::{HistorySettings, Schedule};

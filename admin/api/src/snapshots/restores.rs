@@ -1,4 +1,7 @@
 //! The API for restores of past states.
+//!
+//! A *restore* puts a bucket or a prefix back to a point. A *point* is a snapshot's name, or a time
+//! within the history window.
 
 use holdfast_model::history::snapshot::RestoreState;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,7 @@
 //! The status of regions, nodes, processes and the database.
+//!
+//! The *journal* is a continuous backup of the metadata on the drives. A *drill* rehearses the
+//! recovery of the metadata from it.
 
 use serde::{Deserialize, Serialize};
 

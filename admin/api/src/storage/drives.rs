@@ -1,4 +1,8 @@
 //! The API for drives.
+//!
+//! *Draining* moves all fragments off a drive, so that it can be removed. A response's `stake`
+//! counts the data that depends on a drive, and its `promise` says which further drive losses the
+//! store survives.
 
 use holdfast_model::status::DriveDependents;
 use holdfast_types::{Drive, DriveClass, DriveState};

@@ -1,4 +1,8 @@
 //! The API for storage policies.
+//!
+//! A storage policy sets the *layout* of a bucket's objects (`K+M` erasure coding, or a number of
+//! full copies) and their copies in other regions. A *copy on demand* is a region's cached copy of
+//! an object that is often read there.
 
 pub mod check;
 pub mod preview;

@@ -1,4 +1,7 @@
 //! The API for re-encode jobs.
+//!
+//! A *re-encode* converts a bucket's existing objects to its current storage policy. A *blob* is
+//! the stored bytes of one PUT or part.
 
 use std::collections::BTreeMap;
 

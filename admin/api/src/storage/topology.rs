@@ -1,4 +1,7 @@
 //! The API for the topology and simulated failures.
+//!
+//! The *topology* is the tree of regions, zones, nodes and drives. A *blob* is the stored bytes of
+//! one PUT or part.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,6 @@
 //! The API for events that a webhook did not accept.
+//!
+//! A *dead letter* is an event that was set aside after its webhook had refused it for an hour.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,9 @@
 //! Reads the IAM entities and bucket access settings that a cluster file refers to.
 //!
 //! A file without such entries needs no rights to read them.
+//!
+//! A *note* name, such as `iam//user/ann`, identifies an entity in the server's record of the
+//! values that `apply` last set. Its parts are `iam`, the account, the kind and the name.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! `holdfast admin export`: prints the cluster file of a running store.
+//! `holdfast admin export`: prints the cluster file of a running store, that is, the TOML
+//! description that `holdfast admin apply` takes.
 //!
 //! Applying the file to the same store changes nothing. Default settings and all secrets are left
 //! out. Entries are sorted, so that two exports can be compared with `diff`.

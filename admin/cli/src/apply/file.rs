@@ -1,4 +1,8 @@
-//! Parses and validates a cluster file. Errors are reported with their line number.
+//! Parses and validates a cluster file: the TOML description of a store that `holdfast admin apply`
+//! takes. Errors are reported with their line number.
+//!
+//! Each `*Entry` type is one section of the file. A field that is `None` was omitted, and `apply`
+//! leaves that setting unchanged.
 
 mod history;
 mod iam;

@@ -1,4 +1,5 @@
-//! `holdfast admin bucket read-mode`: how fresh a bucket's reads are by default.
+//! `holdfast admin bucket read-mode`: shows or sets a bucket's default read mode. A *read mode*
+//! says how stale a read may be, so that a nearby database standby can serve it.
 
 use clap::Args;
 use holdfast_admin_api::api;

@@ -2,6 +2,9 @@
 //!
 //! As with other tools, the trusted certificate authorities come from the system or from
 //! SSL_CERT_FILE, unless a file was named for this endpoint.
+//!
+//! A [`Wire`] is the transport: plain TCP or TLS. A *peer certificate* is one that a cluster issues
+//! to its own processes.
 
 use std::path::Path;
 

@@ -1,4 +1,6 @@
 //! `holdfast admin iam`: accounts, users, groups, roles, policies, keys and sessions.
+//!
+//! A *holder* is a user, group or role: an entity that holds policies.
 
 pub(super) mod document;
 mod explain;

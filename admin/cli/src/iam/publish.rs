@@ -1,4 +1,5 @@
-//! `holdfast admin bucket publish` and `unpublish`.
+//! `holdfast admin bucket publish` and `unpublish`. To *publish* a prefix is to let anonymous
+//! clients read its objects.
 
 use std::fmt::Write as _;
 

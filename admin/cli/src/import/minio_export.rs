@@ -1,4 +1,6 @@
-//! Reads the ZIP file of `mc admin cluster iam export`, or the same entries from the folders of a stopped MinIO.
+//! Reads MinIO's users, groups, policies and keys for `holdfast admin import iam`. The source is
+//! the ZIP file of `mc admin cluster iam export`, or a *volume*: the data folders of a stopped
+//! MinIO.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

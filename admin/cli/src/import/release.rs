@@ -1,5 +1,10 @@
 //! `holdfast admin import release`: deletes the files of a stopped MinIO after they have been
 //! verified.
+//!
+//! A *volume* is the data folders of a stopped MinIO, which an import reads directly. Without
+//! `--yes`, the command only prints a *forecast*: the space needed, the data that would be left
+//! out, and the reasons why it can't start. After the last bucket, the volume is *retired*: MinIO's
+//! own folder is renamed, so that MinIO can't start on it.
 
 use std::collections::BTreeMap;
 

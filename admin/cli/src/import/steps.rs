@@ -1,5 +1,10 @@
-//! The steps of an import after its start. The server does the work, and these commands request
-//! each step and wait for it.
+//! The `holdfast admin import` commands after `start`: `status`, `sync`, `verify`, `finish`,
+//! `revert` and `stop`. The server does the work. Each command sends it an [`ImportOrder`], and
+//! waits until the import's phase stops running.
+//!
+//! A *mirror* is the route that sends an imported bucket's changes back to its source. A *late
+//! write* is one that a client made directly to the source after the import finished. A *volume* is
+//! the data folders of a stopped MinIO, which an import reads directly.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -338,6 +343,7 @@ impl Admin {
         )
     }
 
+    /// Sends `order` to the import of each bucket, and waits until none of them is running.
     pub(super) async fn order_imports(
         &self,
         buckets: &[String],
@@ -385,6 +391,7 @@ impl Admin {
         }
     }
 
+    /// Prints the imports, and fails if any key is missing or differs.
     pub(super) fn report(&self, view: &ImportsView) -> anyhow::Result<()> {
         self.print_value(view, table)?;
         ensure!(

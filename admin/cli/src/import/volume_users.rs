@@ -1,4 +1,5 @@
-//! Imports the users from MinIO's data folders when `holdfast server` starts.
+//! Imports MinIO's users when `holdfast server` starts on a *volume*: the data folders of a stopped
+//! MinIO.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,9 @@
 //! The commands `conflicts` and `resolve` of `holdfast admin link` and `holdfast admin import`.
+//!
+//! A *conflict*, which the API calls a *difference*, is a key or setting that differs between this
+//! store (*here*) and the other store (*there*), and waits for the operator's choice. An object is
+//! *left out* if the other store can't take it. A *mirror* is the route that sends an imported
+//! bucket's changes back to its source.
 
 use anyhow::ensure;
 use clap::{ArgGroup, Args, ValueEnum};

@@ -1,4 +1,11 @@
-//! The commands of `holdfast admin metadata` that call a running store.
+//! The commands of `holdfast admin metadata` that call a running store: `backup`, `backups`,
+//! `restore-point` and `reconcile`.
+//!
+//! A backup is a copy of the metadata. While it is kept, the object data that it refers to is not
+//! deleted. A *restore point* is a state of the metadata from before the database lost rows. The
+//! journal on the drives keeps it, so that it can be recovered. After a restore, nothing is deleted
+//! until the operator has *reconciled*: compared the restored metadata with the drives, and
+//! confirmed the result.
 
 use std::path::PathBuf;
 use std::time::Duration;

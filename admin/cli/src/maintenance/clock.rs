@@ -1,5 +1,8 @@
 //! `holdfast admin clock`: shows whether the server's clock is trusted, and lets the operator
 //! confirm that it is correct.
+//!
+//! The server pauses time-based deletion, such as lifecycle expiry, while its clock is
+//! unsynchronised or has jumped.
 
 use clap::Args;
 use holdfast_admin_api::api;

@@ -1,4 +1,10 @@
 //! `holdfast admin worker`, `repair` and the commands that change the set of drives.
+//!
+//! A *worker* is a background task, such as repair. A worker's *pace* is the percentage of time for
+//! which it may work. A *lease* is the right to run a background task, which one process holds at a
+//! time. A *blob* is the stored bytes of one PUT or part. A blob's *spares* are the number of
+//! further fragments that it can lose and still be read. *Draining* moves all fragments off a
+//! drive, so that it can be removed.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -441,7 +447,7 @@ fn removed(view: &RemovedView) -> String {
 }
 
 /// Formats what the loss of a drive means for the blobs that have fragments on it.
-fn describe_dependents(stake: &DriveDependents) -> String {
+fn describe_dependents(describe_dependents: &DriveDependents) -> String {
     let mut text = format!(
         "{} fragments ({}) will be rebuilt on other drives{}\n",
         stake.fragments,

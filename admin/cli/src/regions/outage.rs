@@ -1,5 +1,9 @@
 //! `holdfast admin region down`: for each bucket, the operator chooses whether writes continue
 //! without the region or stop to honour the commit mode.
+//!
+//! A bucket's *commit mode* says how many other regions must have an object before its write is
+//! acknowledged: none (`async`), N (`semi-sync:N`) or all (`sync`). A [`PromiseView`] is that mode
+//! and the choice for one bucket.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, stdin};

@@ -1,5 +1,5 @@
-//! `holdfast pin`: copies the objects of a prefix to a region, waits for the copies, and releases
-//! them.
+//! `holdfast pin`: creates, lists and releases pins. A *pin* keeps copies of a prefix's objects in
+//! a region's cache until it expires.
 //!
 //! The command is an S3 client. Like the AWS tools, it reads the address and the key from the
 //! environment.

@@ -3,6 +3,12 @@
 //! The server chooses the object to restore for each key. The keys of each bucket's `loss-TIME`
 //! snapshots come first, then all other lost objects. Both passes work a page at a time, so the
 //! command can be interrupted and repeated.
+//!
+//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
+//! When a region is given up, the safe point is kept as a snapshot named `loss-TIME`: a *loss
+//! point*. A *fallback* is the previous version of an overwritten key, kept until the new version
+//! has reached every region. To *undelete* is to bring back a key that was deleted after the loss
+//! point.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

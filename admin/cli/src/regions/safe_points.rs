@@ -1,4 +1,7 @@
-//! Formats safe points for the reports about regions.
+//! Formats safe points for `replication status`, `region plan` and `region forget`.
+//!
+//! A *safe point* is the newest automatic snapshot of a bucket of which a region has every object.
+//! A *loss point* is a safe point that was kept as a named snapshot when a region was given up.
 
 use comfy_table::Cell;
 use holdfast_admin_api::regions::ReplicationView;

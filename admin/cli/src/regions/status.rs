@@ -1,4 +1,11 @@
 //! The text output of `holdfast admin replication status`.
+//!
+//! In the server's view, `owed` is the backlog of copies by region and bucket, and `unsearched`
+//! lists the buckets whose existing objects have not all been scanned for missing copies.
+//! *Backfill* copies existing objects to a region that a policy or rule has added. The *objective*
+//! is the time within which a write should be copied. A *copy on demand* is a region's cached copy
+//! of an object that is often read there. A *pin* keeps copies of a prefix's objects in a region's
+//! cache until it expires.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! `snapshot diff` and `history changes`. Both print each page as it arrives, so their memory is bounded.
+//!
+//! A *point* is a snapshot's name, or a time within the history window. The *change feed* is a
+//! bucket's log of written and deleted keys. An entry's `protections` are the tags, encryption or
+//! ACL that the object has gained since the older point.
 
 use std::time::Duration;
 

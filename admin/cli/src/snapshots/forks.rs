@@ -1,4 +1,8 @@
 //! `holdfast admin fork`: writable buckets that start as a past state of another bucket.
+//!
+//! That other bucket is the fork's *base*. A *point* is a snapshot's name, or a time within the
+//! history window. *Detaching* turns a fork into an ordinary bucket, which no longer needs its
+//! base. The *Denies* are the base's policy statements that deny reads.
 
 use anyhow::{Context, bail};
 use clap::Subcommand;

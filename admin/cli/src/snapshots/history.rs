@@ -1,4 +1,7 @@
 //! `holdfast admin history`: a bucket's window, size limit and change feed.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read. The *change feed* is a log of the bucket's written and deleted keys.
 
 use anyhow::bail;
 use clap::{ArgGroup, Args, Subcommand};

@@ -1,6 +1,10 @@
 //! `holdfast admin snapshot`, `history` and `fork`: the past states of a bucket.
 //!
 //! A command that destroys data shows its effect and changes nothing, unless it is given `--yes`.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read. A *point* is a snapshot's name, or a time within the history window. A
+//! *fork* is a writable bucket that starts as a past state of another bucket, its *base*.
 
 mod changes;
 pub(crate) mod forks;

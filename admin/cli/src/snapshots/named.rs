@@ -1,4 +1,9 @@
 //! `snapshot create`, `list`, `show`, `lock`, `copy` and `delete`.
+//!
+//! Besides its named snapshots, a bucket has automatic ones. The *history window* makes every
+//! second of a period readable. A *safe point* is the newest automatic snapshot of a bucket of
+//! which a region has every object. A *fallback* is the previous version of an overwritten key,
+//! kept until every region has the new one.
 
 use anyhow::bail;
 use clap::Args;

@@ -1,4 +1,8 @@
 //! `snapshot restore`. The worker `history` does the work, so a restore continues if this command is interrupted.
+//!
+//! A restore puts a bucket or prefix back to a *point*: a snapshot, a time in the history window,
+//! or the newest state that a region has in full (its *safe point*). It first takes an *undo
+//! snapshot* of the present state.
 
 use anyhow::bail;
 use clap::{ArgGroup, Args};

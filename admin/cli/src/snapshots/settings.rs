@@ -1,5 +1,8 @@
 //! Describes a bucket's history settings, and the history that a change of the settings would
 //! destroy.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read. The *change feed* is a log of the bucket's written and deleted keys.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};

@@ -1,4 +1,11 @@
 //! The status as text: the verdict, the findings, a summary, and tables of the cluster's parts.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. The *verdict* is healthy, warning or critical. A *blob* is the stored bytes of
+//! one PUT or part. A *debt* is a missing fragment that repair must rebuild. *Room* is the free
+//! space in object bytes, and the *promise* says which drive losses the store survives. The
+//! *journal* is a continuous backup of the metadata on the drives. A *drill* rehearses recovery
+//! from it.
 
 use comfy_table::{Cell, Table, presets};
 use holdfast_admin_api::findings::{Code, Finding, Severity, Verdict};

@@ -1,4 +1,8 @@
 //! `holdfast admin policy`, and `holdfast admin bucket reencode`.
+//!
+//! A storage policy sets the *layout* of a bucket's objects (`K+M` erasure coding, or a number of
+//! full copies) and their copies in other regions. A *re-encode* converts existing objects to the
+//! current policy. A *blob* is the stored bytes of one PUT or part.
 
 pub(crate) mod copies;
 pub(crate) mod on_demand;

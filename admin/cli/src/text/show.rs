@@ -259,6 +259,7 @@ fn plain() -> Table {
     table
 }
 
+/// Returns a table without borders, with `names` as its header.
 pub fn headed(names: &[&str]) -> Table {
     let mut table = plain();
     table.set_header(names.to_vec());

@@ -39,6 +39,7 @@ pub(super) struct StoreState {
     /// Drives that the metadata does not know, such as after a restore. They are read but never
     /// written.
     pub(super) strangers: Vec<ShareDrive>,
+    /// The master keys that the metadata lists, with the blobs and secrets that each protects.
     pub(super) known: Vec<MasterKeyUse>,
     /// Whether older releases, which need the key files, are locked out.
     pub(super) is_upgraded: bool,

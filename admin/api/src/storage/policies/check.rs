@@ -1,4 +1,7 @@
 //! The failures that a storage policy survives.
+//!
+//! A *layout* is `K+M` erasure coding or a number of full copies. The *promise* says which drive
+//! losses the store survives.
 
 use holdfast_types::DriveClass;
 use serde::{Deserialize, Serialize};

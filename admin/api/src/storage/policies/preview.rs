@@ -1,4 +1,6 @@
 //! The cost and fault tolerance of a storage policy that is not saved yet.
+//!
+//! A *layout* is `K+M` erasure coding or a number of full copies.
 
 use holdfast_types::FailureDomain;
 use serde::{Deserialize, Serialize};

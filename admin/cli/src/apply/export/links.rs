@@ -1,4 +1,5 @@
-//! The `[[link]]` entries of an export, without their secrets.
+//! The `[[link]]` entries of an export, without their secrets. A *link* is another S3 service,
+//! registered with its address and a key.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView, LinksView};

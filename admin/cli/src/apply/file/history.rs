@@ -1,5 +1,8 @@
-//! Parses a bucket's history settings. In each value, the outer `Option` says whether the file has
-//! the key.
+//! Parses the history settings of a `[[bucket]]` in a cluster file. *History* is the past states
+//! that a bucket keeps: its snapshots, and a window in which every second can be read.
+//!
+//! In each value, the outer `Option` says whether the file has the key, and [`OrOff`] is a number
+//! or "off".
 
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_types::Region;

@@ -1,4 +1,5 @@
-//! The links of a cluster file. The secrets are read from separate files.
+//! The `[[link]]` sections of a cluster file. A *link* is another S3 service, registered with its
+//! address and a key. The secrets are read from separate files.
 
 use std::path::{Path, PathBuf};
 

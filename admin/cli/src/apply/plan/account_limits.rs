@@ -1,4 +1,7 @@
 //! Plans changes to the quotas and rate limits of accounts.
+//!
+//! A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::quotas::QuotaView;

@@ -1,4 +1,8 @@
 //! Plans changes to a bucket's published prefixes and bucket policy. One request changes both.
+//!
+//! To *publish* a prefix is to let anonymous clients read its objects. A *note* is the server's
+//! record of the value that `apply` last set, such as `bucket/films/policy`. It lets `apply` detect
+//! manual changes.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -9,7 +13,8 @@ use crate::apply::file::{BucketEntry, ClusterFile};
 
 const NONE: &str = "none";
 
-/// Runs after the buckets are planned.
+/// Plans the access settings. It must run after the buckets are planned, because it skips a bucket
+/// that has a problem or will not be created.
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bucket {
         let (name, new) = (entry.name(), BucketAccessView::default());

@@ -1,5 +1,9 @@
-//! Plans changes to buckets and their regions and limits, and checks their owners. A bucket is
-//! never deleted.
+//! Plans the changes that make buckets match a cluster file: creation, regions, storage policy,
+//! limits, on/off settings and read mode. It also checks each bucket's owner. A bucket is never
+//! deleted.
+//!
+//! A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
@@ -194,6 +198,7 @@ fn settings(
         ));
     }
     let state = |is_on| if is_on { "on" } else { "off" };
+    // The plan lists the switches in the reverse of their order in the table and in an export.
     for switch in SWITCHES.iter().rev() {
         if let Some(wanted) = entry.switch(switch) {
             let now = state(bucket.switches.is_on(switch));

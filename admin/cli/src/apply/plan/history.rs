@@ -4,6 +4,10 @@
 //! A setting that the file omits is left unchanged. A change that destroys history needs `--yes`
 //! even if the current value came from the file, so that an old or mistyped file can't erase a
 //! bucket's history.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read. A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::snapshots::history::HistorySettingsView;
 use holdfast_admin_api::snapshots::named::SnapshotView;
@@ -73,7 +77,8 @@ fn off() -> String {
     "off".to_owned()
 }
 
-/// Runs after the buckets are planned.
+/// Plans the history settings. It must run after the buckets are planned, because it skips a bucket
+/// that has a problem or will not be created.
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in file.bucket.iter().filter(|it| it.has_history()) {
         let what = format!("bucket {}", entry.name());

@@ -4,6 +4,10 @@
 //! Each membership, attachment and inline policy is a separate setting, because each is changed by
 //! a separate request. A run that is interrupted between two requests is then not mistaken for a
 //! manual change.
+//!
+//! A *holder* is a user, group or role: an entity that holds policies. A *note* is the server's
+//! record of the value that `apply` last set, such as `bucket/films/policy`. It lets `apply` detect
+//! manual changes.
 
 mod removed;
 mod roles;

@@ -1,5 +1,8 @@
 //! Plans changes to the access keys of users. Keys are added after the buckets are configured, so
 //! that no client writes to a bucket before its settings apply.
+//!
+//! A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;
@@ -12,7 +15,7 @@ use crate::apply::file::{ClusterFile, HolderEntry, KeyEntry};
 /// IAM's limit on access keys per user.
 const MAX_KEYS: usize = 2;
 
-/// Runs after the users and buckets are planned.
+/// Plans the keys to add and delete. It runs after the users and buckets are planned.
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for user in file.user.iter().filter(|it| it.keys.is_some()) {
         let what = format!("keys of user {}", user.name.get_ref());

@@ -1,4 +1,9 @@
-//! Plans changes to nodes and their drives.
+//! Plans the changes that make storage nodes and their drives match a cluster file.
+//!
+//! *Draining* moves all fragments off a drive, so that it can be removed. With `--prune`, one run
+//! starts the drain, and a later run removes the empty drive. A *note* is the server's record of
+//! the value that `apply` last set, such as `bucket/films/policy`. It lets `apply` detect manual
+//! changes.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;

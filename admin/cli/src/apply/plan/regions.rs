@@ -4,6 +4,9 @@
 //! A worker manages only the nodes and drives of its own region, so a file for several regions must
 //! be applied once in each region. Until then the remaining parts are reported as problems, so that
 //! a run never succeeds with copies missing.
+//!
+//! A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;

@@ -1,5 +1,8 @@
 //! Plans changes to a bucket's versioning, object lock and lifecycle rules. One request changes all
 //! three.
+//!
+//! A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::retention::{
@@ -11,7 +14,8 @@ use holdfast_admin_api::units::count;
 use super::{Cluster, Notes, Plan, PlanOptions, Setting, Stage, change, digest};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
-/// Runs after the buckets are planned.
+/// Plans the retention settings. It must run after the buckets are planned, because it skips a
+/// bucket that has a problem or will not be created.
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bucket {
         let (name, new) = (entry.name(), RetentionView::default());

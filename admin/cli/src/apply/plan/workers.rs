@@ -1,4 +1,8 @@
 //! Plans changes to the pace of background workers.
+//!
+//! A worker's *pace* is the percentage of time for which it may work. A *note* is the server's
+//! record of the value that `apply` last set, such as `bucket/films/policy`. It lets `apply` detect
+//! manual changes.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::endpoint::Endpoint as _;

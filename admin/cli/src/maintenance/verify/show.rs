@@ -1,4 +1,8 @@
 //! Formats the progress and the report of a verification.
+//!
+//! A *blob* is the stored bytes of one PUT or part. A *finding* is one violation of an invariant.
+//! It is *broken* if the store is damaged, and *degraded* if the data is readable but needs repair.
+//! An *unplaced* fragment is a file on a drive that no metadata row refers to.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,8 @@
 //! Parses and formats a policy's rules for copies on demand.
+//!
+//! A *copy on demand* is a region's cached copy of an object that is often read there. A rule names
+//! the region, the number of reads after which an object is copied, and a budget in bytes. With
+//! `reads=never`, only `holdfast pin` brings objects there.
 
 use holdfast_admin_api::storage::policies::DemandRuleView;
 use holdfast_admin_api::units::bytes;

@@ -7,6 +7,9 @@
 //!
 //! Several files can describe one store. A file therefore prunes only the entities that it has
 //! applied, and needs `--yes` for an entity that another file has applied too.
+//!
+//! A *note* is an entry in the server's record of what `apply` has set. An entity's note is named
+//! `iam/ACCOUNT/KIND/NAME`, and holds the entity's id.
 
 use std::collections::BTreeSet;
 use std::path::Path;

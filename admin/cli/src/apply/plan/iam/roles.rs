@@ -1,4 +1,7 @@
 //! Plans changes to the settings of roles and OpenID Connect providers.
+//!
+//! A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::iam::changes::{HolderName, IamRequest};
 use holdfast_admin_api::iam::roles::RoleSettings;
