@@ -314,15 +314,12 @@ impl Admin {
         kind: EntityKind,
         account: Option<&str>,
     ) -> anyhow::Result<EntitiesView> {
-        let mut all = EntitiesView::default();
-        loop {
-            let list = api::ListIamEntities::new(kind).account(account);
-            let page = self.fetch(list.after(all.next.as_ref()).request()).await?;
-            all.entities.extend(page.entities);
-            all.next = page.next;
-            if all.next.is_none() {
-                return Ok(all);
-            }
-        }
+        let list = api::ListIamEntities::new(kind).account(account);
+        let page = |after| list.clone().after(after).request();
+        let entities = self.all_pages(page, |it| (it.entities, it.next)).await?;
+        Ok(EntitiesView {
+            entities,
+            next: None,
+        })
     }
 }

@@ -52,20 +52,15 @@ impl Admin {
                 role,
                 subject,
             }) => {
-                let mut list = api::ListSessions::new()
+                let list = api::ListSessions::new()
                     .account(account)
                     .access_key(access_key)
                     .role(role)
                     .subject(subject);
-                let mut all = SessionsView::default();
-                loop {
-                    let page = self.fetch(list.request()).await?;
-                    all.sessions.extend(page.sessions);
-                    list.after = page.next;
-                    if list.after.is_none() {
-                        return self.print_value(&all, table);
-                    }
-                }
+                let page = |after| list.clone().after(after).request();
+                let sessions = self.all_pages(page, |it| (it.sessions, it.next)).await?;
+                let next = None;
+                self.print_value(&SessionsView { sessions, next }, table)
             }
             SessionCommand::Revoke {
                 selector:

@@ -519,6 +519,6 @@ pub(super) fn not_recorded(error: MetadataError) -> CommandError {
     }
 }
 
-pub(super) fn failed(error: impl ToString) -> CommandError {
+pub(crate) fn failed(error: impl ToString) -> CommandError {
     CommandError::Failed(error.to_string())
 }

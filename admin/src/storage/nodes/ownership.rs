@@ -10,6 +10,7 @@ use holdfast_remote::{Member, RemoteStore};
 use holdfast_types::Drive;
 
 use crate::maintenance::orders::CommandError;
+use crate::storage::drives::set::failed;
 
 /// Whether the operator has confirmed that the disks were moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,8 +81,4 @@ async fn is_readable_on_its_node(store: &RemoteStore, recorded: &Drive) -> bool 
     let is_recorded_drive = |drive: &Drive| drive.id == recorded.id && drive.state.readable();
     let view = store.ask(&owner).await;
     view.is_ok_and(|view| view.drives.iter().any(is_recorded_drive))
-}
-
-pub(super) fn failed(error: impl ToString) -> CommandError {
-    CommandError::Failed(error.to_string())
 }

@@ -17,9 +17,10 @@ use holdfast_remote::{Member, NodeAddress, NodeView as SeenNode, RemoteStore};
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
 use holdfast_workers::read_members;
 
-use super::ownership::{Move, failed, moved_drives};
+use super::ownership::{Move, moved_drives};
 use crate::maintenance::control::Maintenance;
 use crate::maintenance::orders::{CommandError, RemovalMode};
+use crate::storage::drives::set::failed;
 
 /// The set of storage nodes.
 pub struct NodeSet {
