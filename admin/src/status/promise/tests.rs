@@ -1,3 +1,5 @@
+//! Tests the *promise*: the statement of how many drive losses the store survives.
+
 use holdfast_metadata::recovery::journal::Position;
 use holdfast_types::{DriveState, FailureDomain, SizeRule};
 

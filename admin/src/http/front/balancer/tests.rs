@@ -1,3 +1,5 @@
+//! Tests when a gateway leaves its load balancer. No order of events may remove all gateways.
+
 use super::{Stage, is_within_parity};
 use crate::storage::placement::tests::drives_of;
 

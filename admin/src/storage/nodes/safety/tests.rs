@@ -1,3 +1,5 @@
+//! Tests the checks of whether storage nodes may stop without making objects unreadable.
+
 use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Placement, SizeRule};
 
