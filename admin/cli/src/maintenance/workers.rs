@@ -447,7 +447,7 @@ fn removed(view: &RemovedView) -> String {
 }
 
 /// Formats what the loss of a drive means for the blobs that have fragments on it.
-fn describe_dependents(describe_dependents: &DriveDependents) -> String {
+fn describe_dependents(stake: &DriveDependents) -> String {
     let mut text = format!(
         "{} fragments ({}) will be rebuilt on other drives{}\n",
         stake.fragments,
