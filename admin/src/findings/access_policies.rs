@@ -1,4 +1,7 @@
 //! Findings about stored access policies with parts that can never match, or that a proxy can defeat.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. The check reads every stored policy, so its result is cached.
 
 use std::sync::Arc;
 
@@ -84,7 +87,7 @@ impl PolicySource {
 }
 
 /// A policy and its most serious warning.
-struct Flawed {
+struct FlawedPolicy {
     name: String,
     warning: String,
     severity: Severity,
@@ -109,7 +112,7 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, 
                 if policy.condition_keys().any(|it| it == "aws:sourceip") {
                     with_address.push(name.clone());
                 }
-                flawed.extend(warnings.first().map(|first| Flawed {
+                flawed.extend(warnings.first().map(|first| FlawedPolicy {
                     name,
                     warning: match warnings.len() - 1 {
                         0 => first.to_string(),
@@ -130,7 +133,7 @@ async fn check_all(metadata: &Metadata, region: &Region) -> Result<PolicyFacts, 
     })
 }
 
-fn flaws(flawed: &[Flawed]) -> Vec<Finding> {
+fn flaws(flawed: &[FlawedPolicy]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (severity, risk) in [
         (

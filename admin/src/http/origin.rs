@@ -1,4 +1,5 @@
-//! The origin of a request, for policy conditions and for access to the probes.
+//! The origin of a request: its client's address and transport. Policy conditions and the access to
+//! `/readyz` and `/metrics` depend on it.
 //!
 //! A worker sees a gateway as the peer of a forwarded request. The gateway therefore names the
 //! client in a header, with an HMAC over that claim and the request. The HMAC key is the secret of
@@ -72,7 +73,7 @@ impl Origin {
 }
 
 /// Names the client in a request that is about to be forwarded. Replaces any such header that the client sent.
-pub(crate) async fn name_client(
+pub(crate) async fn add_forwarded_header(
     metadata: &Metadata,
     root_access_key: &str,
     head: &mut Parts,

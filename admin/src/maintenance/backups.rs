@@ -1,6 +1,9 @@
-//! Handlers for metadata backups, restore points, and the confirmation of a restore.
+//! Handlers for metadata backups, restore points, and the confirmation of a restore. [`Backups`]
+//! takes the backups; this module parses the requests and builds the responses.
 //!
-//! [`Backups`] takes the backups. This module parses the requests and builds the responses.
+//! A *restore point* is a state of the metadata from before the database lost rows. The journal on
+//! the drives keeps it, so that it can be recovered. After a restore, no data is deleted until the
+//! operator has compared the metadata with the drives and *confirmed* it.
 
 mod bucket;
 mod file;
@@ -51,11 +54,13 @@ async fn list(admin: &Admin, _: &Call<api::ListBackups>) -> Reply<BackupsView> {
 }
 
 async fn take(admin: &Admin, call: &Call<api::TakeBackup>) -> Reply<BackupView> {
-    let asked: TakeBackup = call.body()?;
-    let keep = asked.keep_seconds.map_or(BACKUP_KEPT, Duration::from_secs);
-    let taken = admin.backups.take(backup_target(&asked)?, keep).await?;
-    tracing::info!(place = taken.place, "backed up the metadata");
-    Ok(taken)
+    let request: TakeBackup = call.body()?;
+    let keep = request
+        .keep_seconds
+        .map_or(BACKUP_KEPT, Duration::from_secs);
+    let backup = admin.backups.take(backup_target(&request)?, keep).await?;
+    tracing::info!(place = backup.place, "backed up the metadata");
+    Ok(backup)
 }
 
 async fn forget(admin: &Admin, call: &Call<api::ForgetBackup>) -> Reply<DoneView> {
@@ -128,6 +133,8 @@ async fn release_point(admin: &Admin, call: &Call<api::ReleaseRestorePoint>) -> 
     done("the restore point is released: data that only it referred to may now be deleted")
 }
 
+/// Writes the changed restore points to the journal on the drives. A failure is retried in the
+/// background.
 async fn publish(admin: &Admin, points: &[RestorePoint]) {
     if let Some(journal) = &admin.upkeep.drives.journal
         && let Err(error) = journal.publish(points).await

@@ -1,4 +1,6 @@
 //! Handlers that show whether the server's clock is trusted, and confirm it.
+//!
+//! Nothing is deleted by time while the clock is not trusted, as after a jump.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::maintenance::clock::ClockView;
@@ -7,7 +9,7 @@ use holdfast_metadata::cluster::clock_guard::ClockStatus;
 use crate::http::route::{Call, Reply, handlers};
 use crate::state::Admin;
 
-handlers!(Admin: look, confirm);
+handlers!(Admin: show, confirm);
 
 pub(crate) fn clock_view(status: ClockStatus) -> ClockView {
     ClockView {
@@ -19,7 +21,7 @@ pub(crate) fn clock_view(status: ClockStatus) -> ClockView {
     }
 }
 
-async fn look(admin: &Admin, _: &Call<api::GetClock>) -> Reply<ClockView> {
+async fn show(admin: &Admin, _: &Call<api::GetClock>) -> Reply<ClockView> {
     Ok(clock_view(admin.metadata.clock_status()))
 }
 

@@ -1,5 +1,7 @@
-//! Computes the effect of a loss on the metadata, without which no object can be read. Every loss
-//! report begins with this.
+//! Computes how the loss of a drive, node, zone or region would affect the metadata database,
+//! without which no object can be read. Every report on a possible loss begins with this. The
+//! *journal* is a continuous backup of the metadata on the drives. The database can be rebuilt from
+//! it.
 //!
 //! Only `[metadata] servers` gives the location of a database server, and only by region.
 //! Everything else is reported as unknown.
@@ -174,9 +176,9 @@ impl MetadataCopies {
             ));
         }
         servers.retain(|server| {
-            let mut gone = self.down.iter().chain([lost]);
+            let mut unavailable = self.down.iter().chain([lost]);
             matches!(server.role, DatabaseRole::Leader | DatabaseRole::Standby)
-                && gone.all(|it| server.region.as_deref() != Some(it.as_str()))
+                && unavailable.all(|it| server.region.as_deref() != Some(it.as_str()))
         });
         let survives = format!(
             "the database would survive the loss of region {lost} on {}",

@@ -1,4 +1,5 @@
-//! Restores: jobs that return a bucket, or a prefix of it, to its state at a point.
+//! Handlers for restores: jobs that return a bucket, or a prefix of it, to its state at a point. A
+//! *point* is a snapshot's name, or a time within the history window.
 //!
 //! Starting a restore needs all rights, because it overwrites objects regardless of the bucket's
 //! policy, and makes deleted objects readable again.
@@ -52,7 +53,7 @@ async fn filtered(mut view: RestoreView, mut filter: KeyFilter<'_>) -> Reply<Res
 }
 
 async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<RestoreView> {
-    call.note_body();
+    call.audit_body();
     let bucket = find_bucket(catalog, &call.params.bucket).await?;
     check_mirror(catalog, &bucket).await?;
     let bucket = bucket.name;
@@ -77,15 +78,15 @@ async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<Resto
     Ok(view(bucket, restore))
 }
 
-/// Refuses to restore a mirrored bucket while a region is down or objects are lost. The mirror
-/// would overwrite objects that only the source still has.
+/// Refuses to restore a bucket that mirrors its changes back to an import's source, while a region
+/// is down or objects are lost. The mirror would overwrite objects that only the source still has.
 async fn check_mirror(catalog: &Catalog, bucket: &Bucket) -> Reply<()> {
     let metadata = &catalog.metadata;
     let routes = metadata.routes(Some(bucket.id)).await?;
     if routes.iter().any(|it| it.plan.is_mirror())
         && (!metadata.regions_down().await?.is_empty() || metadata.count_lost_versions().await? > 0)
     {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "a region is declared down or objects were lost with one, and the mirror of bucket {0} would replace their \
              copies at the source: run `holdfast admin import stop {0}` first, and keep the source",
             bucket.name

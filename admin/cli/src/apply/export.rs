@@ -1,4 +1,5 @@
-//! `holdfast admin export`: prints the cluster file of a running store.
+//! `holdfast admin export`: prints the cluster file of a running store, that is, the TOML
+//! description that `holdfast admin apply` takes.
 //!
 //! Applying the file to the same store changes nothing. Default settings and all secrets are left
 //! out. Entries are sorted, so that two exports can be compared with `diff`.
@@ -13,6 +14,7 @@ use anyhow::{Context as _, bail};
 use holdfast_admin_api::api;
 use holdfast_admin_api::buckets::BucketView;
 use holdfast_admin_api::buckets::retention::{ObjectLockView, RetentionView};
+use holdfast_admin_api::buckets::switches::SWITCHES;
 use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_admin_api::regions::RegionsView;
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
@@ -68,7 +70,7 @@ impl Admin {
             eprintln!(
                 "warning: the export has no [gateway], because this key lacks admin:GetGatewaySettings"
             );
-        } else if response.good()?.json()?.minio_compat {
+        } else if response.error_for_status()?.json()?.minio_compat {
             file.push(Entry::new(GATEWAY).with("minio_compat", Some(true)));
         }
         Ok(())
@@ -145,7 +147,7 @@ impl Admin {
         // The export must still work if the access key lacks this action.
         let (retention, gap) = match retention.is_forbidden() {
             true => (RetentionView::default(), Some(NO_RETENTION)),
-            false => (retention.good()?.json()?, None),
+            false => (retention.error_for_status()?.json()?, None),
         };
         // If some rules can't be exported, export none: applying a partial list would remove the
         // other rules.
@@ -162,7 +164,7 @@ impl Admin {
         };
         let blocked =
             "Published prefixes are left out, because the public access block disables them.";
-        Ok(Entry::named("bucket", name)
+        let mut entry = Entry::named("bucket", name)
             .with(
                 "account",
                 bucket.owner.as_deref().filter(|it| *it != FIRST_NAME),
@@ -172,9 +174,11 @@ impl Admin {
             .with(
                 "read_mode",
                 Some(mode).filter(|it| *it != ReadMode::default().to_string()),
-            )
-            .with("safe_points", bucket.has_no_safe_points.then_some(false))
-            .with("streamed_uploads", bucket.streamed_uploads.then_some(true))
+            );
+        for switch in SWITCHES {
+            entry = entry.with(switch.name, bucket.switches.non_default(switch));
+        }
+        Ok(entry
             .with("versioning", retention.versioning.then_some(true))
             .with("object_lock", object_lock(retention.object_lock))
             .with("lifecycle", list(rules))

@@ -1,4 +1,8 @@
-//! Parses and validates a cluster file. Errors are reported with their line number.
+//! Parses and validates a cluster file: the TOML description of a store that `holdfast admin apply`
+//! takes. Errors are reported with their line number.
+//!
+//! Each `*Entry` type is one section of the file. A field that is `None` was omitted, and `apply`
+//! leaves that setting unchanged.
 
 mod history;
 mod iam;
@@ -15,12 +19,13 @@ use std::path::Path;
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::buckets::retention::{LifecycleRuleView, ObjectLockView};
-use holdfast_admin_api::prefix_warning;
+use holdfast_admin_api::buckets::switches::Switch;
 use holdfast_admin_api::settings::gateways::GatewaySettingsView;
 use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_admin_api::storage::policies::{
     DemandRuleView, PolicyChange, PolicyRegionView, RuleView,
 };
+use holdfast_admin_api::{prefix_warning, with_switch_names};
 use holdfast_model::bucket_name::is_bucket_name;
 use holdfast_model::policy::CommitMode;
 use holdfast_model::read_mode::ReadMode;
@@ -144,43 +149,58 @@ impl WorkerEntry {
     }
 }
 
-/// `[[bucket]]`.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct BucketEntry {
-    name: Spanned<String>,
-    /// The owning account, by name or id. It can't be changed later.
-    pub(super) account: Option<String>,
-    pub(super) policy: Option<String>,
-    #[serde(default, deserialize_with = "values::quota")]
-    pub(super) quota: Option<QuotaView>,
-    #[serde(default, deserialize_with = "values::rate_limit")]
-    pub(super) rate_limit: Option<RateLimitView>,
-    #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
-    pub(super) read_mode: Option<String>,
-    pub(super) safe_points: Option<bool>,
-    pub(super) streamed_uploads: Option<bool>,
-    versioning: Option<bool>,
-    /// `Some(None)` means that the bucket must have no object lock.
-    #[serde(default, deserialize_with = "retention::object_lock")]
-    pub(super) object_lock: Option<Option<ObjectLockView>>,
-    pub(super) lifecycle: Option<Vec<LifecycleRuleView>>,
-    /// The regions to which the bucket's data is confined. An empty set allows all regions.
-    pub(super) regions: Option<BTreeSet<Region>>,
-    /// The published prefixes. The empty prefix stands for the whole bucket.
-    #[serde(default, deserialize_with = "iam::public")]
-    pub(super) public: Option<BTreeSet<String>>,
-    /// The bucket policy, apart from the published prefixes. An empty string means no policy.
-    pub(super) access_policy: Option<String>,
-    #[serde(default, deserialize_with = "history::period")]
-    pub(super) history_window: Option<OrOff>,
-    #[serde(default, deserialize_with = "history::max_size")]
-    pub(super) history_max_size: Option<OrOff>,
-    #[serde(default, deserialize_with = "history::period")]
-    pub(super) change_feed: Option<OrOff>,
-    #[serde(default, deserialize_with = "history::schedules")]
-    pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
+/// Defines `BucketEntry` with a field for each on/off setting in the table of bucket switches.
+macro_rules! bucket_entry {
+    ($($switch:ident),+) => {
+        /// `[[bucket]]`.
+        #[derive(Debug, Clone, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub(super) struct BucketEntry {
+            name: Spanned<String>,
+            /// The owning account, by name or id. It can't be changed later.
+            pub(super) account: Option<String>,
+            pub(super) policy: Option<String>,
+            #[serde(default, deserialize_with = "values::quota")]
+            pub(super) quota: Option<QuotaView>,
+            #[serde(default, deserialize_with = "values::rate_limit")]
+            pub(super) rate_limit: Option<RateLimitView>,
+            #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
+            pub(super) read_mode: Option<String>,
+            $($switch: Option<bool>,)+
+            versioning: Option<bool>,
+            /// `Some(None)` means that the bucket must have no object lock.
+            #[serde(default, deserialize_with = "retention::object_lock")]
+            pub(super) object_lock: Option<Option<ObjectLockView>>,
+            pub(super) lifecycle: Option<Vec<LifecycleRuleView>>,
+            /// The regions to which the bucket's data is confined. An empty set allows all regions.
+            pub(super) regions: Option<BTreeSet<Region>>,
+            /// The published prefixes. The empty prefix stands for the whole bucket.
+            #[serde(default, deserialize_with = "iam::public")]
+            pub(super) public: Option<BTreeSet<String>>,
+            /// The bucket policy, apart from the published prefixes. An empty string means no policy.
+            pub(super) access_policy: Option<String>,
+            #[serde(default, deserialize_with = "history::period")]
+            pub(super) history_window: Option<OrOff>,
+            #[serde(default, deserialize_with = "history::max_size")]
+            pub(super) history_max_size: Option<OrOff>,
+            #[serde(default, deserialize_with = "history::period")]
+            pub(super) change_feed: Option<OrOff>,
+            #[serde(default, deserialize_with = "history::schedules")]
+            pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
+        }
+
+        impl BucketEntry {
+            /// Returns the file's value for `switch`, or `None` if the file omits it.
+            pub(super) fn switch(&self, switch: &Switch) -> Option<bool> {
+                match switch.name {
+                    $(stringify!($switch) => self.$switch,)+
+                    _ => None,
+                }
+            }
+        }
+    };
 }
+with_switch_names!(bucket_entry);
 
 impl NodeEntry {
     /// Returns the class of the drive in `folder`, or `None` if the file sets no class.
@@ -199,7 +219,7 @@ impl PolicyEntry {
     }
 
     /// Returns a change with all settings that the file gives for this policy.
-    pub(super) fn whole(&self) -> PolicyChange {
+    pub(super) fn to_change(&self) -> PolicyChange {
         PolicyChange {
             name: Some(self.name().to_owned()),
             layout: Some(self.layout.to_string()),
@@ -244,7 +264,7 @@ impl BucketEntry {
 
 impl ClusterFile {
     /// Reads a cluster file without loading the documents and secrets that it refers to.
-    pub(super) fn read_alone(file: &Path) -> anyhow::Result<Self> {
+    pub(super) fn read_without_includes(file: &Path) -> anyhow::Result<Self> {
         let name = file.display();
         let text =
             read_text(file).map_err(|error| anyhow::anyhow!("can't read {name}: {error}"))?;
@@ -252,7 +272,7 @@ impl ClusterFile {
     }
 
     pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        let (name, mut parsed) = (file.display(), Self::read_alone(file)?);
+        let (name, mut parsed) = (file.display(), Self::read_without_includes(file)?);
         let folder = file.parent().unwrap_or(Path::new("."));
         let loaded = parsed
             .load_documents(folder)
@@ -268,7 +288,7 @@ impl ClusterFile {
         let text = &text.replace("\r\n", "\n");
         let mut file: Self = toml::from_str(text).map_err(|error| Invalid {
             at: error.span().map(|span| position(text, span.start)),
-            reason: in_words(error.message()),
+            reason: friendly_message(error.message()),
         })?;
         if file.node.is_empty()
             && file.policy.is_empty()
@@ -292,21 +312,21 @@ impl ClusterFile {
     }
 
     fn check(&self, text: &str) -> Result<(), Invalid> {
-        once("node", text, self.node.iter().map(|it| &it.name))?;
-        once("policy", text, self.policy.iter().map(|it| &it.name))?;
-        once("bucket", text, self.bucket.iter().map(|it| &it.name))?;
-        once("worker", text, self.worker.iter().map(|it| &it.name))?;
-        once("link", text, self.link.iter().map(|it| &it.name))?;
+        check_names("node", text, self.node.iter().map(|it| &it.name))?;
+        check_names("policy", text, self.policy.iter().map(|it| &it.name))?;
+        check_names("bucket", text, self.bucket.iter().map(|it| &it.name))?;
+        check_names("worker", text, self.worker.iter().map(|it| &it.name))?;
+        check_names("link", text, self.link.iter().map(|it| &it.name))?;
         self.check_regions(text)?;
         self.check_iam(text)?;
         self.check_roles(text)?;
         if let Some(worker) = self.worker.iter().find(|it| !(1..=100).contains(&it.pace)) {
             let reason = "`pace` is a percentage from 1 to 100".to_owned();
-            return Err(at(text, &worker.name, reason));
+            return Err(invalid_at(text, &worker.name, reason));
         }
         for policy in &self.policy {
-            let checked = policy.whole().new_policy();
-            checked.map_err(|error| at(text, &policy.name, error.to_string()))?;
+            let checked = policy.to_change().new_policy();
+            checked.map_err(|error| invalid_at(text, &policy.name, error.to_string()))?;
         }
         for bucket in &self.bucket {
             if !is_bucket_name(bucket.name()) {
@@ -314,22 +334,22 @@ impl ClusterFile {
                 let reason = format!(
                     "`{name}` is not a valid bucket name: use 3 to 63 of a-z, 0-9, `.` and `-`"
                 );
-                return Err(at(text, &bucket.name, reason));
+                return Err(invalid_at(text, &bucket.name, reason));
             }
             let history = bucket.history(&HistorySettingsView::default()).validate();
-            history.map_err(|error| at(text, &bucket.name, error.to_string()))?;
+            history.map_err(|error| invalid_at(text, &bucket.name, error.to_string()))?;
             if let Some(reason) = bucket.retention_problem() {
-                return Err(at(text, &bucket.name, reason));
+                return Err(invalid_at(text, &bucket.name, reason));
             }
             if bucket.account.as_deref() == Some("") {
                 let reason = "`account` is empty; leave it out for the first account".to_owned();
-                return Err(at(text, &bucket.name, reason));
+                return Err(invalid_at(text, &bucket.name, reason));
             }
         }
         for node in &self.node {
             if node.zone.as_deref() == Some("") {
                 let reason = format!("the zone of node {} is empty", node.name());
-                return Err(at(text, &node.name, reason));
+                return Err(invalid_at(text, &node.name, reason));
             }
             let is_listed = |folder: &&String| node.drives.iter().flatten().any(|it| it == *folder);
             if let Some(folder) = node.drive_classes.keys().find(|it| !is_listed(it)) {
@@ -337,7 +357,7 @@ impl ClusterFile {
                     "`drive_classes` of node {} names `{folder}`: list it under `drives` too",
                     node.name()
                 );
-                return Err(at(text, &node.name, reason));
+                return Err(invalid_at(text, &node.name, reason));
             }
             let mut seen = BTreeSet::new();
             for drive in node.drives.iter().flatten() {
@@ -347,7 +367,7 @@ impl ClusterFile {
                     _ => continue,
                 };
                 let reason = format!("drive `{drive}` of node {} {reason}", node.name());
-                return Err(at(text, &node.name, reason));
+                return Err(invalid_at(text, &node.name, reason));
             }
         }
         Ok(())
@@ -355,7 +375,7 @@ impl ClusterFile {
 }
 
 /// Checks that each name is valid and occurs only once.
-fn once<'a>(
+fn check_names<'a>(
     kind: &str,
     text: &str,
     names: impl Iterator<Item = &'a Spanned<String>>,
@@ -364,7 +384,7 @@ fn once<'a>(
     for name in names {
         let plain = name.get_ref();
         if plain.is_empty() || plain.contains(|it: char| it == '/' || it.is_whitespace()) {
-            return Err(at(
+            return Err(invalid_at(
                 text,
                 name,
                 format!("`{plain}` is not a valid {kind} name"),
@@ -372,22 +392,22 @@ fn once<'a>(
         }
         if !seen.insert(plain) {
             let reason = format!("{kind} {plain} is defined twice");
-            return Err(at(text, name, reason));
+            return Err(invalid_at(text, name, reason));
         }
     }
     Ok(())
 }
 
-fn at(text: &str, place: &Spanned<String>, reason: String) -> Invalid {
+fn invalid_at(text: &str, spanned: &Spanned<String>, reason: String) -> Invalid {
     Invalid {
-        at: Some(position(text, place.span().start)),
+        at: Some(position(text, spanned.span().start)),
         reason,
     }
 }
 
 /// Replaces the TOML parser's unhelpful messages for some frequent mistakes.
-fn in_words(message: &str) -> String {
-    for (said, better) in [
+fn friendly_message(message: &str) -> String {
+    for (original, better) in [
         (
             "unknown field `minio_compat`",
             "put minio_compat in the section [gateway]",
@@ -404,7 +424,7 @@ fn in_words(message: &str) -> String {
         // The parser's message for `name = n1`.
         ("expected `nan`", "put text in quotes, like \"n1\""),
     ] {
-        if message.contains(said) {
+        if message.contains(original) {
             return better.to_owned();
         }
     }

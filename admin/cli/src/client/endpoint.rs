@@ -2,13 +2,15 @@
 //!
 //! As with other tools, the trusted certificate authorities come from the system or from
 //! SSL_CERT_FILE, unless a file was named for this endpoint.
+//!
+//! A [`Wire`] is the transport: plain TCP or TLS. A *peer certificate* is one that a cluster issues
+//! to its own processes.
 
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use holdfast_net::peers::PeerIdentity;
-use holdfast_net::{Stream, TlsError, Trust, Wire};
-use http::Uri;
+use holdfast_net::{HttpUrl, Stream, TlsError, Trust, Wire};
 
 /// A server, by scheme, host and port.
 #[derive(Clone)]
@@ -22,12 +24,19 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Parses `http://host[:port][/]` or `https://host[:port][/]`. With a `ca_file`, trusts only
-    /// the certificates in that file and the server certificates in the files `also`.
-    pub fn parse(text: &str, ca_file: Option<&Path>, also: &[&Path]) -> anyhow::Result<Self> {
+    /// the certificates in that file and the server certificates in the files `also_trusted`.
+    pub fn parse(
+        text: &str,
+        ca_file: Option<&Path>,
+        also_trusted: &[&Path],
+    ) -> anyhow::Result<Self> {
         Self::with_wire(text, |scheme, host| match (scheme, ca_file) {
             ("https", Some(file)) => {
-                let also = also.iter().copied();
-                Wire::trusting(also.fold(Trust::of_file(file)?, Trust::or_server_in), host)
+                let also_trusted = also_trusted.iter().copied();
+                Wire::trusting(
+                    also_trusted.fold(Trust::of_file(file)?, Trust::or_server_in),
+                    host,
+                )
             }
             ("https", None) => Wire::tls(host),
             _ => Ok(Wire::Plain),
@@ -51,23 +60,15 @@ impl Endpoint {
         text: &str,
         wire: impl FnOnce(&str, &str) -> Result<Wire, TlsError>,
     ) -> anyhow::Result<Self> {
-        let example = "is not an address like http://127.0.0.1:9001";
-        let uri: Uri = text
-            .parse()
-            .with_context(|| format!("`{text}` {example}"))?;
-        let (scheme, default_port) = match uri.scheme_str() {
-            Some("http") => ("http", 80),
-            Some("https") => ("https", 443),
-            _ => bail!("`{text}` {example}"),
-        };
-        let authority = match (uri.authority(), uri.path(), uri.query()) {
-            (Some(authority), "/" | "", None) if !authority.as_str().contains('@') => authority,
-            _ => bail!("`{text}` {example}"),
-        };
-        let wire = wire(scheme, authority.host())?;
-        let authority = match authority.port_u16() {
-            Some(_) => authority.as_str().to_owned(),
-            None => format!("{authority}:{default_port}"),
+        let url = HttpUrl::parse(text)
+            .ok()
+            .filter(|url| url.path_and_query() == "/")
+            .with_context(|| format!("`{text}` is not an address like http://127.0.0.1:9001"))?;
+        let scheme = if url.is_tls() { "https" } else { "http" };
+        let wire = wire(scheme, url.host())?;
+        let authority = match url.host() {
+            ipv6 if ipv6.contains(':') => format!("[{ipv6}]:{}", url.port()),
+            host => format!("{host}:{}", url.port()),
         };
         Ok(Self {
             scheme,

@@ -1,5 +1,9 @@
 //! `holdfast admin region down`: for each bucket, the operator chooses whether writes continue
 //! without the region or stop to honour the commit mode.
+//!
+//! A bucket's *commit mode* says how many other regions must have an object before its write is
+//! acknowledged: none (`async`), N (`semi-sync:N`) or all (`sync`). A [`PromiseView`] is that mode
+//! and the choice for one bucket.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, stdin};
@@ -43,7 +47,7 @@ impl Admin {
         let outage = self.outage(&args.name).await?;
         let mut buckets = args.choices(&outage)?;
         if buckets.is_empty() {
-            buckets = ask(&args.name, &outage)?;
+            buckets = prompt_choices(&args.name, &outage)?;
         }
         let request = api::DeclareRegionDown::new(&args.name).with(&RegionDown { buckets });
         let answer = self.client.call(request).await?;
@@ -79,7 +83,7 @@ impl DownArgs {
 }
 
 /// Prompts the operator for each bucket whose own policy makes writes wait for the region.
-fn ask(region: &str, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Outage>> {
+fn prompt_choices(region: &str, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Outage>> {
     let mut choices = BTreeMap::new();
     for PromiseView { bucket, commit, .. } in &outage.buckets {
         let Some(commit) = commit else { continue };

@@ -1,5 +1,6 @@
-//! Completes the list of background workers. Only the process that holds a worker's lease knows its
-//! state, so a gateway queries the lease holders too.
+//! Completes the list of background workers. A *lease* is the right to run a background task, which
+//! one process holds at a time. Only that process knows the worker's state, and the others list it
+//! as `standby`. So a gateway queries the lease holders too.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -10,9 +11,9 @@ use http::request::Parts;
 use http::{Response, StatusCode};
 
 use super::gather::{LIVE_TIMEOUT, view_of};
-use super::{GatewayFront, ask};
+use super::{GatewayFront, forward};
 use crate::http::error::AdminError;
-use crate::http::peer::LIVES_MS;
+use crate::http::peer::HEARTBEAT_TIMEOUT_MS;
 use crate::http::response::json;
 use crate::http::route::Reply;
 
@@ -34,7 +35,7 @@ impl GatewayFront {
         let mut holders = self.metadata.processes().await?;
         holders.retain(|it| {
             it.process.role == ProcessRole::Worker
-                && it.seen_ms_ago <= LIVES_MS
+                && it.seen_ms_ago <= HEARTBEAT_TIMEOUT_MS
                 && list
                     .workers
                     .iter()
@@ -64,7 +65,7 @@ impl GatewayFront {
 
     async fn workers_at(&self, address: String, head: &Parts) -> Option<Vec<WorkerView>> {
         let list = async {
-            let response = ask(&self.facts.https, &address, head, Bytes::new()).await;
+            let response = forward(&self.facts.https, &address, head, Bytes::new()).await;
             view_of::<WorkersView>(response.ok()?).await
         };
         Some(

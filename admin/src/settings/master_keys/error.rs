@@ -1,4 +1,6 @@
 //! The errors of master key management.
+//!
+//! A *master key* encrypts the data keys of objects and the secrets of access keys.
 
 use std::io;
 use std::path::PathBuf;
@@ -54,7 +56,7 @@ pub enum MasterKeysError {
 }
 
 /// Formats an error with its chain of causes.
-pub(super) fn whole(error: &dyn std::error::Error) -> String {
+pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes
         .map(ToString::to_string)

@@ -1,5 +1,9 @@
-//! Keeps the shares of the master keys consistent with the drives of a running server and with the
-//! losses that it promises to survive.
+//! Keeps the secret shares of a single server's master keys consistent with its drives and its
+//! storage policies.
+//!
+//! A *pass* checks the shares and generates new ones if needed. They must survive the *promised
+//! loss*: the number of drives that the policies allow to fail. The layouts of the stored objects
+//! count too, and come from the *census*, the background count of all blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +17,8 @@ use holdfast_storage_node::folders::FoundDrive;
 use holdfast_types::{Drive, DriveId, Layout};
 use tokio::time::Instant;
 
-use super::error::{VARIABLE, whole};
-use super::plan::{Shape, ShapeSource, promised_layouts};
+use super::error::{VARIABLE, error_chain};
+use super::plan::{ShapeSource, StoreShape, promised_layouts};
 use crate::state::Admin;
 
 /// Interval for checking the drives' states and the census, which are in memory.
@@ -24,8 +28,8 @@ const RETRY: Duration = Duration::from_secs(30);
 /// Interval between passes while nothing changes. These passes replace damaged shares.
 const RECHECK: Duration = Duration::from_secs(600);
 
-/// The state whose change triggers a pass. Commands that change policies or duties run a pass
-/// themselves.
+/// The state whose change triggers a pass. Commands that change policies, or add or remove drives,
+/// run a pass themselves.
 #[derive(PartialEq, Eq)]
 struct Trigger {
     /// Whether each drive can be read.
@@ -76,7 +80,7 @@ impl Admin {
         let warn = |error| {
             tracing::warn!(
                 "can't update the shares of the master keys: {}",
-                whole(&error)
+                error_chain(&error)
             )
         };
         done.map_err(warn).unwrap_or(false)
@@ -122,7 +126,7 @@ impl Admin {
 
 #[boxed]
 impl ShapeSource for Admin {
-    async fn shape_for_keys(&self) -> Result<(Shape, Vec<FoundDrive>), MetadataError> {
+    async fn shape_for_keys(&self) -> Result<(StoreShape, Vec<FoundDrive>), MetadataError> {
         let (records, mut drives) = (self.metadata.drive_records().await?, self.drives.drives());
         // A drive that was replaced or drained is not expected back.
         drives.retain(|drive| {
@@ -140,7 +144,7 @@ impl ShapeSource for Admin {
         let layouts = promised_layouts(&self.metadata, stored.and_then(|it| it.0)).await?;
         let lost = self.master_keys.lost_drives.lock().clone();
         let is_lost = |it: &&Drive| !it.state.readable() && lost.contains(&it.id);
-        let shape = Shape {
+        let shape = StoreShape {
             drives: drives.len(),
             lost: drives.iter().filter(is_lost).count(),
             layouts,

@@ -1,5 +1,5 @@
-//! Decides whether a dead gateway or worker has a successor. The dead process's row stays for a day
-//! in either case.
+//! Decides whether a dead gateway or worker has a successor, in which case the status does not
+//! report it as offline. Its heartbeat row stays in the metadata for a day in either case.
 //!
 //! A successor has the dead process's admin address or data folder, or is new to the cluster, like
 //! a pod with an empty volume. A new process replaces only one dead process. Another process that
@@ -17,8 +17,8 @@ const STARTED_TOGETHER_MS: u64 = 10_000;
 
 /// Returns the rows that have no successor.
 pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
-    let mut left = Vec::from_iter(rows);
-    left.retain(|old| {
+    let mut remaining = Vec::from_iter(rows);
+    remaining.retain(|old| {
         !rows
             .iter()
             .any(|new| replaces(new, old) || is_restart(new, old))
@@ -27,17 +27,17 @@ pub(crate) fn without_replaced(rows: &[SeenProcess]) -> Vec<&SeenProcess> {
         rows.iter()
             .any(|old| replaces(new, old) && !have_one_folder(new, old))
     };
-    let mut newcomers = left.clone();
+    let mut newcomers = remaining.clone();
     newcomers.retain(|it| !has_taken_an_address(it));
     newcomers.sort_by_key(|it| Reverse(first_start_ms_ago(it)));
     // Each newcomer takes the place of the last process that died before it.
-    left.sort_by_key(|it| it.seen_ms_ago);
+    remaining.sort_by_key(|it| it.seen_ms_ago);
     for new in newcomers {
-        if let Some(at) = left.iter().position(|old| stands_in_for(new, old)) {
-            left.remove(at);
+        if let Some(at) = remaining.iter().position(|old| stands_in_for(new, old)) {
+            remaining.remove(at);
         }
     }
-    left
+    remaining
 }
 
 /// Returns whether `new` is a later start of `old`, judging by the address: two processes can't
@@ -60,6 +60,8 @@ fn is_restart(new: &SeenProcess, old: &SeenProcess) -> bool {
     have_one_folder(new, old) && follows(new, start_ms_ago, old)
 }
 
+/// Returns whether `new` first joined the cluster after `old` died, and was not deployed together
+/// with it.
 fn stands_in_for(new: &SeenProcess, old: &SeenProcess) -> bool {
     let began_ms_ago = first_start_ms_ago(new);
     let starts = began_ms_ago.zip(first_start_ms_ago(old));

@@ -1,4 +1,6 @@
-//! Two checks of a region's storage nodes, computed from the placements of their blobs.
+//! Two checks of a region's storage nodes, for readiness probes and for operators who want to stop
+//! a node. They scan the placement index, which groups the blobs that lie on the same drives into
+//! *sets*. A set's *spares* are the further fragments that its blobs can lose.
 //!
 //! - A node is *intact* if it has its drives, all gateways reach it, and no fragment waits to be
 //!   rebuilt on it.
@@ -7,9 +9,10 @@
 //!
 //! Both checks ignore blobs that are already lost, and copies in other regions.
 //!
-//! A node counts for the others only once all gateways of the region reach it, some ten seconds
-//! after its start. An offline node may stop. No node may stop while a gateway reaches one that
-//! this worker does not. A missing drive counts against its node until it is replaced or removed.
+//! A node's drives count as available only once all gateways of the region reach it, some ten
+//! seconds after its start. An offline node may stop. No node may stop while a gateway reaches one
+//! that this worker does not. A missing drive keeps its node from being intact until the drive is
+//! replaced or removed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -28,7 +31,7 @@ use super::NodeSet;
 use crate::storage::placement::{can_write, shortfall};
 
 /// A gateway that has sent no heartbeat for this long is considered stopped.
-const SILENT_MS: u64 = 15_000;
+const GATEWAY_TIMEOUT_MS: u64 = 15_000;
 
 /// A gateway notices within this time that a node's former address is dead: two polls that time out. An earlier
 /// heartbeat may describe the node's previous start.
@@ -56,7 +59,7 @@ impl NodeSet {
         &self,
         marks: Option<&Marks>,
     ) -> Result<(Survey, Vec<NodeView>), MetadataError> {
-        self.upkeep.drives.host.see_changes().await;
+        self.upkeep.drives.host.reload().await;
         let store = self.store.in_region(self.region.clone());
         store.look_again().await;
         let views = Vec::from_iter(store.nodes().into_iter().filter_map(|it| it.1.ok()));
@@ -94,7 +97,7 @@ impl NodeSet {
     fn is_own_gateway(&self, seen: &SeenProcess) -> bool {
         let region = seen.process.region.as_ref().unwrap_or(&self.first_region);
         seen.process.role == ProcessRole::Gateway
-            && seen.seen_ms_ago < SILENT_MS
+            && seen.seen_ms_ago < GATEWAY_TIMEOUT_MS
             && *region == self.region
     }
 }
@@ -135,15 +138,15 @@ impl Survey {
         };
         each_set(metadata, SetFilter::Damaged, &mut add).await?;
         // The fragments of a replaced drive are queued for repair only after a while.
-        let is_gone = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
-        let gone = Vec::from_iter(self.leaving.iter().copied().filter(is_gone));
-        if !gone.is_empty() {
+        let is_dead = |id: &DriveId| !self.is_readable(*id) && !self.offline.contains(id);
+        let dead = Vec::from_iter(self.leaving.iter().copied().filter(is_dead));
+        if !dead.is_empty() {
             let add_new = |set: &PlacementSet| {
                 if set.damaged == 0 {
                     add(set);
                 }
             };
-            each_set(metadata, SetFilter::OnDrives(gone), add_new).await?;
+            each_set(metadata, SetFilter::OnDrives(dead), add_new).await?;
         }
         Ok(blobs)
     }
@@ -271,18 +274,21 @@ impl Survey {
         region: &Region,
         stopping: &BTreeSet<&str>,
     ) -> Option<String> {
-        let with = |is_kept: &dyn Fn(&Drive) -> bool| {
+        let drives_where = |is_kept: &dyn Fn(&Drive) -> bool| {
             Vec::from_iter(self.drives.values().filter(|it| is_kept(it)).cloned())
         };
-        let others = with(&|it| !stopping.contains(&*it.node) && !self.leaving.contains(&it.id));
+        let others =
+            drives_where(&|it| !stopping.contains(&*it.node) && !self.leaving.contains(&it.id));
         let at_best = Vec::from_iter(others.iter().map(as_if_well));
-        if !can_write(policy, region, &with(&|_| true)) || !can_write(policy, region, &at_best) {
+        if !can_write(policy, region, &drives_where(&|_| true))
+            || !can_write(policy, region, &at_best)
+        {
             return None;
         }
-        let after = with(&|it| self.remains(it, stopping));
-        let why = shortfall(policy, region, &after, Writes::Owing)?;
+        let after = drives_where(&|it| self.remains(it, stopping));
+        let cause = shortfall(policy, region, &after, Writes::Owing)?;
         Some(format!(
-            "writes of policy {} would fail: {why}",
+            "writes of policy {} would fail: {cause}",
             policy.name
         ))
     }
