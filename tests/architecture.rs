@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Each crate, without `holdfast-`, and the crates that its product code may import besides `runtime`.
+/// Each crate, without `holdfast-`, and the crates that its product code may import besides `runtime` and `macros`.
 /// An import must point to a later row.
 const MAY_IMPORT: &[(&str, &str)] = &[
     (
@@ -60,6 +60,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("sealing", ""),
     ("runtime", ""),
     ("types", ""),
+    ("macros", ""),
     ("test-support", ""),
 ];
 
