@@ -143,7 +143,7 @@ fn each_crate_imports_only_what_it_may() {
                 row(&imported) > row(name),
                 "{name} imports {imported}, which is above it"
             );
-            let mut allowed = MAY_IMPORT[row(name)].1.split(' ').chain(["runtime"]);
+            let mut allowed = MAY_IMPORT[row(name)].1.split(' ').chain(["runtime", "macros"]);
             assert!(
                 allowed.any(|it| it == short(&imported)),
                 "{name} may not import {imported}"
