@@ -1,6 +1,11 @@
 //! The values that the metadata stores: buckets, versions, uploads, blobs, debts (pending repairs)
 //! and garbage.
 //!
+//! - A *blob* is the stored bytes of one PUT or part, and a *slice* is a version's reference to a
+//!   range of it.
+//! - A *placement* records which drives hold a blob's fragments in one region.
+//! - *Garbage* is a blob that waits to be deleted.
+//!
 //! Keys are bytes, and names are strings that the S3 layer has already validated. Nothing here
 //! parses S3.
 

@@ -1,5 +1,8 @@
 //! Metadata requests and results for repair.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *debt* is a row that
+//! records a missing or damaged (*owed*) fragment.
+//!
 //! This order of steps makes a repair safe against crashes, deletes and sweeps:
 //!
 //! 1. *Reserve* the target drive with a stray row, which commits before the first byte is written.

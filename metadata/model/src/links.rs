@@ -1,4 +1,7 @@
 //! The phases of an import, and the differences that a link finds.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*. A *link* is a registered S3
+//! service to which buckets replicate.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +23,8 @@ pub enum ImportPhase {
     Differs,
     /// The worker runs a final comparison of everything except the object data.
     Finishing,
-    /// The worker applies COMPLIANCE locks and removes the overrides.
+    /// The worker applies COMPLIANCE locks, and removes the records of local changes that overrode
+    /// the source.
     Locking,
     /// Idle. The bucket is now an ordinary bucket.
     Finished,

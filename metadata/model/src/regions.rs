@@ -1,4 +1,7 @@
 //! The rules and the progress of replication between regions.
+//!
+//! A *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full
+//! copy* that a policy requires. A *pin* keeps the objects under a prefix in a region's cache.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Replication rules whose destination is another bucket. A route is a source bucket with one such
 //! destination.
+//!
+//! A *mirror* is the route that sends an importing bucket's changes back to the import's source. A
+//! *receipt* records the state of a version that the destination has acknowledged.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,8 @@
 //! Time-based clean-up of abandoned uploads, old outcome rows, and blob ids that can no longer be
 //! published. Each call does a bounded amount of work and returns how much it did.
+//!
+//! An *outcome row* records that a write committed, in case its reply was lost. To *release* an
+//! ended upload or a removed object is to delete its references to blobs, in small batches.
 
 use async_trait::async_trait;
 use holdfast_metadata_macros::command;

@@ -1,5 +1,8 @@
 //! The deletion horizon: the latest due time for which garbage and strays may be deleted now.
 //!
+//! *Garbage* is the blobs of removed objects, and *strays* are fragments that no placement lists.
+//! Each has a *due time*, at which its grace period ends.
+//!
 //! Data that a backup may still need is never deleted. Nothing is deleted while restored metadata
 //! awaits reconciliation with the drives.
 //!

@@ -1,4 +1,8 @@
 //! Maintenance: the garbage sweep, folding of usage deltas, expiry, and the change log.
+//!
+//! *Garbage* rows queue the blobs of removed objects, and the *sweep* is the worker that deletes
+//! those blobs after a grace period. A *debt* is a row that records a missing or damaged fragment
+//! for repair. Writes append *usage deltas*, which are later *folded* into each bucket's totals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

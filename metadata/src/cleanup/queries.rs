@@ -1,4 +1,9 @@
 //! Queries for garbage, strays, bucket usage and the change log.
+//!
+//! *Garbage* rows queue the blobs of removed objects, and the *sweep* is the worker that deletes
+//! those blobs after a grace period. A *stray* is a row for a fragment that may be on a drive
+//! although no placement lists it. A drive's *mark* is a counter that both the drive and the
+//! database record, to detect that either was rolled back.
 
 use holdfast_metadata_macros::query;
 use holdfast_types::mark::Mark;

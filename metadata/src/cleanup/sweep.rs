@@ -2,6 +2,10 @@
 //! records after their fragments are deleted. Each handles a batch of blobs in a fixed number of
 //! statements and round trips.
 //!
+//! The *sweeper* is the worker that deletes the blobs of removed objects. Removing an object leaves
+//! a *garbage* row for each blob, which is *due* after a grace period. Another object may still
+//! refer to the blob.
+//!
 //! The blobs' locks are taken exclusively, to exclude transactions that add references. Those take
 //! the shared lock and require the state `live`.
 //!

@@ -2,6 +2,10 @@
 //!
 //! A mark is an epoch and a counter that both a drive and the database record, to detect that
 //! either was restored or rolled back. See `docs/internals/adr/0014-marks.md`.
+//!
+//! The *epoch* rises with each restore or rollback. The *claim* says whether the drives belong to
+//! this database, and a restored database must obtain it again. A drive is *behind* if its counter
+//! is older than the one that it has acknowledged.
 
 pub(crate) mod commands;
 mod methods;

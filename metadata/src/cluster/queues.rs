@@ -3,6 +3,9 @@
 //! A condition may hold although its worker finds nothing to do. It must hold whenever the worker
 //! would find work, or that work starts up to a minute late. Large tables are read with `MIN` over
 //! an index.
+//!
+//! A queue's *floor* is a position below which it has no live rows, so that PostgreSQL need not
+//! scan its deleted rows.
 
 pub(crate) mod floors;
 mod methods;
@@ -30,7 +33,7 @@ pub enum Queue {
     Copies,
     /// A request for a recovery drill.
     Drills,
-    /// Fallbacks that are due for a review.
+    /// Overwritten versions, kept for another region, that are due for a review.
     Fallbacks,
     /// Garbage whose grace period has ended.
     Garbage,
@@ -50,7 +53,7 @@ pub enum Queue {
     PlacementIndex,
     /// Running jobs and layout checks.
     Reencodes,
-    /// Debts and strays.
+    /// Fragments to repair (debts) or to delete (strays).
     Repairs,
     /// Samples that are due.
     Samples,

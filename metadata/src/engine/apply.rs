@@ -2,6 +2,8 @@
 //!
 //! Locks are always taken in the same order: first the locks that requests for different keys share
 //! (`objects/locks.rs`), then the row locks of the upload, the key, and the blobs in id order.
+//!
+//! On PostgreSQL, concurrent commands can share one transaction and its statements, as a *set*.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 

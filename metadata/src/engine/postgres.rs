@@ -1,6 +1,10 @@
 //! The PostgreSQL engine. Each command, or each [set](sets) of commands, is one transaction on the
 //! current leader.
 //!
+//! The *leader* is the PostgreSQL server that accepts writes. A set is concurrent commands that
+//! share one transaction and its statements. The *watch* is the task that checks the leader every
+//! second.
+//!
 //! Transactions use READ COMMITTED with explicit locks. A command locks everything that it relies
 //! on, in the order bucket, upload, key, blobs. Serialization failures and deadlocks are retried.
 //! So are transactions that a broken connection or a failover interrupted before their COMMIT.

@@ -8,6 +8,8 @@
 //!
 //! The lock is a PostgreSQL advisory lock, held by the connection that watches the leader. It is
 //! therefore released as soon as its process is gone.
+//!
+//! The *watch* is the task that checks the PostgreSQL leader every second.
 
 use std::fmt;
 use std::time::Duration;

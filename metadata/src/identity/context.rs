@@ -1,4 +1,7 @@
 //! Everything that is needed to authenticate and authorize one request, from one state of the metadata.
+//!
+//! This *context* is the caller with its policies, and the bucket with its settings. Gateways cache
+//! it under a [`Generation`].
 
 pub(crate) mod cache;
 pub(crate) mod parsed;

@@ -1,4 +1,6 @@
-//! Ends the grants to the name of a user or role in the policies of all accounts, in the transaction that frees the name.
+//! Removes the grants to a user's or role's name from the policies of all accounts when it is
+//! deleted or renamed, in the same transaction. Otherwise a later user with that name would inherit
+//! them.
 
 use holdfast_identity::without_grants_to;
 

@@ -1,8 +1,9 @@
 //! Temporary credentials: their rows, and their revocation.
 //!
-//! No trigger watches the table, so a new session invalidates no cached context. A revocation replaces the generation
-//! itself. Backups and the journal leave the table out: a restore ends all sessions instead of reviving revoked ones.
-//! No worker cleans it. Each insert removes more expired rows than it adds.
+//! No trigger watches the table, so a new session invalidates no cached context. A revocation
+//! invalidates the gateways' cached contexts explicitly, by replacing `context_generation`. Backups
+//! and the journal leave the table out: a restore ends all sessions instead of reviving revoked
+//! ones. No worker cleans it. Each insert removes more expired rows than it adds.
 
 mod methods;
 

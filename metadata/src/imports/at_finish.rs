@@ -1,6 +1,9 @@
 //! The source's versions that the last pass of an import compared. They are kept until the import
 //! is stopped.
 //!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. A *pass* is one walk over the source's listing.
+//!
 //! Clients may replace or delete their copies afterwards, and a source may give a new object an old
 //! date. Only this record therefore distinguishes a later write at the source from an object that
 //! was already imported.

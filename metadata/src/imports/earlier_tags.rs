@@ -1,6 +1,9 @@
 //! The earlier tags of an imported version. S3 gives tags no date, so a rollback at the source
 //! shows only in the return of earlier tags.
 //!
+//! An import copies a bucket from another S3 service, its *source*. The table `import_seen` records
+//! the source's versions as this store last saw them.
+//!
 //! They have their own row in `import_seen`, because the version's row also means that clients have
 //! seen the version.
 

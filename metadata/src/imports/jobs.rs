@@ -1,4 +1,9 @@
 //! The start, the progress and the end of an import.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. The local bucket is an *overlay*: a key that has not arrived yet is read from the
+//! source. A *mirror* is the route that sends an importing bucket's changes back to the import's
+//! source.
 
 use holdfast_metadata_macros::{command, query};
 

@@ -1,4 +1,8 @@
 //! The methods for imports that are more than one transaction.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. A *foreign* version was first written in another store, and arrives by import or
+//! replication.
 
 use async_recursion::async_recursion as boxed;
 

@@ -1,4 +1,9 @@
 //! The state of an import.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. A *pass* is one walk over the source's listing. The *switch* is the moment from
+//! which no client writes to the source any more. An *override* is a row that records a local
+//! change or delete, so that the source's version is not imported again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

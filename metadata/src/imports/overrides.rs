@@ -1,4 +1,8 @@
 //! Which keys and versions of an importing bucket no longer come from the source.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. An *override* is a row that records a local change or delete, so that the source's
+//! version is not imported again. A *detached* key has an override for all its versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,8 @@
 //! The position of an imported version among the versions of its key.
+//!
+//! A key's versions are ordered by *sequence* number. An import brings them newest first, and they
+//! must sort below every local write. They therefore get descending sequences from a reserved low
+//! range.
 
 use async_trait::async_trait;
 use holdfast_metadata_macros::query;

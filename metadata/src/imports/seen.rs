@@ -1,5 +1,9 @@
 //! The source's state as this store last saw it, which shows on which side a later difference arose.
 //!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. The records are rows of `import_seen`. A version is *overridden* once a client has
+//! changed or deleted it here.
+//!
 //! An unchanged imported version is its own record. A row is written before a client changes such a version, and when a
 //! client reads a version from the source. A row that is missing or outdated causes a conflict, never a loss.
 

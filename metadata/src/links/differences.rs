@@ -1,5 +1,8 @@
 //! The keys and settings of a bucket that differ from another store.
 //!
+//! The other store is the source of an import, or the destination of a replication *route*. The
+//! *fingerprint* identifies the state of both sides when the difference was found.
+//!
 //! A row stays until a worker finds both sides equal. An operator's choice applies only to the recorded fingerprint,
 //! so it never decides about a later write.
 

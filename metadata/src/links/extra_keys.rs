@@ -1,4 +1,7 @@
 //! The second half of a comparison, which lists the destination to find the keys that only it has.
+//!
+//! A *comparison* checks all keys of a *route* (a bucket and its replication destination). Its
+//! first half queues the local keys.
 
 use holdfast_metadata_macros::{command, query};
 use uuid::Uuid;

@@ -1,4 +1,9 @@
-//! Links and routes.
+//! The handle's methods for replication to other buckets. See [`crate::links`].
+//!
+//! A *route* replicates one bucket to one other bucket, and a *link* is a registered S3 service at
+//! which that bucket may be. A *receipt* records the state of a version that the destination has
+//! acknowledged. A *mirror* is the route that sends an importing bucket's changes back to the
+//! import's source. A key that keeps failing is *set aside* and retried rarely.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
 //! Records for an import's mirror which objects of the source this store has seen.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. A *mirror* is the route that sends an importing bucket's changes back to the
+//! import's source. It may overwrite only an object that this store has seen, and stores that
+//! knowledge as *receipts*.
 
 use async_trait::async_trait;
 use uuid::Uuid;

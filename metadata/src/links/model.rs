@@ -1,4 +1,9 @@
 //! Links, routes and their state.
+//!
+//! A *route* replicates one bucket to one other bucket, and a *link* is a registered S3 service at
+//! which that bucket may be. A *receipt* records the state of a version that the destination has
+//! acknowledged. A *comparison* checks all keys of a route against the destination. A key that
+//! keeps failing is *set aside* and retried rarely.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,9 @@
 //! The position of a replica among the versions of its key.
 //!
+//! A *replica* is a version that arrives from another bucket, and its *origin* is the store and
+//! bucket where it was first written. A key's versions are ordered by *sequence* number, and its
+//! *head* holds the highest.
+//!
 //! Last-Modified is a hybrid logical clock for each key: in a bucket with routes, a write is dated
 //! after every local version. Versions are ordered by that date, then by origin, then in the order
 //! in which their origin sent them. Stores that have the same versions therefore have them in the

@@ -1,5 +1,11 @@
 //! The keys that routes have to visit, and the receipts for their versions.
 //!
+//! A *route* replicates one bucket to one destination. To *visit* a key is to send the versions
+//! that the destination lacks. A *receipt* records the state of a version that the destination has
+//! acknowledged. A *comparison* queues all keys of a route. A *mirror* is the route that sends an
+//! importing bucket's changes back to the import's source. A row's *stamp* rises each time its key
+//! is queued.
+//!
 //! The position in the change log moves in the transaction that queues the keys. A key has one row however often it
 //! changes, so a destination that is offline holds back neither the log nor more than a row for each key.
 

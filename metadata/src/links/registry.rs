@@ -1,4 +1,6 @@
 //! The table `links`, and the encryption of its secrets.
+//!
+//! A *link* is another S3 service, registered with its address and an access key.
 
 use std::sync::Arc;
 

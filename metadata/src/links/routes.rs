@@ -1,4 +1,8 @@
 //! The table `link_routes`. A bucket's routes change under its exclusive lock.
+//!
+//! A *route* replicates one bucket to one other bucket, and a *link* is a registered S3 service at
+//! which that bucket may be. A *plan* is a route's destination and rules. A *comparison* queues all
+//! keys of a route.
 
 use async_trait::async_trait;
 use holdfast_metadata_macros::query;

@@ -1,4 +1,8 @@
 //! Reports on routes and on single versions.
+//!
+//! A *route* replicates one bucket to one destination. A *receipt* records the state of a version
+//! that the destination has acknowledged. A key that keeps failing is *set aside* and retried
+//! rarely.
 
 use holdfast_metadata_macros::query;
 use uuid::Uuid;

@@ -1,4 +1,7 @@
 //! DeleteObject: creates a delete marker or removes a version.
+//!
+//! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
+//! *sequence*).
 
 use async_trait::async_trait;
 

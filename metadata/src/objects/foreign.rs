@@ -1,4 +1,7 @@
 //! Versions that were first written elsewhere, and keep their id, ETag and date here.
+//!
+//! Such a *foreign* version arrives from the source of an import, or as a *replica* over a link
+//! from another bucket.
 
 pub(crate) mod insert;
 

@@ -1,6 +1,8 @@
 //! Reclaims the rows of `heads` whose keys have no versions. A *head* is a key's lock and sequence
 //! counter. `versions/write.rs` creates and locks heads.
 //!
+//! The *floor* is a store-wide sequence number that `reclaim.rs` raises periodically.
+//!
 //! - **A transaction that may leave a key without versions queues it** in `deleted_keys`.
 //! - **A new head begins above the floor, and only heads at or below the floor are deleted.** A
 //!   key's sequence therefore never decreases, even if its head is reclaimed.

@@ -1,6 +1,9 @@
 //! The first step of a command on a key: locks the bucket and the key, and reads their current
 //! state.
 //!
+//! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
+//! *sequence*).
+//!
 //! PostgreSQL receives all statements in one message. Each statement sees the commits that the
 //! preceding locks waited for.
 
@@ -199,8 +202,8 @@ impl<'o> Open<'o> {
         if dialect == Dialect::Sqlite {
             return Statement::new(sqlite, values![bucket, key, now_ms, arrived_ms]);
         }
-        // A set needs one statement for all three `Keys` modes, so that it locks its keys in one
-        // order.
+        // A set (concurrent commands that share a transaction) needs one statement for all three
+        // `Keys` modes, so that it locks its keys in one order.
         Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
             "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \
              OR (($5)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \

@@ -1,5 +1,9 @@
 //! The lookup that starts a read. One statement fetches the bucket, the version and the location of
 //! the first bytes.
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
+//! which drives hold a blob's fragments in one region. A *packed* result still has drive numbers in
+//! place of drive ids.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,4 +1,6 @@
 //! Commands and queries on objects.
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob.
 
 use std::ops::Range;
 

@@ -1,6 +1,11 @@
 //! Records and resolves the outcome of a write attempt, using rows whose primary key only one
 //! transaction can insert.
 //!
+//! An *attempt* is one try of a write, identified by an `OpId`, so that its outcome can be looked
+//! up after a lost reply. A *placement* records which drives hold a blob's fragments in one region.
+//! Fragments that the write did not store become *debts* for repair, and those that it abandoned
+//! become *strays* for deletion.
+//!
 //! An attempt that publishes bytes inserts its blob's row. Any other attempt inserts an outcome
 //! row. To learn the outcome for certain, a caller inserts the same id as `aborted` into both
 //! tables. If the attempt's row was there first, the attempt committed. Otherwise it can never

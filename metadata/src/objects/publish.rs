@@ -1,4 +1,9 @@
 //! PutObject and CopyObject, which publish a new version.
+//!
+//! Each command locks the key, checks the conditions, and writes the version in one transaction. A
+//! *slice* is a version's or part's reference to a byte range of a blob. A copy moves no bytes: it
+//! gets new slices of the source's blobs. An *attempt* is one try of a write, identified by an
+//! `OpId`, so that its outcome can be looked up after a lost reply.
 
 use async_trait::async_trait;
 use uuid::Uuid;

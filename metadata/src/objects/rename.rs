@@ -1,8 +1,12 @@
 //! RenameObject: one transaction gives the destination key the source's blobs and deletes the source key.
 //!
-//! It has the effect of a copy and a delete, so versioning, object lock, lifecycle, region copies and the change log
-//! need no case of their own. The source's references are dropped, not reassigned: the garbage rows that this leaves
-//! protect the downloads that still read the source. Keys are locked in their order, as a group's commit does.
+//! A *slice* is a version's or part's reference to a byte range of a blob. Dropping one leaves a
+//! *garbage* row, which delays the blob's deletion for a grace period.
+//!
+//! It has the effect of a copy and a delete, so versioning, object lock, lifecycle, region copies
+//! and the change log need no case of their own. The source's references are dropped, not
+//! reassigned: the garbage rows that this leaves protect the downloads that still read the source.
+//! Keys are locked in their order, as the commit of an atomic group does.
 
 use async_trait::async_trait;
 use holdfast_metadata_macros::query;

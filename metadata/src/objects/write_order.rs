@@ -1,9 +1,9 @@
 //! Keeps a stalled write from replacing a later write.
 //!
 //! A proxy may keep a request's connection open after its client has given up and written again.
-//! Each client write therefore records its arrival time in the key's head, in the statement that
-//! locks the key. A write that has waited for over a second is rejected if it finds a later arrival
-//! there. Parts and staged writes do the same in their own rows.
+//! Each client write therefore records its arrival time in the key's row in `heads`, in the
+//! statement that locks the key. A write that has waited for over a second is rejected if it finds
+//! a later arrival there. Parts, and the writes of atomic groups, do the same in their own rows.
 //!
 //! Each gateway has its own queue for a key, and a write in a short queue overtakes writes in a
 //! long queue. The first seconds in a queue that keeps moving therefore don't count as waiting.
@@ -63,7 +63,7 @@ impl RequestTimer {
         *since = time.max(*since);
     }
 
-    /// Returns the place of a command that is queued at `now_ms`.
+    /// Returns the position in the write order of a command that is queued at `now_ms`.
     pub(crate) fn place(&self, now_ms: u64) -> WriteOrder {
         let times = &self.0;
         let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);

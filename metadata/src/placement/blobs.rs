@@ -1,5 +1,9 @@
 //! The table `blobs`: stored blobs, and ids that can never become a blob.
 //!
+//! A *blob* is the stored bytes of one PUT or part. Its data key is *wrapped* (encrypted) by a
+//! master key. *Garbage* rows queue the blobs of removed objects, and the *sweep* is the worker
+//! that deletes those blobs after a grace period.
+//!
 //! - **The first insert decides an id's state.** A write inserts `live`. Resolving an attempt with
 //!   an unknown outcome inserts `aborted`. Finding fragments without a row inserts `condemned`. The
 //!   primary key lets only one of them win.

@@ -1,5 +1,8 @@
 //! The table `debts`: missing or damaged fragments that await repair.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *stray* is a row for
+//! a fragment that may be on a drive although no placement lists it.
+//!
 //! - **A debt belongs to a current placement.** It is recorded by the transaction that creates the
 //!   placement, or with the blob and the placement locked and unchanged since the damage was seen.
 //!   Any other debt is deleted under the blob's lock ([`forget_stale`]).

@@ -1,4 +1,7 @@
 //! Queries for the placements of one blob, of a page of blobs, or of all blobs in a walk.
+//!
+//! A *placement* records which drives hold a blob's fragments in one region. A *walk* pages through
+//! all placements of this region in blob order.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};

@@ -1,5 +1,9 @@
 //! Which blobs exist, and which drives hold their fragments.
 //!
+//! A *blob* is the stored bytes of one PUT or part. A *placement* records which drives hold a
+//! blob's fragments in one region. A *debt* is a row that records a missing or damaged fragment for
+//! repair. A *stray* is a row for a fragment that may be on a drive although no placement lists it.
+//!
 //! `blobs`, `placements`, `debts` and `strays` are one table each. Each of these files starts with
 //! its table's invariants, and contains every statement that writes the table. Commands decide
 //! which statements run, and in which order. A blob's row is locked before any row of its

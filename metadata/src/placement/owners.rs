@@ -1,5 +1,8 @@
 //! Finds a blob's owners: the versions (including those in history), parts and staged writes that
 //! refer to it. Also reads the attributes that determine each owner's layout.
+//!
+//! A *staged* write belongs to an atomic group that is not committed yet. An owner's storage class
+//! is *hot* if it is meant for frequent reads, and a shared blob follows its hottest owner.
 
 use holdfast_types::BlobId;
 
@@ -18,8 +21,8 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Bl
     owners.into_iter().map(|of| read(&rows.take(of))).collect()
 }
 
-/// Selects a blob's owners. Fallbacks and references that await release yield a row without a
-/// bucket.
+/// Selects a blob's owners. An overwritten version that is kept for a region, or a removed one that
+/// awaits clean-up, yields a row without a bucket.
 fn of_blob(blob: &BlobId) -> Statement<'_> {
     Statement::new(
         concat!(

@@ -1,5 +1,9 @@
 //! The table `placements`: the drives that hold a blob's fragments, per region and generation.
 //!
+//! Each re-encode of a blob starts a new *generation*. A *debt* is a row that records a missing or
+//! damaged fragment for repair. A *packed* placement lists its drives by their 4-byte numbers, as
+//! stored in its row.
+//!
 //! - **A row changes only under its blob's lock**, and only while the blob is live. It is deleted
 //!   when the blob is swept, or by the transaction in which a re-encode inserts the next
 //!   generation.

@@ -1,5 +1,9 @@
 //! Metadata requests and results for re-encoding.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *stray* is a row for
+//! a fragment that may be on a drive although no placement lists it. The sweep deletes a stray's
+//! fragment when it falls due.
+//!
 //! Re-encoding gives a blob a *new generation* of its placement: fragments in another layout, on
 //! newly chosen drives. The steps are those of a repair, applied to the whole blob:
 //!

@@ -1,6 +1,10 @@
 //! The table `strays`: fragments that may be on a drive although no placement refers to them. Its
 //! rows also reserve drives for fragments that are about to be written.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *debt* is a row that
+//! records a missing or damaged fragment for repair. The column `not_before_ms` says when a stray
+//! is *due* for deletion.
+//!
 //! The sweep deletes the fragments listed here. These rules keep it from deleting live data:
 //!
 //! - **Recorded before written.** Repair, drain, rebalance and re-encode record the fragment and

@@ -1,5 +1,5 @@
-//! Walks the placements of all live blobs in id order. Work that concerns only some drives uses
-//! [`crate::placement::index`] instead.
+//! Pages through the placements (the records of which drives hold a blob) of all live blobs in id
+//! order. Work that concerns only some drives uses [`crate::placement::index`] instead.
 //!
 //! An unreadable row is skipped and reported, so that it does not block later rows. A walk
 //! therefore does not prove that a placement is absent. Code that deletes or abandons data because

@@ -11,7 +11,7 @@
 //!   byte.
 //! - `capture` records which rows a group changed, and `redo` replays those changes on another
 //!   database.
-//! - `keeper` chooses the holders and announces them in a *notice* on every drive. Each change of
+//! - `manager` chooses the holders and announces them in a *notice* on every drive. Each change of
 //!   holders starts a higher *term*, so a drive that was offline is never mistaken for current.
 //! - `quorum` defines how many drives a commit needs, and how that changes with the drives and
 //!   layouts.

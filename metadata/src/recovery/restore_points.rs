@@ -4,6 +4,10 @@
 //! or a failed drill. While a point is kept, its journal files are retained and no data is deleted.
 //! The database may be rolled back again, so the drives also record each point, and the newer
 //! record wins. See `docs/internals/adr/0028-a-journal-of-postgresql.md` for the reasons.
+//!
+//! A *segment* is one increment of the journal. The *epoch* is a number that rises with each
+//! restore or rollback. The database must then *claim* the drives again, which record the epoch
+//! too.
 
 pub(crate) mod ledger;
 mod methods;
@@ -69,7 +73,7 @@ pub struct NewEpoch {
     pub number: u64,
     /// Whether the database was rolled back without a `restore` or `take-over`.
     pub is_rollback: bool,
-    /// The time of the last mark that the database has recorded.
+    /// When the database last issued a counter to a drive, which shows how old its state is.
     pub marked_ms: u64,
 }
 

@@ -5,8 +5,8 @@
 //! switches that atomically once the copy is durable. Until then, a copy in PostgreSQL is marked as
 //! such ([`CopyOf`]) and may be replaced by a newer copy.
 //!
-//! Each move raises the epoch. The old database, and its journal on the drives, therefore can't be
-//! mistaken for the new one.
+//! Each move raises the *epoch*, a number that the drives record too. The old database, and its
+//! journal on the drives, therefore can't be mistaken for the new one.
 
 mod change_log;
 mod chunks;

@@ -5,6 +5,9 @@
 //! transactions may still write under the old settings, so a scan waits until they have ended. Such
 //! a transaction may have read the old settings without having a transaction id yet. A scan
 //! therefore gets its starting transaction id only in a second check, seconds after the first.
+//!
+//! A scan is a row of `region_searches`. It queues copies in `owed_copies`, and the region's copy
+//! worker runs it.
 
 use std::collections::BTreeSet;
 

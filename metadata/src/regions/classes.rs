@@ -7,6 +7,9 @@
 //!   safe points pick up the class.
 //! - The row lasts as long as the bucket, because a job that deletes its last checkpoint is the one
 //!   that most needs the safe point.
+//!
+//! A *safe point* is the newest cut of a bucket whose objects have all reached a region. A class is
+//! named after the storage policy that implements it.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,9 @@
 //! Commands that add and remove regions, and that queue and cancel their pending copies. See
 //! [`crate::regions`].
+//!
+//! A *backfill* scans a bucket for existing objects that a newly added destination region lacks. A
+//! *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full copy*
+//! that a policy requires.
 
 use async_trait::async_trait;
 use holdfast_metadata_macros::command;

@@ -1,5 +1,8 @@
 //! A region's pending copies, as its copy worker reads them.
 //!
+//! A pending (*owed*) copy is a blob that the region should have and lacks. Each bucket has one
+//! queue per priority. A blob's *owners* are the versions and parts that refer to it.
+//!
 //! The database may be in another region, so one round trip fetches pages of several queues. A
 //! second fetches the owners of shared blobs, if there are any. Each entry then has everything
 //! needed to make the copy.
@@ -59,8 +62,8 @@ pub struct OwedCopy {
     pub owners: BlobOwners,
     /// The time since which the copy is pending.
     pub since_ms: u64,
-    /// Whether the blob belongs to a version, or to the fallback that is next to be copied for its
-    /// key.
+    /// Whether the blob belongs to a version, or to the overwritten version (fallback) that is next
+    /// to be copied for its key.
     pub is_needed: bool,
     /// Whether its bucket's policy, one of its replication rules or a pending snapshot names the region.
     pub is_named_by_bucket: bool,

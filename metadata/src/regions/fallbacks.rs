@@ -12,6 +12,10 @@
 //! oldest fallback that is pending for a region is therefore kept and copied like a version.
 //! Fallbacks between it and the current version are skipped. Each passes its age and deadline to
 //! the next pending version ([`pass_on_age`]) before its own pending copies may be deleted.
+//!
+//! A fallback's *successor* is the version that replaced it. A region's *backlog* is its pending
+//! copies, the rows of `owed_copies`. A worker *reviews* each fallback from time to time, and drops
+//! it once no region needs it.
 
 pub(crate) mod commands;
 
@@ -23,7 +27,8 @@ use crate::model::BucketId;
 use crate::regions::intact::{is_complete, is_held};
 use crate::sql::{Statement, Tx, values};
 
-/// Whether a blob has an owner other than fallbacks that no cut needs.
+/// Whether a blob has an owner other than a fallback. A fallback counts too if the bucket's history
+/// (a snapshot, for example) needs it.
 macro_rules! is_in_use {
     ($blob:literal) => {
         concat!(

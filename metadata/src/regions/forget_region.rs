@@ -1,6 +1,9 @@
 //! Forgets a region that is permanently gone. Its placements are deleted, and blobs stored only
 //! there are lost.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *copy on demand* is
+//! a placement that only serves as a cache.
+//!
 //! A blob is *lost* when its last intact placement is deleted. It stays live and gets a row in
 //! `lost_blobs`. Versions that use it are still listed, and reading them returns a dedicated error
 //! until they are deleted. No other version can share the blob.

@@ -1,11 +1,15 @@
 //! Defines "a region has a blob": its placement there has at least K fragments without a debt.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *debt* is a row that
+//! records a missing or damaged fragment for repair. K is the number of fragments that a read
+//! needs.
+//!
 //! Every report, commit check and decision about copies in regions builds its SQL from these
 //! conditions. The existence of a placement only means that the region needs no *new* copy, since
 //! repair rebuilds a damaged one from another region.
 //!
-//! A copy on demand (`demand.rs`) may be dropped at any time. It can be read and copied, but does
-//! not count as protection.
+//! A copy on demand (a cached copy, see `demand.rs`) may be dropped at any time. It can be read and
+//! copied, but does not count as protection.
 
 use crate::placement::drive_numbers::NUMBER_LEN;
 

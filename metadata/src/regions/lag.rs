@@ -1,4 +1,9 @@
 //! Computes the replication lag of regions from their pending and damaged copies.
+//!
+//! The lag has three sources: copies that are queued (*owed*), copies that have lost more fragments
+//! than their parity covers, and buckets that are *unsearched*: their scan for existing objects
+//! (the *backfill*) has not finished. An *objective* is the time within which a write should reach
+//! a region.
 
 pub(crate) mod damaged;
 mod pending;

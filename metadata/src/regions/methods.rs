@@ -1,4 +1,8 @@
-//! Regions and their pending copies. See [`crate::regions`].
+//! The handle's methods for regions: pending (*owed*) copies, replication lag, backfills and the
+//! loss of a region. See [`crate::regions`].
+//!
+//! A *backfill* scans a bucket for existing objects that a newly added destination region lacks. To
+//! *forget* a region is to give it up permanently, with the data that only it had.
 
 use async_recursion::async_recursion as boxed;
 use futures::{TryStreamExt as _, stream};
@@ -42,7 +46,7 @@ impl Metadata {
             .await
     }
 
-    /// Returns those `promises` that are not fulfilled yet.
+    /// Returns the requirements that are not met yet.
     ///
     /// # Errors
     /// `Lost` if a promise can never be fulfilled, because its bytes were lost with a

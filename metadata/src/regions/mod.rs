@@ -6,9 +6,11 @@
 //!
 //! The destination region makes the copy in three steps:
 //!
-//! 1. *Begin* allocates an unused generation and records a stray for each target drive.
+//! 1. *Begin* allocates an unused generation number for the attempt. It reserves each target drive
+//!    with a *stray* row, so that the fragments are deleted if the attempt fails.
 //! 2. The copy worker writes the fragments.
-//! 3. *Settle* creates the placement and removes the pending copy in one transaction.
+//! 3. *Settle* creates the placement (the record of the blob's drives in the region) and removes
+//!    the pending copy in one transaction.
 
 pub(crate) mod backfill;
 pub mod bandwidth;

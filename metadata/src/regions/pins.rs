@@ -1,9 +1,9 @@
 //! Pins: the objects under a prefix are copied to a region and kept there until the pin is released
 //! or expires.
 //!
-//! A pin guarantees locality, not durability. Its blobs become [copies on demand](super::demand)
-//! that are never dropped. If a policy sends a blob to the region anyway, the pin only waits for
-//! that copy.
+//! A pin guarantees locality, not durability. Its blobs become [copies on demand](super::demand),
+//! which are cached copies, but are never evicted. If a policy sends a blob to the region anyway,
+//! the pin only waits for that copy.
 //!
 //! Requests only write the table `pins`. The region's copy worker does the rest in bounded
 //! [`steps`]. The same worker drops copies, so a blob can't be dropped while it is being pinned.
@@ -71,7 +71,7 @@ pub struct PinKey {
 /// The JSON in the column `progress`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
-    /// Changes with each renewal, so that a step of the previous walk is discarded.
+    /// Changes with each renewal, so that a step that was planned before the renewal is discarded.
     walk: Uuid,
     state: PinState,
     /// The next key to list; `None` at the beginning and after the end.

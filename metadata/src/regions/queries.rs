@@ -1,4 +1,8 @@
 //! Queries for regions and for the data that they lack.
+//!
+//! A *placement* records which drives hold a blob's fragments in one region. A *slice* is a
+//! version's or part's reference to a byte range of a blob. A blob is *lost* if its only copy was
+//! in a region that an operator has permanently given up (*forgotten*).
 
 use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, Region};
@@ -63,7 +67,7 @@ pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<Pack
         .collect()
 }
 
-/// Returns the `promises` that are not met yet, in one round trip.
+/// Returns the requirements that are not met yet, in one round trip.
 pub(crate) async fn unmet_requirements(
     tx: &mut Tx<'_>,
     promises: &[CommitRequirement],
@@ -98,9 +102,9 @@ pub(crate) async fn unmet_requirements(
     Ok(unkept)
 }
 
-/// Selects the parts with a blob in too few of the promise's regions. `names` lists those regions
-/// between spaces. Each row has the part number (0 for a version) and its count of lost blobs. The
-/// limit is one more than the number of unlisted parts.
+/// Selects the parts with a blob in too few of the requirement's regions. `names` lists those
+/// regions between spaces. Each row has the part number (0 for a version) and its count of lost
+/// blobs. The limit is one more than the number of unlisted parts.
 fn lacking<'v>(promise: &'v CommitRequirement, names: &'v str) -> Statement<'v> {
     macro_rules! lacking {
         ($number:literal, $owner:literal, $from:literal) => {
@@ -210,7 +214,7 @@ pub(crate) async fn pending(
         .fetch(owed, values![of.as_str(), blob, uid, limit])
         .await?;
     let mut found = rows.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
-    // If the page is full, debts after its last blob can't belong on it.
+    // If the page is full, damaged blobs after its last blob can't belong on it.
     let end = found.last().filter(|_| found.len() == limit);
     let end = end.map_or(BlobId::from_bytes([0xFF; 16]), |last| last.place.0);
     for row in tx

@@ -4,6 +4,11 @@
 //! Other queries assume that the rows are consistent, and these don't. Each page is read in one
 //! database snapshot, so a mismatch within a page is a real inconsistency and not a concurrent
 //! write. The queries change nothing.
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
+//! which drives hold a blob's fragments in one region. A *debt* is a row that records a missing or
+//! damaged fragment for repair. A *stray* is a row for a fragment that may be on a drive although
+//! no placement lists it.
 
 mod methods;
 mod queries;

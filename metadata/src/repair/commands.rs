@@ -1,6 +1,11 @@
 //! Repair reserves its target drives before it writes, and settles the debts afterwards. Each
 //! command takes a batch of blobs and sends the same few statements for any batch size.
 //!
+//! A *debt* is a row that records a missing or damaged fragment for repair. A *stray* is a row for
+//! a fragment that may be on a drive although no placement lists it. A drive is *reserved* by
+//! recording the fragment as a stray before writing it, so that a crash leaves no untracked
+//! fragment. To *settle* a debt is to record the repaired fragment in the blob's placement.
+//!
 //! Both commands lock the blobs' rows first, as the sweeper does. If a blob is declared dead
 //! between the two, its debts are deleted, and the fragments written for it are already recorded as
 //! strays.

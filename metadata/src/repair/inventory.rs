@@ -1,5 +1,9 @@
 //! The request and result types of the inventory, which compares the fragments on a drive with the
 //! placements.
+//!
+//! A *placement* records which drives hold a blob's fragments in one region. A *stray* is a row for
+//! a fragment that may be on a drive although no placement lists it. Its fragment is deleted after
+//! a waiting time, the *quarantine*.
 
 mod methods;
 
@@ -18,8 +22,8 @@ pub struct FoundFragment {
 /// its quarantine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoteFound {
-    /// The fragment. If its blob is unknown, the blob's id is condemned, so the fragment must be
-    /// older than the longest possible publish.
+    /// The fragment. If its blob is unknown, the blob's id is condemned (barred from ever being
+    /// published), so the fragment must be older than the longest possible publish.
     pub found: FoundFragment,
     /// The drive on which the caller has just seen an intact copy of the same fragment.
     pub seen_on: Option<DriveId>,

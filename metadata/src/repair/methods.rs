@@ -1,4 +1,10 @@
 //! The queries and commands of repair. See [`crate::repair`] for their order.
+//!
+//! A *debt* is a row that records a missing or damaged (*owed*) fragment. A *stray* is a row for a
+//! fragment that may be on a drive although no placement lists it. A *doomed* stray is irrevocably
+//! marked for deletion. An *old copy* is a stray that was moved away or re-encoded. A drive's
+//! *mark* is a counter that both the drive and the database record, to detect that either was
+//! rolled back.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,10 @@
 //! Batches of repairs, moves and copies that the holder of a lease hands to other processes (ADR
 //! 18).
 //!
+//! A *lease* is a time-limited right of one process to run a background task. Its *generation*
+//! rises with each new holder. A *fence* is the token that makes a command fail once its lease is
+//! lost.
+//!
 //! A task is posted, is claimed once, and ends when the holder collects it. The claiming process is
 //! fenced by both the holder's term of the lease and the task's row. Once either is gone, it can
 //! change nothing.

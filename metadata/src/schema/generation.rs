@@ -1,5 +1,6 @@
-//! The two tokens that schema 13 adds to `meta`, and the triggers that replace
-//! `context_generation`.
+//! The two tokens that schema 13 adds to `meta`, and the triggers that replace one of them,
+//! `context_generation`. Gateways cache keys, policies and bucket settings for as long as that
+//! token is unchanged.
 //!
 //! With triggers, no command can omit the update, and older binaries perform it too. Tables that
 //! object writes change must not be watched, because all writers would queue for one row.

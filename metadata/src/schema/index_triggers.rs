@@ -1,4 +1,5 @@
-//! The triggers of schema 14 that queue changed blobs for the placement index.
+//! The triggers of schema 14 that queue changed blobs for the placement index, which finds the
+//! blobs on a drive without reading all placements.
 //!
 //! With triggers, no command can omit the update, and older binaries perform it too.
 

@@ -1,4 +1,5 @@
-//! The triggers that copy each changed row of PostgreSQL into `journal_queue`.
+//! The triggers that copy each changed row of PostgreSQL into `journal_queue`. A worker writes that
+//! queue to the drives, as the journal from which the database can be rebuilt.
 //!
 //! With triggers, no command can bypass the journal, and the changes of older binaries are captured
 //! too.

@@ -1,6 +1,9 @@
 //! The bucket setting `base_denies`: whether the Deny statements in the policy of a fork's base
 //! also apply to the fork.
 //!
+//! A *fork* is a bucket that inherits the objects of a past state of another bucket, its *base*.
+//! *Detaching* copies the inherited objects and makes it an ordinary bucket.
+//!
 //! An attached fork follows its base's current policy. Detaching copies the bases' names, tags and
 //! policies into the setting, because a base can be deleted from then on. Forks created by older
 //! releases have no such setting.

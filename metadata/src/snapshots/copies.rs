@@ -1,9 +1,11 @@
 //! Copies snapshots to regions.
 //!
-//! The worker walks a snapshot twice. The first walk queues the blobs that the region lacks. The
-//! second checks that each has arrived, and waits at the first page with a missing blob. Only then
-//! is the snapshot complete in the region. If an earlier snapshot is complete there, both walks
-//! cover only the keys written since.
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name.
+//!
+//! The history worker walks a snapshot twice. The first walk queues the blobs that the region
+//! lacks. The second checks that each has arrived, and waits at the first page with a missing blob.
+//! Only then is the snapshot complete in the region. If an earlier snapshot is complete there, both
+//! walks cover only the keys written since.
 
 use std::collections::HashSet;
 

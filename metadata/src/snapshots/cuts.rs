@@ -6,6 +6,10 @@
 //! 2. The caller waits for the running [`writers`], which may have read an older cut and are then
 //!    ordered before it.
 //! 3. [`Confirm`] makes the cut readable.
+//!
+//! A *point* is a client's reference to a past state: a snapshot's name, a time or a safe point. A
+//! *safe point* is the newest cut of a bucket whose objects have all reached a region. A history
+//! *window* keeps a cut for each recent second with writes.
 
 use async_trait::async_trait;
 use holdfast_model::history::point::time_text;

@@ -1,5 +1,8 @@
 //! Finds the keys that differ between two states of a bucket. The cost is proportional to the undo
 //! log rows between them.
+//!
+//! Each state is a *cut*: a numbered, consistent state of the bucket. The table `history` is an
+//! undo log: it saves a key's old state at the key's first change after a cut.
 
 use holdfast_metadata_macros::query;
 

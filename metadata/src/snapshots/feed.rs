@@ -2,8 +2,8 @@
 //!
 //! A feed is a consumer of the change log, named `feed/BUCKET/START`, that trails by the feed's
 //! retention. A cursor is a position in the log, and is valid until that consumer passes it. A
-//! restore or move of the metadata renumbers the log, so it deletes these consumers. The review
-//! then starts new ones, and old cursors are rejected.
+//! restore or move of the metadata renumbers the log, so it deletes these consumers. The history
+//! worker's periodic review then starts new ones, and old cursors are rejected.
 
 use super::histories::HistoryRow;
 use super::{FeedCursor, FeedPage, HistoryError};

@@ -1,4 +1,6 @@
-//! Forks: buckets that inherit the objects of another bucket's cut until they change them.
+//! Forks: buckets that inherit the objects of a past state (a *cut*) of another bucket, their
+//! *base*, until they change them. *Detaching* a fork copies all inherited objects into it, so that
+//! it no longer needs its base.
 //!
 //! Before a fork's key is written, [`Inherit`] copies the inherited object's metadata into the fork
 //! and records the key in `fork_keys`. Clients can't observe this step, so it runs in its own
@@ -201,8 +203,8 @@ impl Apply for Inherit {
     }
 }
 
-/// Generates a time-ordered uid for an inherited or foreign version. Its UUID version marks that
-/// the change log need not have a row for it.
+/// Generates a time-ordered uid for an inherited, imported or replicated version. Its UUID version
+/// marks that the change log need not have a row for it.
 pub(crate) fn inherited_uid() -> Uuid {
     let ordered = uuid::Builder::from_bytes(Uuid::now_v7().into_bytes());
     ordered.with_version(uuid::Version::Custom).into_uuid()

@@ -1,6 +1,11 @@
 //! A bucket's row in `histories`, which serves as the lock on its cuts, and the commands that
 //! configure history.
 //!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
+//! history *window* keeps a cut for each recent second with writes. A *safe point* is the newest
+//! cut of a bucket whose objects have all reached a region. The *review* is the history worker's
+//! periodic pass over a bucket, which drops unneeded cuts.
+//!
 //! Lock order: the bucket's lock, then this row. Object writes never lock this row.
 
 use async_trait::async_trait;

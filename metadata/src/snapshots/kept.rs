@@ -1,6 +1,10 @@
 //! The table `kept_versions`: removed versions that keep their slices while history may refer to
 //! them.
 //!
+//! `history` is the undo log behind snapshots and safe points (a bucket's last fully replicated
+//! state). A *slice* is a version's or part's reference to a byte range of a blob. To *release* a
+//! version drops its slices, so that its blobs can be deleted.
+//!
 //! A writer never decides whether history needs a version. It inserts a row that is due for a
 //! check. A removed version gets no new rows in `history`, so the worker can release it once none
 //! are left. The worker's check and the pruning of `history` both hold the bucket's [`HistoryRow`].

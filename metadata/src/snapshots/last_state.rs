@@ -1,9 +1,10 @@
 //! Tracks the last ACL, tags and encryption of a deleted key, which restrict the object that a
 //! restore brings back.
 //!
-//! `history` has only the states at cuts. A version's state at its removal is in `kept_versions`,
-//! but that row is released unless history refers to it. The state then passes to the key's
-//! previous kept version, as the member `successor` of its attributes.
+//! The undo log `history` has only the states at *cuts*, the moments that snapshots capture. A
+//! version's state at its removal is in `kept_versions`, but that row is released unless history
+//! refers to it. The state then passes to the key's previous kept version, as the member
+//! `successor` of its attributes.
 
 use std::collections::BTreeMap;
 

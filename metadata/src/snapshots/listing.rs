@@ -1,5 +1,8 @@
 //! Lists the objects of a [`View`] in pages.
 //!
+//! A *cut* is a numbered, consistent state of a bucket. A *view* is the set of objects that a
+//! bucket had at a cut, including those that it inherits as a fork.
+//!
 //! A view is read in key ranges that are short enough for one statement. Where the bucket has grown
 //! since the cut, a range is *sparse*: it has many rows but few objects. A page ends early at such
 //! a range, and the range's keys are stored in `cut_ranges`, so that later listings read only those

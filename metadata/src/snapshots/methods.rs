@@ -1,4 +1,8 @@
-//! Snapshots and the settings of history.
+//! The handle's methods for snapshots and for the settings of a bucket's history.
+//!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. Taking
+//! a cut has three steps: commit it, wait for the writes that were running, and *confirm* it, which
+//! makes it readable. A history *window* keeps a cut for each recent second with writes.
 
 mod jobs;
 mod reads;

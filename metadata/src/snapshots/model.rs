@@ -1,4 +1,7 @@
 //! Request and result types for snapshots, history, restores and forks.
+//!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
+//! history *window* keeps a cut for each recent second with writes.
 
 use std::fmt;
 

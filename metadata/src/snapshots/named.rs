@@ -1,4 +1,5 @@
-//! The table `snapshots`: cuts with names and locks.
+//! The table `snapshots`. A snapshot is a name for a *cut*, a numbered, consistent state of a
+//! bucket. It can be locked against deletion until some time, and copied to regions.
 
 use async_trait::async_trait;
 use holdfast_metadata_macros::query;
@@ -53,7 +54,7 @@ pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
 }
 
 /// Rejects reserved names. A schedule can't take its snapshot if the name exists, and a recovery
-/// would use any snapshot named like a loss snapshot.
+/// would mistake a snapshot named `loss-TIME` for one that was saved at the loss of a region.
 pub(super) fn check_name(name: &SnapshotName) -> Result<()> {
     let owner = if name.is_of_schedule() {
         "schedules"

@@ -1,6 +1,10 @@
 //! Removes the undo log rows that no cut needs, and predicts how much space deleting snapshots
 //! would free.
 //!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. The
+//! table `history` is an undo log: it saves a key's old state at the key's first change after a
+//! cut.
+//!
 //! A row is needed while some cut is later than the key's previous row and not later than the row
 //! itself. Dropping a cut therefore affects only the rows from that cut up to the next cut.
 

@@ -1,5 +1,5 @@
-//! Restores a bucket to a cut. The job applies the differences between the cut and the present as
-//! ordinary copies and deletes.
+//! Restores a bucket to a *cut*: a numbered past state, such as a snapshot. The job applies the
+//! differences between the cut and the present as ordinary copies and deletes.
 //!
 //! It first takes a snapshot, and then walks the diff between the two cuts, which never changes.
 //! Each step writes some keys and its position in one transaction. A key that was written after the

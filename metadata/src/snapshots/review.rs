@@ -1,5 +1,9 @@
 //! The worker's review of a bucket. It applies the retention of schedules and the window, checks
 //! the size limit, and ends an unused history.
+//!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
+//! *schedule* takes snapshots periodically. A history *window* keeps a cut for each recent second
+//! with writes. *Pruning* deletes the undo log rows of dropped cuts.
 
 use async_trait::async_trait;
 

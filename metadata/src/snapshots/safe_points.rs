@@ -1,6 +1,10 @@
 //! Safe points: for each replicated bucket and region, the newest cut of which the region has every
 //! selected object.
 //!
+//! A *cut* is a numbered, consistent state of a bucket. The *undo log* (the table `history`) saves
+//! each key's old state, so that past cuts stay readable. If a region is lost, objects are
+//! recovered from the points of the others.
+//!
 //! A point is an unnamed cut. A row of `safe_points` holds at most two: the current point and the
 //! next. The next point is kept until all its objects have arrived, so the point advances even if
 //! every object is deleted before it is copied.

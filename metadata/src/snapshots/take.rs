@@ -1,4 +1,8 @@
 //! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for the further steps.
+//!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
+//! history *window* keeps a cut for each recent second with writes. A *schedule* takes snapshots
+//! periodically.
 
 use async_trait::async_trait;
 

@@ -1,4 +1,8 @@
 //! Records object writes in the undo log of a bucket with history.
+//!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. The
+//! table `history` is an undo log: it saves a key's old state at the key's first change after a
+//! cut. A cut therefore stays readable without copying any object.
 
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;

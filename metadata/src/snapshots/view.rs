@@ -1,5 +1,9 @@
 //! Views: the objects of a bucket at a cut, including those that a fork inherits.
 //!
+//! A *cut* is a numbered, consistent state of a bucket. The table `history` is an undo log: it
+//! saves a key's old state at the key's first change after a cut. A *fork* inherits the objects of
+//! a cut of its *base* bucket, and `fork_keys` lists the keys that it has taken over.
+//!
 //! A view is a stack of layers: the bucket, its base if it is a fork, and so on. A layer's own
 //! objects and its `fork_keys` hide the objects of lower layers. Every function here must run in a
 //! database snapshot.

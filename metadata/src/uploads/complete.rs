@@ -1,5 +1,9 @@
 //! CompleteUpload: turns an upload's parts into an object.
 //!
+//! A *slice* is a version's or part's reference to a byte range of a blob. The *sweep* is the
+//! worker that deletes unreferenced blobs. Parts that the client did not list go to the *release
+//! queue*, where a worker deletes them in small batches.
+//!
 //! One statement transfers the parts' slices to the new version, however many there are. The blobs
 //! need no lock for that. A transferred reference exists in every database snapshot, so the sweep
 //! sees either the old or the new owner.

@@ -1,5 +1,7 @@
 //! CopyPart: creates a part whose slices are ranges of another object's slices.
 //!
+//! A *slice* is a version's or part's reference to a byte range of a blob. No bytes are copied.
+//!
 //! The upload is locked in shared mode, as for any other part. The source's row is not locked (see
 //! `publish.rs`), but its blobs are. The number of copied slices must equal the number that was
 //! found to cover the whole range.

@@ -1,4 +1,7 @@
 //! The settings of a bucket's history.
+//!
+//! A bucket's *history* is its readable past states: snapshots, and a *window* of recent time in
+//! which the state at any second can be read.
 
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! A snapshot and its copies in regions.
+//! A snapshot and its copies in regions, and the states of restores and forks. A *fork* is a bucket
+//! that inherits the objects of a past state of another bucket, its *base*.
 
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,7 @@
 //! Lifecycle: the rules, the versions and uploads that are due, and the walk that sets the due
 //! times of rows older than the rules.
+//!
+//! Each version and upload has a *due time*, at which the lifecycle worker applies the rules to it.
 
 use std::sync::Arc;
 

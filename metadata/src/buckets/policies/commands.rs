@@ -3,6 +3,9 @@
 //! A command that assigns a policy to a bucket or begins an upload with it takes the policy's
 //! shared lock. Deletion takes the lock exclusively and then checks for both uses, so no bucket or
 //! upload is left without its policy.
+//!
+//! A change can alter which regions need an object. It then restarts the *backfill*, the scan for
+//! existing objects that a region lacks.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
 //! Quota reservations: the uncommitted bytes and objects of all open transactions of one process.
 //!
 //! A transaction can't see these writes in the database, and there may be 64 of them for each connection.
+//!
+//! On PostgreSQL, concurrent writes can share one transaction as the *members* of a *set*.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

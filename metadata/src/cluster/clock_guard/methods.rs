@@ -1,4 +1,7 @@
 //! Tracks whether the clock is trusted, and lets an operator confirm it.
+//!
+//! If the wall clock jumps, it is no longer trusted and time-based deletions stop. See
+//! [`crate::cluster::clock_guard`].
 
 use std::time::Duration;
 

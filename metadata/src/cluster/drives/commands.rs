@@ -1,6 +1,10 @@
 //! Changes a drive's duty (in use, draining or removed), and the operator's settings for background
 //! workers.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *debt* is a row that
+//! records a missing or damaged fragment for repair. A *stray* is a row for a fragment that may be
+//! on a drive although no placement lists it.
+//!
 //! A drive may be removed while a write, repair or re-encode that chose it is in progress. Any
 //! transaction that puts a drive into a placement must therefore call [`removed_of`] after its
 //! first write, and then fail or record the fragment as a debt. A transaction that checked just

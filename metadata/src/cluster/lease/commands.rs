@@ -1,4 +1,7 @@
 //! Acquires, renews and releases leases, and checks the lease under which a worker's command runs.
+//!
+//! A *lease* is a time-limited right of one process to run a background task. Its *generation*
+//! rises with each new holder. A *term* is the time for which a lease lasts without renewal.
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;

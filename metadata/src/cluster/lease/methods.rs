@@ -1,4 +1,6 @@
-//! Leases of workers: see [`crate::cluster::lease`].
+//! The handle's methods for leases. A *lease* is a time-limited right of one process to run a
+//! background task. Its *generation* rises with each new holder. A *fence* carries that generation
+//! with each command, so that a former holder can change nothing. See [`crate::cluster::lease`].
 
 use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;

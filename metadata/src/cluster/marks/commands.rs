@@ -1,6 +1,11 @@
 //! Changes to the epoch and to the drives' mark records. The database and the drives both record
 //! these numbers, to detect that either was rolled back.
 //!
+//! A *mark* is the epoch, which rises with each restore, plus a counter for each drive. The
+//! database *issues* a counter, and it is *acknowledged* once the drive has stored it. The *claim*
+//! says whether the drives belong to this database. After a restore or rollback, the database is in
+//! the *reconcile* state: nothing is deleted until an operator has compared it with the drives.
+//!
 //! The caller decides from earlier reads, and the database may have changed or been rolled back
 //! since. Each command therefore checks the caller's assumptions in its own transaction, and does
 //! nothing if they no longer hold. All commands are idempotent.

@@ -1,4 +1,7 @@
-//! The epoch and the drives' marks: see [`crate::cluster::marks`].
+//! The handle's methods for marks and claims. A drive's *mark* is a counter that both the drive and
+//! the database record, to detect that either was rolled back. The *claim* says whether the drives
+//! belong to this database. The *epoch* rises each time the metadata is restored or moved to
+//! another database. See [`crate::cluster::marks`].
 
 use std::sync::atomic::Ordering;
 

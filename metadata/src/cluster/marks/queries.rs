@@ -1,5 +1,8 @@
 //! Queries for the epoch and the drives' marks. Both the database and the drives record these
 //! numbers, to detect a rollback of either.
+//!
+//! A *mark* is the epoch, which rises with each restore, plus a counter for each drive. The *claim*
+//! says whether the drives belong to this database.
 
 use holdfast_metadata_macros::query;
 use holdfast_types::mark::{Epoch, Mark};

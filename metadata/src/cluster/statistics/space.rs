@@ -1,4 +1,7 @@
 //! Size queries that only the space report uses.
+//!
+//! A *fallback* is an overwritten version that is kept until its replacement has reached the other
+//! regions.
 
 use holdfast_metadata_macros::query;
 

@@ -1,5 +1,7 @@
 //! Lets only one command per key go to the database at a time.
 //!
+//! A command's *turn* is the time for which it is at the front of its key's queue.
+//!
 //! Other commands would only wait there for the key's lock, each occupying a connection. The
 //! database's locks still decide the order between processes, so a collision of two keys' hashes
 //! costs only time.

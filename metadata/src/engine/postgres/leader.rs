@@ -1,4 +1,14 @@
 //! The leader's state as requests see it, and how they get a connection to it.
+//!
+//! The *leader* is the PostgreSQL server that accepts writes. The *watch* (`watch.rs`) checks it
+//! every second and records the result here. Requests read that state, and proceed, wait or are
+//! refused.
+//!
+//! - The *marker* is an advisory lock that all connections to one leader share. It proves that a
+//!   new connection has reached the same server, and that the server has not restarted.
+//! - A *barrier* is an empty commit. Once a standby has confirmed it, the standby has all earlier
+//!   commits. A leader is *confirmed* after its first barrier.
+//! - A *doubtful* commit is one that may not have reached any standby. It calls for a new barrier.
 
 pub(crate) mod acknowledged;
 pub(crate) mod asynchronous;

@@ -1,4 +1,5 @@
-//! Decides whether the region's own server may serve a read.
+//! Decides whether the region's own PostgreSQL server, usually a standby, is fresh enough to serve
+//! a read instead of the distant leader.
 //!
 //! One task samples the leader's log position, and notes the time before each query. Another task
 //! follows the local server. Once that server has replayed a sample, it has every write that was

@@ -7,6 +7,9 @@
 //!
 //! If the server has too few connections for all pools, each shrinks to its
 //! [share](Pool::set_share).
+//!
+//! A *loan* is one use of a connection. A connection is *silent* if the network drops its packets
+//! without an error. Its backend on the server is then an *orphan*, which must be terminated.
 
 pub(crate) mod loans;
 

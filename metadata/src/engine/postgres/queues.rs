@@ -1,9 +1,10 @@
 //! The queues in which clients wait for a connection to the leader: one for queries and one for
 //! commands.
 //!
-//! Each queue may use three quarters of the pool. Writes that wait for locks therefore leave
-//! connections for reads. The process's own work bypasses both queues, and never waits behind more
-//! than half a pool of clients.
+//! Each queue may use three quarters of the pool, its *slots*. A *hold* is the time for which one
+//! client uses a slot. Writes that wait for locks therefore leave connections for reads. The
+//! process's own work bypasses both queues, and never waits behind more than half a pool of
+//! clients.
 //!
 //! A long queue serves only clients that are about to time out. Each queue therefore estimates its
 //! wait, and the gateway refuses new requests while the estimate is too long. A request that was

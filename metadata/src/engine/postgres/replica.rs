@@ -1,4 +1,4 @@
-//! Read-only connections to the region's own server, valid until that server restarts.
+//! Read-only connections to the region's own PostgreSQL server, valid until that server restarts.
 //!
 //! A restarted standby may show less data than before, so its recorded progress must be discarded
 //! at a restart. As with the leader, all connections share an advisory lock that a restart

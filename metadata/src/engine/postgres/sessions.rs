@@ -1,5 +1,8 @@
 //! Session consistency on the leader: reads its position for session tokens, and waits until it
 //! shows everything that a session has seen.
+//!
+//! A *session token* records the latest log position that a client has written or read, so that its
+//! later reads never see an older state.
 
 use futures::future::BoxFuture;
 use holdfast_model::session::{LogPosition, SessionToken};

@@ -1,5 +1,7 @@
 //! Gathers concurrent commands into sets, each of which is one transaction (`sql/set.rs`).
 //!
+//! A set's *members* are its commands. A few *slots* limit how many sets run at once.
+//!
 //! No command waits for others to arrive. A set accepts members while it waits for a slot and then
 //! for a connection, so its size follows the load. If a set is rolled back, its members are retried
 //! individually. If specific members caused the rollback, they drop out and the rest are retried

@@ -1,4 +1,8 @@
 //! One attempt of a command or a set on a borrowed connection, from BEGIN to its outcome.
+//!
+//! A *set* is several commands that share the transaction. A gateway far from the database
+//! *buffers* its writes and sends them with the COMMIT, assuming their row counts. If a count was
+//! wrong, the transaction runs again without buffering.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! Restarts SQLite's writer after it had to stop. The cause of the stop determines which work can
-//! continue meanwhile.
+//! continue meanwhile. A *group* is the commands of one transaction, and the *reserve* is disk
+//! space that is set aside for deletes.
 //!
 //! **A full disk or a broken transaction**: the file is intact and lacks the group. Readers are not
 //! affected. The writer opens a new connection as soon as there is free space. If there is a

@@ -1,5 +1,5 @@
-//! A cache of the request contexts, buckets and policies in SQLite, so that a request need not read
-//! them again.
+//! A cache of the request contexts (callers with their policies), buckets and policies in SQLite,
+//! so that a request need not read them again.
 //!
 //! One writer makes all changes. It suspends the cache before a command that might change any of
 //! these rows, and resumes it after the commit or rollback. The cache therefore always agrees with

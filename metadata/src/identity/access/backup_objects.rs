@@ -13,7 +13,8 @@ use crate::sql::{Tx, values};
 /// The start of the key of a backup that was not given a name.
 pub(crate) const TIMED_NAME: &str = "holdfast-metadata-";
 
-/// The start of the `place` of the backups in a bucket.
+/// The prefix of the column `backups.place`, which says where a backup was written, for the backups
+/// in a bucket.
 pub(crate) fn place_prefix(bucket: &str) -> String {
     format!("s3://{bucket}/")
 }

@@ -1,5 +1,8 @@
 //! Request contexts that were read from PostgreSQL's leader, and the requests that rely on them.
 //!
+//! A request's *context* is everything needed to authorize it: the caller with its policies, and
+//! the bucket with its settings. The *generation* is a token that every change of those replaces.
+//!
 //! A cached context is only a guess. A request that takes one holds an [`Assumption`], and its first statement
 //! reads the generation too. Until that has confirmed the guess, the request gets no rows and commits nothing.
 //! See `docs/internals/adr/0016-cached-request-contexts.md`.

@@ -1,4 +1,9 @@
-//! Reads a request's context in one statement, and so from one state. A fork needs a second one for its bases.
+//! Reads a request's context in one statement, and so from one state. A fork of a bucket needs a
+//! second one for the policies of its base buckets.
+//!
+//! A request's *context* is everything needed to authorize it: the caller with its policies, and
+//! the bucket with its settings. The *generation* is a token that every change of those replaces. A
+//! key's *limit* is a policy that caps its rights.
 //!
 //! The statement is a union of rows `(part, a, b, c, d, n)`, where `part` says what the other columns hold. The row of
 //! the part `bucket` also has the bucket's own columns.

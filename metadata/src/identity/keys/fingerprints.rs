@@ -1,4 +1,5 @@
-//! The stored fingerprints of the root key and of former root keys.
+//! The stored *fingerprints* (hashes of the secret) of the root key and of former root keys. They
+//! let a process recognise its root key without storing the secret.
 //!
 //! Every row reaches the drives through the journal, so none may hold a fast hash of a secret. Releases up to 0.23 stored
 //! those, and can't compare any other. They are converted when the upgrade is finished.

@@ -1,4 +1,7 @@
 //! The encryption of the secrets of access keys.
+//!
+//! To *seal* a secret is to encrypt it with a master key. A *fingerprint* is a hash of the root
+//! key's secret. Older releases stored fast hashes, which are replaced by slow ones.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -91,8 +94,8 @@ impl Metadata {
         if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
             return Ok(true);
         }
-        // Wait for an image that this process took. An earlier process may have stopped before it
-        // removed the older files.
+        // Wait for a new base image of the journal that this process took. An earlier process may
+        // have stopped before it removed the older files.
         let secrets = &self.inner.secrets;
         let since_ms = *secrets.image_wanted_ms.get_or_init(|| self.now_ms());
         if (self.journal_status()).is_some_and(|it| it.image_ms <= Some(since_ms)) {

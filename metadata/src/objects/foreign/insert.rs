@@ -1,5 +1,8 @@
 //! Publishes a version with a given id, ETag and date, either as the newest version of its key or
 //! between existing versions.
+//!
+//! Imports and replication from other buckets write such *foreign* versions. A key's versions are
+//! ordered by *sequence* number.
 
 use async_trait::async_trait;
 

@@ -1,4 +1,6 @@
-//! Atomic groups: see [`crate::objects::groups`].
+//! The handle's methods for atomic groups. An atomic *group* is a set of writes that become visible
+//! together. Until its commit, the writes are *staged*: stored but invisible. See
+//! [`crate::objects::groups`].
 
 use async_recursion::async_recursion as boxed;
 use uuid::Uuid;

@@ -1,5 +1,8 @@
 //! Opens an atomic group and stages writes in it. See [`crate::objects::groups`].
 //!
+//! An atomic *group* is a set of writes that become visible together. Until its commit, the writes
+//! are *staged*: stored but invisible.
+//!
 //! Staging locks no key and evaluates no condition. Each kind of write is staged by a [`Staged`]
 //! wrapper, which is implemented next to the command that would otherwise publish the write.
 

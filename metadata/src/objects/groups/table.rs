@@ -1,5 +1,9 @@
 //! The staged writes of atomic groups. See [`crate::objects::groups`].
 //!
+//! An atomic *group* is a set of writes that become visible together. Until its commit, the writes
+//! are *staged*: stored but invisible. A group is stored as a multipart upload, with one part per
+//! write.
+//!
 //! - A group has one write per key. A later write replaces the earlier one, so that clients can
 //!   retry.
 //! - Rows change only while the group is open, under its upload's shared lock.

@@ -1,6 +1,10 @@
 //! Reclaims the heads of deleted keys. Each round raises the sequence floor, waits, and then
 //! processes the keys that were queued before the floor was raised.
 //!
+//! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
+//! *sequence*). A new head starts above a store-wide *floor*, so a key's sequence never decreases
+//! although its head was deleted.
+//!
 //! A writer reads the floor in the statement that creates the head, before it waits for the row.
 //! The wait between raising the floor and deleting outlasts every such statement, so no writer
 //! starts at a sequence below a deleted head. See `heads.rs` and ADR 22.

@@ -1,4 +1,7 @@
 //! Reads the current versions of many keys and the locations of their bytes in one statement.
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
+//! which drives hold a blob's fragments in one region.
 
 use holdfast_types::Region;
 

@@ -1,6 +1,10 @@
 //! Reads the slices (byte ranges of blobs) that make up a range of a version. Only the rows that
 //! overlap the range are read, regardless of the number of parts.
 //!
+//! A *blob* is the stored bytes of one PUT or part. A *placement* records which drives hold a
+//! blob's fragments in one region. A *packed* placement lists its drives by their 4-byte numbers,
+//! as stored in its row.
+//!
 //! A version's slices are contiguous from its first byte to its last. Each slice is checked against
 //! its neighbours, so that a corrupt length or offset causes an error instead of returning wrong
 //! bytes.

@@ -1,4 +1,6 @@
 //! Queries for the versions of a key and for the parts of a multipart object.
+//!
+//! A version's `uid` is unique in the store, and its *sequence* orders it within its key.
 
 use holdfast_metadata_macros::query;
 use uuid::Uuid;

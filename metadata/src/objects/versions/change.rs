@@ -1,5 +1,10 @@
 //! A change of a locked key's versions, decided before any statement is sent.
 //!
+//! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
+//! *sequence*). The *null version* is the one version of a key that is written without versioning.
+//! A *fallback* is an overwritten version that is kept until its replacement has reached the other
+//! regions.
+//!
 //! A single write sends its statements at once. An atomic group first decides the changes of all its keys, and then
 //! sends many in one message.
 
@@ -186,7 +191,8 @@ impl<'c> KeyChange<'c> {
         })
     }
 
-    /// Orders the change after `cut`, for a transaction that changes several keys.
+    /// Orders the change after `cut` (a state of the bucket that a snapshot can name), for a
+    /// transaction that changes several keys.
     pub(crate) fn after(self, cut: AfterCut) -> Self {
         Self { cut, ..self }
     }

@@ -1,5 +1,8 @@
 //! Computes a version's lifecycle due time in the transaction that writes it.
 //!
+//! The *due time* is when the lifecycle worker next applies the bucket's rules to the version. It
+//! may be too early, but never too late.
+//!
 //! This does not read the tags of a version that becomes noncurrent, or current again. A rule with
 //! a tag filter is assumed to match, and the lifecycle worker checks the tags when the version is
 //! due.

@@ -1,6 +1,9 @@
 //! Frees an owner's bytes: removes its references to blobs, and inserts garbage rows that schedule
 //! the sweep.
 //!
+//! An *owner* is a version or a part, and its references are its *slices*. The *sweep* is the
+//! worker that deletes unreferenced blobs after a grace period.
+//!
 //! Every removed reference leaves a garbage row for its blob, even if other references remain. Two
 //! transactions that remove the last two references concurrently can't see each other, so the sweep
 //! decides whether the blob is unused.
@@ -65,7 +68,7 @@ pub(crate) enum Disposal {
     Queued { upload: Uuid, part_number: u32 },
     /// The version keeps them, as a fallback, until its successor has reached its regions.
     Fallback,
-    /// The version keeps them until no cut needs it.
+    /// The version keeps them until no snapshot or other past state of the bucket needs it.
     Kept,
 }
 

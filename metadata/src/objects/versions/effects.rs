@@ -1,5 +1,11 @@
 //! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must be
 //! considered for each.
+//!
+//! The effects are on the key's rows, the undo log of snapshots, the change log, a running import,
+//! copies to regions, quotas and lifecycle. A key's *head* is its row in `heads`, which serves as
+//! its lock and counts its changes (its *sequence*). A *fallback* is an overwritten version that is
+//! kept until its replacement has reached the other regions. A region's *safe point* is the newest
+//! state of the bucket of which it has all objects.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

@@ -1,5 +1,7 @@
 //! The only writes of the tables `versions`, `slices` and `object_parts`.
 //!
+//! A *slice* is a version's or part's reference to a byte range of a blob.
+//!
 //! A command locks a key ([`write`](mod@write)) and describes its change as a [`Kind`]. [`KeyChange`] turns that into
 //! statements, and `effects.rs` decides what else each kind changes. The statements on `versions` are private, so no
 //! command can skip an effect. Two things need no `KeyChange`: the lifecycle date, which only schedules a check

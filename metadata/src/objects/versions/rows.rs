@@ -1,4 +1,5 @@
-//! All writes to `versions`. A writer holds the key's lock, except for the lifecycle date.
+//! All statements that write `versions`. A writer holds the key's lock, unless it only sets the
+//! time of the next lifecycle check. Only `KeyChange` and `dating` use them.
 
 use uuid::Uuid;
 
@@ -53,7 +54,7 @@ fn insertion<'w>(
     .after_those_before()
 }
 
-/// Inserts a foreign version beneath others.
+/// Inserts an imported or replicated version beneath others.
 pub(super) fn insert_noncurrent<'w>(
     version: &'w NewVersion<'w>,
     writing: &Writing<'w>,
@@ -148,7 +149,7 @@ pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
 }
 
 /// Like `advance_lifecycle_due`, for the version that has `newer` newer versions. `due_ms` is the
-/// transaction's time, so it is the same for a whole set.
+/// transaction's time, so it is the same for all commands that share the transaction.
 pub(super) fn advance_lifecycle_due_of_nth(
     bucket: BucketId,
     key: &[u8],

@@ -1,5 +1,8 @@
 //! All writes to `slices` and `object_parts`.
 //!
+//! The *owner* of a slice is a version or an upload's part. A statement's *set form* does its work
+//! for several commands at once (see [`crate::sql::set`]).
+//!
 //! A slice is a reference to a byte range of a blob. A writer that adds a slice must hold the
 //! blob's lock in shared mode, or publish the blob. A writer that removes a slice must insert a row
 //! into `garbage`.

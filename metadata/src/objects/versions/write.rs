@@ -1,8 +1,11 @@
 //! The steps of every write to a key: lock the key, read its existing versions, insert the new
 //! version, and free the old version's bytes.
 //!
-//! The key's row in `heads` is the lock. It also assigns the sequence and Last-Modified, so neither
-//! depends on ids or on a clock that may go back.
+//! The key's row in `heads`, its *head*, is the lock. It also assigns the *sequence* (the number
+//! that orders the key's changes) and Last-Modified, so neither depends on ids or on a clock that
+//! may go back.
+//!
+//! A statement's *set form* does its work for several commands at once (see [`crate::sql::set`]).
 
 use uuid::Uuid;
 
@@ -28,7 +31,7 @@ pub(crate) struct Head {
     pub(crate) last_modified_ms: u64,
     /// The transaction id under which the change is logged. See the schema.
     pub(crate) transaction_id: u64,
-    /// The time of the change. A foreign version has another Last-Modified.
+    /// The time of the change. An imported or replicated version has a different Last-Modified.
     pub(super) changed_ms: u64,
     /// See [`crate::objects::write_order`].
     pub(super) is_overtaken: bool,
@@ -59,8 +62,8 @@ pub(crate) struct NewVersion<'v> {
     pub(crate) parts: Option<u32>,
     pub(crate) attributes: &'v Attributes,
     pub(crate) lock: LockState,
-    /// Whether a copy to another region is pending. If so, the replaced version is kept as a
-    /// fallback.
+    /// Whether a copy to another region is pending. If so, the replaced version is kept until that
+    /// copy has arrived.
     pub(crate) is_owed: bool,
     pub(crate) logged: Logged<'v>,
 }

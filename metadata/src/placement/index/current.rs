@@ -1,4 +1,6 @@
-//! The placements and debts of a list of blobs, as the tables have them now.
+//! Reads the current placements and debts of a list of blobs from the tables, bypassing the
+//! placement index. A *placement* records which drives hold a blob's fragments in one region. A
+//! *debt* is a row that records a missing or damaged fragment for repair.
 
 use std::collections::HashMap;
 

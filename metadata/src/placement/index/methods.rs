@@ -1,4 +1,9 @@
-//! Walks over the placement index, and its updates: see [`crate::placement::index`].
+//! Iterates over the placement index, and updates it. See [`crate::placement::index`].
+//!
+//! A *placement set* is the blobs that have the same layout, drives and missing fragments. The
+//! placement index counts and lists the members of each set. Changed blobs wait in a queue until an
+//! update moves them to their new sets. A *walk* is a paged iteration over sets, or over their
+//! members. A *debt* is the record of a missing fragment.
 
 use std::collections::HashMap;
 

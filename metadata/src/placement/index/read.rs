@@ -1,4 +1,9 @@
-//! The queries that walk placement sets and their members.
+//! The queries that page through the placement index.
+//!
+//! A *placement set* is the blobs that have the same layout, drives and missing fragments. The
+//! placement index counts and lists the members of each set. A *debt* is the record of a missing
+//! fragment. Changed blobs wait in a queue until they are indexed. A queue's *floor* is a position
+//! below which it has no live rows, so that PostgreSQL need not scan its deleted rows.
 
 use holdfast_types::{BlobId, Region};
 

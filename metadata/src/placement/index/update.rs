@@ -1,6 +1,10 @@
 //! Updates the placement index for a batch of blobs, taken from the queue first and then from the
 //! backfill.
 //!
+//! A *placement set* is the blobs that have the same layout, drives and missing fragments. The
+//! placement index counts and lists the members of each set. Triggers queue each blob that changes.
+//! The *backfill* adds the blobs that are older than the index.
+//!
 //! Queue rows are deleted before the blobs are read. A change that the read misses therefore leaves
 //! a new row in the queue.
 

@@ -1,6 +1,11 @@
 //! Re-encoding: reserves a new generation of a blob before it is written, and switches to it once
 //! it is durable.
 //!
+//! Each re-encode of a blob writes new fragments under a new *generation* number. A *stray* is a
+//! row for a fragment that may be on a drive although no placement lists it. A drive is *reserved*
+//! by recording the fragment as a stray before writing it, so that a crash leaves no untracked
+//! fragment.
+//!
 //! Both commands lock the blob's row, as repair, the sweep and stray handling do. Concurrent
 //! attempts get different generations. An attempt can switch only if the placement is unchanged
 //! since the attempt began. The fragments of the losing attempt remain recorded as strays.

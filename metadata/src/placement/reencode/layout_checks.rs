@@ -1,5 +1,8 @@
 //! The queue of blobs whose layout may no longer match the owner with the hottest storage class.
 //!
+//! A blob's *owners* are the versions and parts that refer to it. They can be in different storage
+//! classes, and the *hottest* (the one meant for the most frequent reads) decides the layout.
+//!
 //! - **A transaction that changes a blob's owners or their classes adds a row**: a transition, a
 //!   copy into another class or policy, a rename across a policy's rule, or a sweep that finds a
 //!   dropped blob still in use. Each region that has the blob or a pending copy of it gets a row.

@@ -1,4 +1,8 @@
 //! The queries and commands of a re-encode. See [`crate::placement::reencode`] for their order.
+//!
+//! A re-encode *moves* a blob to another layout by writing a new *generation* of its fragments. A
+//! *layout check* is a queued request to check one blob's layout against the storage classes of the
+//! objects that use it.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Generation};

@@ -1,5 +1,9 @@
 //! Queries for re-encoding: the jobs, and a walk over the blobs that a bucket's versions and parts
 //! refer to.
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
+//! which drives hold a blob's fragments in one region. A *packed* placement lists its drives by
+//! their 4-byte numbers, as stored in its row.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,5 +1,7 @@
 //! The progress of re-encode jobs in the regions other than the first.
 //!
+//! The *first region* is the one with which the store was created.
+//!
 //! - **Each region walks the bucket independently** and moves its own placements, so no bytes cross
 //!   regions and no region waits for another. The first region keeps its progress in the job's row,
 //!   as in a single-region store.

@@ -1,8 +1,12 @@
 //! Decides which strays (fragments that no placement uses) may be deleted.
 //!
-//! A stray is marked as doomed under its blob's lock before it is deleted, so that a repair and a
-//! sweep cannot both claim it. Each command takes a batch of one drive's strays and sends the same
-//! few statements for any batch size.
+//! A *placement* records which drives hold a blob's fragments in one region. A *debt* is a row that
+//! records a missing or damaged fragment for repair. A drive's *mark* is a counter that both the
+//! drive and the database record, to detect that either was rolled back.
+//!
+//! A stray is marked as *doomed* (irrevocably to be deleted) under its blob's lock before it is
+//! deleted, so that a repair and a sweep cannot both claim it. Each command takes a batch of one
+//! drive's strays and sends the same few statements for any batch size.
 
 use std::collections::BTreeSet;
 

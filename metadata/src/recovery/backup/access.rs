@@ -1,5 +1,8 @@
 //! Keeps a restore from undoing later revocations.
 //!
+//! A *state* is the access-related rows of one backup or database. [`plan_access`] runs before the
+//! restore, and the operator sees its result.
+//!
 //! The backup is compared with the newest state that can still be read. The restored store allows
 //! only what both allow, and denies what either denies. It therefore revives no key that was
 //! revoked since, and keeps no permission that an attacker added since. The changes are made in the
@@ -46,7 +49,7 @@ pub struct AccessPlan {
     pub source: Option<String>,
     /// The locations that could not be used, with the reasons.
     pub failures: Vec<String>,
-    /// The later restrictions that are kept.
+    /// The restrictions made after the backup that the restore preserves.
     pub kept: Vec<String>,
     /// Access that the backup grants and that could not be checked against a newer state.
     pub open: Vec<String>,

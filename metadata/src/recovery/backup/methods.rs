@@ -1,4 +1,7 @@
 //! Metadata backups, and the reconcile state after a restore.
+//!
+//! After a restore or rollback, the database is in the *reconcile* state: nothing is deleted until
+//! an operator has compared it with the drives.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Restores a backup into a new SQLite file or an empty PostgreSQL database. The store must not be
 //! running meanwhile.
+//!
+//! The backup is an *image*: a copy of all rows in one stream. The restored database begins a new
+//! *epoch*, a number that the drives record too, so that they refuse the replaced database.
 
 use std::io;
 use std::path::PathBuf;
@@ -43,7 +46,7 @@ pub struct Restore {
 
 /// The target database of a restore.
 pub enum RestoreInto {
-    /// An SQLite file. An existing database there is set aside.
+    /// An SQLite file. An existing database at that path is renamed.
     Sqlite(PathBuf),
     /// A `postgres://...` URL of a database that contains no metadata.
     Postgres(String),

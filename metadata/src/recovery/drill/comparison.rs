@@ -1,4 +1,6 @@
-//! The checksums of one range's rows, from the database and from the journal. All methods block on the temporary file.
+//! Compares one range of rows in the live database with the same range as replayed from the
+//! journal, for a [drill](super). A temporary SQLite file holds a checksum of each row from both
+//! sides. All methods block on that file.
 
 use std::collections::BTreeMap;
 

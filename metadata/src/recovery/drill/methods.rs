@@ -1,4 +1,5 @@
-//! The requests for drills and their results: see [`crate::recovery::drill`].
+//! Requests recovery drills and stores their results. A *drill* replays the journal on the drives
+//! and compares the result with the live database. See [`crate::recovery::drill`].
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Loads rows into PostgreSQL by COPY, without triggers, and builds each table's indexes after its rows.
+//! Loads the rows of an image (a complete copy of the metadata) into PostgreSQL by COPY, without
+//! triggers, and builds each table's indexes after its rows.
 
 use sqlx::{AssertSqlSafe, PgConnection};
 
@@ -77,7 +78,8 @@ impl Bulk {
 
     pub(super) async fn finish(mut self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
         run(connection, &self.builds).await?;
-        // Replace the context generation, as the disabled triggers would have done.
+        // Replace the token that invalidates the gateways' cached settings, as the disabled
+        // triggers would have done.
         let generation = "UPDATE meta SET value = replace(CAST(gen_random_uuid() AS TEXT), '-', '') WHERE name = 'context_generation'";
         self.afterwards.push(generation.to_owned());
         run(connection, &self.afterwards).await

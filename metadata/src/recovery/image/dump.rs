@@ -1,4 +1,5 @@
-//! Writes an image: all rows of all tables of one snapshot, in chunks.
+//! Writes an image, the format of backups and of the journal's base: all rows of all tables of one
+//! snapshot, in chunks.
 //!
 //! It uses the database's own snapshot, so writes continue meanwhile.
 

@@ -1,4 +1,5 @@
-//! Writes an image's frames into chunks, and reads them back with full validation.
+//! The file format of an image (a complete copy of the metadata). Writes its frames into chunks,
+//! and reads them back with full validation.
 //!
 //! ```text
 //! HFIMAGE\0, version (2), zeros (6)

@@ -1,4 +1,5 @@
-//! Loads an image into a database whose tables exist. Their previous rows are deleted.
+//! Loads an image (a complete copy of the metadata) into a database whose tables exist. Their
+//! previous rows are deleted.
 //!
 //! The load is one transaction, so a failed load changes nothing.
 
@@ -73,7 +74,8 @@ pub(crate) async fn load_counting(
             Frame::End => {}
         }
     }
-    // Last, so that SQLite's triggers do not replace the generation: a recovered database equals its original.
+    // Insert this row last, or SQLite's triggers would overwrite it and a recovered database would
+    // differ from its original.
     if let Some((table, row)) = generation {
         target.insert(&mut bulk, table, &[row]).await?;
     }
@@ -86,7 +88,8 @@ pub(crate) async fn load_counting(
         .map_err(|error| ImageError::Io(std::io::Error::other(error)))
 }
 
-/// Whether a row of `meta` holds the context generation.
+/// Whether a row of `meta` is `context_generation`, the token that triggers replace whenever a
+/// cached setting changes.
 fn is_generation(row: &[Cell]) -> bool {
     matches!(row.first(), Some(Cell::Text(name)) if name == "context_generation")
 }

@@ -1,5 +1,8 @@
 //! The list of tables, with their columns in order and their key columns. It is read from the
 //! database itself, so a new table cannot be missed.
+//!
+//! Images (complete copies of the metadata) and the journals use it. They leave out the *derived*
+//! tables, such as the placement index, which can be rebuilt from the others.
 
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, Row as _, SqliteConnection};

@@ -1,4 +1,5 @@
-//! Writes an image to several drives at once, in the background.
+//! Writes an image (a complete copy of the database) to several drives at once, in the background.
+//! The image is the journal's *base*: a recovery loads it and replays the later records.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Captures the rows that a group changes. Temporary triggers on every table of the writer's
-//! connection pass each changed row to a function that encodes it for the journal.
+//! Captures the rows that a commit group (the commands that share one SQLite transaction) changes.
+//! Temporary triggers on every table of the writer's connection pass each changed row to a function
+//! that encodes it for the journal.
 //!
 //! An SQLite rollback does not undo the captured changes, so the writer discards them itself
 //! whenever it rolls back to a savepoint. No command continues after a failed statement, because on

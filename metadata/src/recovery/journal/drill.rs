@@ -1,4 +1,8 @@
-//! SQLite and its journal, as a [drill](crate::recovery::drill) reads them.
+//! Gives a [drill](crate::recovery::drill) access to SQLite and to its journal. A *drill* replays
+//! the journal on the drives and compares the result with the live database.
+//!
+//! The journal is an *image* (a complete copy) followed by one record per commit group. A group is
+//! identified by its random *mark*.
 
 use std::fmt::Display;
 use std::io;

@@ -1,8 +1,8 @@
 //! Ends the journal after the metadata has moved to a database that does not use it.
 //!
 //! The journal's files are then older than that database, and must never again be taken for the
-//! newest state, whatever else is lost. Each drive therefore gets a final notice with the new
-//! epoch, and its older files are deleted.
+//! newest state, whatever else is lost. Each drive therefore gets a final *notice* file with the
+//! new epoch (a number that rises with each restore or move), and its older files are deleted.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Schedules the checks of the holders' files for damage.
+//! Schedules background checks of the journal's files for damage, on one holder at a time. The
+//! *holders* are the drives that store the journal.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,10 @@
 //! Compares a database with its journal on the drives: which of the two is ahead, and whether one
 //! continues the other's history.
+//!
+//! SQLite commits commands in *groups*. Each group has a number, a random id (its *mark*) and one
+//! journal record. Each record also names the mark before it, so the records form a history. The
+//! database counts its own *starts* (see `terms`), which exposes an old copy of it. The *epoch*
+//! rises each time the metadata is restored or moved to another database.
 
 use std::collections::{HashMap, HashSet};
 

@@ -2,9 +2,12 @@
 //! committed, replaces drives that fail, and writes a new image when the records outgrow the old
 //! one.
 //!
+//! A *group* is the commands that SQLite commits together, and an *image* is a complete copy of the
+//! database. The *holders* are the drives that store the journal.
+//!
 //! A drive *counts* as a holder once it has an image and every record after it. Each change of the
-//! holders starts a new *term*. The term is announced to every drive that accepts writes, and must
-//! reach enough drives before a group relies on it.
+//! holders starts a new *term*. The term is announced by a *notice* file on every drive that
+//! accepts writes, and must reach enough drives before a group relies on it.
 //!
 //! Within a term, every group is on all holders, and a failing holder ends the term. A recovery
 //! therefore learns from any one holder what was acknowledged, and from the notices on the other
@@ -72,7 +75,7 @@ pub(crate) struct JournalManager {
     /// The drives that existed when the term began.
     drives: BTreeSet<DriveId>,
     quorums: Quorums,
-    /// Members that were removed, or that the operator has declared lost.
+    /// Members of the quorum that were removed, or that the operator has declared lost.
     lost: BTreeSet<DriveId>,
     /// Set until the first term of this process begins.
     postponed: Option<Postponed>,
@@ -96,13 +99,13 @@ pub(crate) struct JournalManager {
     image_ms: Option<u64>,
     last_complaint: String,
     board: Arc<Mutex<SharedJournalState>>,
-    /// The mutant's last append. The next append waits for it, because records out of order would
-    /// be a different fault.
+    /// For fault injection: the delayed append of the deliberately broken build. The next append
+    /// waits for it, because records out of order would be a different fault.
     late_append: Option<std::thread::JoinHandle<()>>,
 }
 
 impl JournalManager {
-    /// Returns the shared board on which [`JournalStatus`] is kept up to date.
+    /// Returns the shared state in which [`JournalStatus`] is kept up to date.
     pub(crate) fn status(&self) -> Arc<Mutex<SharedJournalState>> {
         Arc::clone(&self.board)
     }

@@ -1,4 +1,8 @@
 //! The names of the journal's files on a drive. They sort by kind and then by age.
+//!
+//! The *holders* are the drives that store the journal. A *term* is a period with one set of
+//! holders, and a *notice* is the file that announces a term on each drive. The *epoch* rises each
+//! time the metadata is restored or moved to another database.
 
 use super::Position;
 

@@ -1,5 +1,6 @@
-//! A notice is a file that lists the drives that hold the journal in a term. Every writable drive
-//! has one.
+//! A notice is a file that lists the drives that hold the journal (the *holders*). Every writable
+//! drive has one. Each change of holders begins a new *term*, and each restore of the metadata a
+//! new *epoch*.
 //!
 //! Notices distinguish a drive that was offline from a current one, and an old database from the
 //! current one. A drive or database is outdated if a notice has a later epoch or term than its own.

@@ -1,5 +1,9 @@
 //! How many drives hold the journal, and how many a commit needs.
 //!
+//! The *holders* are the drives that store the journal. A *term* is a period with one set of
+//! holders, and a *notice* is the file that announces a term on each drive. The *members* are the
+//! drives that count towards the quorum.
+//!
 //! A term commits only when at least half of the members have its notice, and a start needs more
 //! than half. Every start therefore sees the newest term, even if its database is missing or an old
 //! copy, and two halves never both commit.

@@ -1,5 +1,7 @@
-//! A record holds the row changes of one group of commands, and the group's position in the
-//! history.
+//! The format of a journal record. It holds the row changes of one *group* (the commands that
+//! SQLite commits together), and the group's position in the history. A *mark* is a group's random
+//! id. The *term* rises with each change of the journal's drives, and the *epoch* with each
+//! restore.
 //!
 //! ```text
 //!  0  4  HFJR                         56  8  group

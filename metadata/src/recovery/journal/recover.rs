@@ -10,6 +10,11 @@
 //! Recovery never creates an empty database in place of a lost one, and never mistakes an older
 //! state for the newest. Unless the drives prove that no newer state exists elsewhere, the operator
 //! decides.
+//!
+//! SQLite commits commands in *groups*. Each group has a number, a random id (its *mark*) and one
+//! journal record. A rebuild loads an *image* (a complete copy of the database) and replays the
+//! *chain* of records after it. The *survey* is the summary of the journal files on all available
+//! drives.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,5 @@
-//! A segment is a file on a drive to which one writer appends records for as long as it lives.
+//! The format of a segment: a journal file on a drive, to which one writer appends records for as
+//! long as it lives.
 //!
 //! ```text
 //!  0  8  HFJOURNL                     48 16  id of the segment, random

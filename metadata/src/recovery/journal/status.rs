@@ -1,4 +1,8 @@
 //! The journal's status, and the damage that was found and is not repaired yet.
+//!
+//! The *holders* are the drives that store the journal. A *term* is a period with one set of
+//! holders, and a *notice* is the file that announces a term on each drive. An *image* is a
+//! complete copy of the metadata in one stream.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,13 @@
 //! Combines the journal files of all available drives. It finds the newest history on them, and
 //! determines whether a missing drive could have a newer one.
+//!
+//! Three kinds of file are read:
+//!
+//! - An *image* (a *base*) is a complete copy of the database.
+//! - A *segment* has one record per commit group. A record carries its group's random id, the
+//!   *mark*, and that of the group before.
+//! - A *notice* lists the drives that hold the journal (the *holders*) during one *term*. Terms
+//!   rise with each change of holders, and *epochs* with each restore.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! Makes the journal's terms increase with every start, whichever drives a start sees.
+//! Makes the journal's terms increase with every start, whichever drives a start sees. A *term*
+//! numbers a period in which one set of drives holds the journal, and recovery trusts the highest
+//! term.
 //!
 //! Two starts need not see any drive in common. If a start took the term after the newest on *its*
 //! drives, drives that were offline could return with a higher term and older records, and be

@@ -1,4 +1,9 @@
 //! The rules that create, update and expire restore points. They do not access the database.
+//!
+//! A *restore point* is a state that PostgreSQL has lost, for example by a rollback, but that the
+//! journal on the drives still has. The event that lost it is a *break*. A point is *open* until
+//! the operator chooses between it and the database, and *kept* until it expires or is released. A
+//! *segment* is one increment of the journal, and the *epoch* rises with each restore or rollback.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +37,7 @@ pub(crate) struct Ledger {
     /// Whether the database waits for `reconcile --confirm`.
     #[serde(skip)]
     pub(super) is_pending: bool,
-    /// The trusted time, against which points expire.
+    /// The time against which points expire. It stands still while the clock is not trusted.
     #[serde(skip)]
     pub(super) now_ms: u64,
     /// How far the clock is ahead of `now_ms`. After loading an old dump, the trusted time may
@@ -198,7 +203,7 @@ impl Ledger {
                 "restore point {name} is kept until you restore it or confirm the database: `holdfast admin status` shows both ways"
             )));
         }
-        // A day back is in the past on every machine's clock.
+        // Expire the point a day ago, so that the time has passed on every machine's clock.
         point.keep_until(now_ms.saturating_sub(DAY_MS), now_ms);
         Ok(*point)
     }

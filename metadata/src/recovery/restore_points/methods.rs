@@ -1,4 +1,7 @@
-//! Restore points, and the holds on S3 requests: see [`crate::recovery::restore_points`].
+//! Reads and updates restore points, and the *hold*: the reason why S3 requests are refused
+//! although the database works. A *restore point* is a state that PostgreSQL has lost, for example
+//! by a rollback, but that the journal on the drives still has. See
+//! [`crate::recovery::restore_points`].
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,8 +74,8 @@ impl Metadata {
         let stored = run_query!(self.reader, rows::read())?;
         let (evidence, mut updated) = (stored.evidence(survey), stored.clone());
         updated.update(&evidence);
-        // The pin of kept points is rewritten every time, because an older release lets an operator
-        // remove it.
+        // Always rewrite the row of `backups` that protects the points' data, because an older
+        // release lets an operator remove it.
         if updated == stored && stored.kept().is_empty() {
             return Ok(stored.points);
         }

@@ -1,4 +1,6 @@
-//! Stores the [`Ledger`] as a row of `meta`, together with two rows derived from it.
+//! Stores the [`Ledger`] of restore points as a row of `meta`, together with two rows derived from
+//! it. A *restore point* is a state that PostgreSQL has lost, for example by a rollback, but that
+//! the journal on the drives still has.
 //!
 //! The first is a row of `backups` with the earliest possible time, so that older releases delete
 //! nothing either. A later time would be wrong, because this database's garbage may be live in a

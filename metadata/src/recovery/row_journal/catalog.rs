@@ -1,5 +1,5 @@
-//! Generates the journal's statements from the schema, and decodes the rows that PostgreSQL
-//! returns.
+//! Generates the statements of PostgreSQL's journal from the schema, and decodes the rows that they
+//! return.
 
 use std::collections::BTreeMap;
 
@@ -59,9 +59,9 @@ impl Catalog {
         Ok(used.collect())
     }
 
-    /// Returns the next rows of a walk, with their table names. One statement covers all tables,
-    /// because most are nearly empty and the leader may be far away. PostgreSQL runs subqueries
-    /// with a LIMIT in order, never in parallel.
+    /// Returns the next rows of a walk (the incremental copy of all tables), with their table
+    /// names. One statement covers all tables, because most are nearly empty and the leader may be
+    /// far away. PostgreSQL runs subqueries with a LIMIT in order, never in parallel.
     pub(super) async fn page(
         &self,
         connection: &mut PgConnection,

@@ -1,4 +1,5 @@
-//! Resolves violations of unique indexes among replayed rows: the row that was journalled last stays.
+//! Resolves violations of unique indexes among the rows replayed from PostgreSQL's journal: the row
+//! that was journalled last stays. The rows are in a temporary SQLite file (see `staging`).
 //!
 //! A journal that lacks a deletion has both the deleted row and its successor, and a restore would fail on them.
 

@@ -1,4 +1,9 @@
 //! Gives a [drill](crate::recovery::drill) access to PostgreSQL and to one region's journal chain.
+//!
+//! A *drill* replays the journal on the drives and compares the result with the live database.
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start. A segment's *stamp* is a rising number that orders it in the chain.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! The names and contents of the journal's files. `docs/internals/formats.md` describes both.
+//!
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start. A large segment is stored as several files, its *parts*.
 
 use std::collections::BTreeMap;
 use std::fmt;

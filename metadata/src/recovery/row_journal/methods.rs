@@ -1,4 +1,9 @@
-//! The journal of PostgreSQL: see [`crate::recovery::row_journal`].
+//! The handle's methods for PostgreSQL's journal on the drives. See
+//! [`crate::recovery::row_journal`].
+//!
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start.
 
 use async_recursion::async_recursion as boxed;
 

@@ -1,4 +1,6 @@
-//! Merges a chain into an image, which can be restored like a backup.
+//! Rebuilds the database from PostgreSQL's journal. It merges a *chain* (one region's sequence of
+//! journal files) into an *image* (a complete copy of the metadata), which can be restored like a
+//! backup.
 //!
 //! A row that would make the restore fail is omitted and reported, so that the other rows can still
 //! be restored.

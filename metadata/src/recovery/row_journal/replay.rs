@@ -1,4 +1,5 @@
-//! Reads the files of a chain and decodes their rows, for a recovery and for a drill.
+//! Reads the files of a *chain* (one region's sequence of PostgreSQL journal files) and decodes
+//! their rows. A recovery uses it, and so does the drill that rehearses one.
 
 use std::collections::{BTreeSet, VecDeque};
 

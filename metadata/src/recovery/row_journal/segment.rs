@@ -1,4 +1,10 @@
 //! Reads one segment from a snapshot of the database, and hands its files to the drives.
+//!
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start. Triggers copy each changed row into a queue table, from which a segment is read. A stored
+//! segment counts once it is *confirmed* in the database. A segment's *stamp* is a rising number
+//! that orders it in the chain.
 
 use std::io;
 use std::pin::pin;

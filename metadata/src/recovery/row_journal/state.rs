@@ -1,5 +1,10 @@
 //! The progress of each region's chain, and the commands that update it. All statements are for
 //! PostgreSQL.
+//!
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start. A segment's *stamp* is a rising number that orders it in the chain. Triggers copy each
+//! changed row into a queue table, where it stays until every region has stored it.
 
 use async_trait::async_trait;
 use holdfast_types::Region;

@@ -1,4 +1,9 @@
 //! Lists the journal files on the drives, and determines which database states they can recover.
+//!
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start. A segment's *stamp* is a rising number that orders it in the chain. A state is
+//! recoverable if no file is missing between the start of a finished walk and that state's segment.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;

@@ -1,5 +1,6 @@
-//! Detects truncated tables. A queue overflow also ends a chain, but only a truncation removes rows
-//! from the database.
+//! Detects truncated tables for PostgreSQL's journal. A TRUNCATE bypasses the row triggers that
+//! fill the journal's queue, so the journal must start again with a new chain of files. A queue
+//! overflow also ends a chain, but only a truncation removes rows from the database.
 
 use std::collections::BTreeSet;
 use std::pin::pin;

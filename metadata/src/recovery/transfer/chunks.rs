@@ -1,4 +1,5 @@
-//! Streams an image from one database to the other, without an intermediate file.
+//! Streams an image (a complete copy of the metadata) from one database to the other, without an
+//! intermediate file.
 
 use std::io::{self, Read};
 

@@ -1,4 +1,5 @@
-//! Queries for the database's epoch and for whether it is a copy.
+//! Queries for the database's epoch, and for whether it is the still unused copy made by a
+//! migration between SQLite and PostgreSQL.
 
 use holdfast_metadata_macros::query;
 

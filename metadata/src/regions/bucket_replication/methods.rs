@@ -1,4 +1,7 @@
 //! Replication rules of buckets, and regions that are declared down.
+//!
+//! While an operator has declared a region down, a bucket can *waive* it: its writes then do not
+//! wait for that region.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;

@@ -1,4 +1,10 @@
 //! The statements that begin and settle a batch of copies. `$1` is a list, and `$2` the destination region.
+//!
+//! An *attempt* to copy a blob has its own generation number. To *begin* it reserves the target
+//! drives by recording each fragment as a *stray* (a fragment that no placement lists), so that a
+//! crash leaves no untracked fragment. To *settle* it replaces those rows with a placement. A
+//! *doomed* stray is already marked for deletion. A *copy on demand* is a region's cached copy of a
+//! blob. It can be evicted, unlike the *full copy* that a policy requires.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +34,7 @@ pub(crate) struct LockedBlob {
     /// has dropped. An earlier attempt may settle after a later one has begun.
     pub(crate) highest_generation: u32,
     pub(crate) strays: Vec<NotedStray>,
-    /// The buckets whose objective this copy has missed, each with the deadline.
+    /// The buckets whose recovery point objective this copy has missed, each with the deadline.
     overdue: Vec<(i64, u64)>,
 }
 

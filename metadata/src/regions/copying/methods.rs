@@ -1,4 +1,7 @@
 //! The queries and commands of a region's copy worker, and its bandwidth limits.
+//!
+//! The worker reads pending (*owed*) copies, *begins* them by reserving drives, writes the
+//! fragments, and *settles* them by recording where they are. See [`crate::regions`].
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Generation};

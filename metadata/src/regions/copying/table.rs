@@ -1,5 +1,10 @@
 //! The table `owed_copies`: pending copies of blobs to regions.
 //!
+//! A region's *watermark* is the time up to which it has all writes, and an *objective* is the time
+//! allowed for a copy. A *copy on demand* is a region's cached copy of a blob. It can be evicted,
+//! unlike the *full copy* that a policy requires. A *fallback* is an overwritten version that is
+//! kept until its replacement has reached the other regions.
+//!
 //! - **The transaction that creates a version queues its copies**, using the policy at that moment
 //!   and not the one that the gateway read earlier. A backfill scan (`backfill.rs`) queues the
 //!   objects that predate the region in their policy.

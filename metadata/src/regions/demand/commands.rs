@@ -1,6 +1,10 @@
 //! Commands that report reads, and that queue and drop copies on demand. The invariants are in
 //! `table.rs`.
 //!
+//! A *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full
+//! copy* that a policy requires. A copy has *ended* once it was promoted to a full copy, cancelled
+//! or deleted.
+//!
 //! The leader may be in a distant region, so each command handles a batch of any size in a fixed
 //! number of round trips.
 

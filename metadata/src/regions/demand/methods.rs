@@ -1,4 +1,6 @@
-//! Copies on demand: see [`crate::regions::demand`].
+//! The handle's methods for copies on demand. A *copy on demand* is a region's cached copy of a
+//! blob. It can be evicted, unlike the *full copy* that a policy requires. See
+//! [`crate::regions::demand`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,9 @@
 //! Queries on copies on demand, for the copy worker and the operator. See
 //! [`crate::regions::demand`].
+//!
+//! A *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full
+//! copy* that a policy requires. A *placement* records which drives hold a blob's fragments in one
+//! region.
 
 use std::collections::BTreeMap;
 

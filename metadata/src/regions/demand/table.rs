@@ -1,5 +1,9 @@
 //! The tables for copies on demand, their totals, and read reports.
 //!
+//! A *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full
+//! copy* that a policy requires. A *placement* records which drives hold a blob's fragments in one
+//! region.
+//!
 //! - **A copy on demand is an ordinary placement with a row in `demand_copies`**, so reads, repair,
 //!   drain and the sweep need no special case. `intact.rs` excludes it wherever a copy counts as
 //!   protection.

@@ -1,12 +1,16 @@
 //! Finds the copies that are damaged beyond their parity, at a bounded cost.
 //!
+//! A *debt* is a row that records a missing or damaged fragment for repair. A *placement set* is
+//! the blobs that have the same layout, drives and missing fragments. The placement index counts
+//! and lists the members of each set.
+//!
 //! If there are few debts, all are examined. After the loss of a node there are millions, and
 //! nearly all of their blobs are readable. The placement index then supplies the candidates: the
 //! members of unreadable sets, and the blobs that are not indexed yet. If there are too many
 //! candidates as well, the result lists the regions for which it is incomplete.
 //!
-//! Pins, snapshots and safe points record that a region has received their objects. Their reports
-//! subtract this damage.
+//! Cache pins, snapshots and safe points (a bucket's last fully replicated state) record that a
+//! region has received their objects. Their reports subtract this damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 

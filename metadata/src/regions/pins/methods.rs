@@ -1,4 +1,5 @@
-//! Pins: see [`crate::regions::pins`].
+//! The handle's methods with which a region's copy worker processes pins. A *pin* keeps the objects
+//! under a prefix in a region's cache. See [`crate::regions::pins`].
 
 use async_recursion::async_recursion as boxed;
 
@@ -30,8 +31,8 @@ impl Metadata {
         }
     }
 
-    /// Records the result of a window, after as many of its absent blobs were queued as the budget
-    /// allows.
+    /// Records the result of a window (the next batch of a pin's blobs), after as many of its
+    /// absent blobs were queued as the budget allows.
     ///
     /// # Errors
     /// If the database fails.

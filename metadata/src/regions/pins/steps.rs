@@ -1,4 +1,6 @@
-//! The steps in which the copy worker processes a pin.
+//! The steps in which the copy worker processes a pin. A *pin* keeps the objects under a prefix in
+//! a region's cache. A *copy on demand* is a region's cached copy of a blob. It can be evicted,
+//! unlike the *full copy* that a policy requires.
 //!
 //! 1. The worker lists the prefix and records the blobs that have no intact full copy in the
 //!    region.

@@ -1,4 +1,7 @@
-//! The queries that an audit runs. See [`crate::repair::audit`].
+//! The queries with which `verify` checks the metadata's consistency. See [`crate::repair::audit`].
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. Its *owner* is that
+//! version or part.
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, DriveId, FragmentId};

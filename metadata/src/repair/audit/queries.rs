@@ -1,4 +1,9 @@
-//! Queries for the audit. See [`crate::repair::audit`].
+//! Queries with which `verify` checks that versions, blobs and placements are consistent. See
+//! [`crate::repair::audit`].
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
+//! which drives hold a blob's fragments in one region. A *debt* is a row that records a missing or
+//! damaged fragment for repair.
 //!
 //! Every statement is bounded by a page size or limit, so it does not slow down a live store.
 //! `OFFSET 0` in an `EXISTS` keeps PostgreSQL from hashing the whole table for every page.

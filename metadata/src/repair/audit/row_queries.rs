@@ -1,6 +1,10 @@
 //! Audit queries for orphaned rows, usage totals, the change log and queue lengths. See
 //! [`crate::repair::audit`].
 //!
+//! A *slice* is a version's or part's reference to a byte range of a blob. The *release queue*
+//! holds removed versions and ended uploads whose slices a worker deletes in small batches. A key's
+//! *head* is its row in `heads`, which serves as its lock and counts its changes (its *sequence*).
+//!
 //! Everything except the totals is read in pages. Each page is one statement, so it sees a
 //! consistent state, and it looks up related rows through an index. A bucket's totals are computed
 //! in one statement, because they are exact only in a single state and readers don't block writers.

@@ -1,4 +1,6 @@
-//! Tasks that processes share: see [`crate::repair::move_tasks`].
+//! Lets the process that plans repairs, moves and copies hand batches of them (*tasks*) to other
+//! processes. The planner *posts* and *collects* tasks, and the others *claim* and *report* them.
+//! See [`crate::repair::move_tasks`].
 
 use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;

@@ -1,5 +1,8 @@
 //! The commands on `move_tasks`. See [`crate::repair::move_tasks`].
 //!
+//! A *task* is a batch of repairs, moves or copies. The process with the worker's lease *posts* it,
+//! another process *claims* and runs it, and the poster *collects* the outcome.
+//!
 //! - `claimed_until_ms` is 0 until a task is claimed, and is never reset.
 //! - `region` names a queue. Copies have their own queue, so that older releases don't claim them.
 //! - Each transaction of the claiming process locks the task's row. The lease holder can therefore

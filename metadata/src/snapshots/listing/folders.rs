@@ -1,6 +1,9 @@
 //! Finds the next entries of a listing with a delimiter in two round trips, regardless of how many
 //! keys each folder has.
 //!
+//! The listing is of a *view*: the objects that a bucket had in a past state, or that a fork
+//! inherits. They are spread over several tables, not every row of which is in the view.
+//!
 //! A skip scan of each table finds the first key of each entry. If one of these keys has an object
 //! in the view, the entry exists. Only the other folders have to be searched.
 

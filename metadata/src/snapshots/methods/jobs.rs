@@ -1,4 +1,8 @@
-//! Restores, forks, and the background work of history.
+//! The handle's methods for restores of a bucket, for forks, and for the history worker.
+//!
+//! A *fork* is a bucket that inherits the objects of a past state of another bucket, its *base*. A
+//! *cut* is a numbered, consistent state of a bucket. The worker's *review* drops unneeded cuts,
+//! and *pruning* then deletes their rows from the undo log.
 
 use std::collections::BTreeMap;
 

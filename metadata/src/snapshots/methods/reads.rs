@@ -1,4 +1,9 @@
 //! Reads of past states, of forks and of change feeds.
+//!
+//! A *point* names a past state of a bucket, such as a snapshot or a time. A *fork* is a bucket
+//! that inherits the objects of a past state of another bucket, its *base*. A *sparse range* is a
+//! key range with many rows but few objects at that point. Its keys are stored to speed up later
+//! listings.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Advances safe points. A changed bucket gets a cut, which becomes the point once the region has
-//! all its objects.
+//! Advances safe points. A *safe point* is the newest cut of a bucket whose objects have all
+//! reached a region. A *cut* is a numbered, consistent state of the bucket. A changed bucket gets a
+//! new cut, the *next point*, which replaces the safe point once the region has all its objects.
 //!
 //! The check walks the keys written since the point, or all keys if there is no point. It waits at
 //! the first page with a missing object. Writes queue their own copies, so the check queues only
@@ -253,7 +254,8 @@ pub(crate) async fn check(
     let Some(bucket) = bucket else {
         return Ok(None);
     };
-    // Without a selection, every cut would look complete. Most buckets need no round trip for their classes.
+    // If nothing sends this bucket's objects to the region, every cut would look complete. The
+    // first test saves most buckets the round trip for their storage classes.
     if !policies.replicates(&bucket, &[], region)
         && !policies.replicates(&bucket, &classes::of(tx, id).await?, region)
     {

@@ -1,6 +1,8 @@
 //! Creates and removes safe points, so that a bucket has one in each region that its policy, its
 //! rules or its objects' storage classes name.
 //!
+//! A *safe point* is the newest state of a bucket whose objects have all reached a region.
+//!
 //! While any region is offline, a point that is no longer wanted is kept without advancing. An
 //! operator removes a lost region's rules before forgetting it, and then needs the point.
 
@@ -21,7 +23,8 @@ use crate::regions::queries::region;
 use crate::snapshots::histories::{self, HistoryRow, request_review};
 use crate::sql::{Tx, values};
 
-/// The column `selection` of each of a bucket's rows.
+/// The column `selection` of each of a bucket's rows in `safe_points`, by region. It describes
+/// which objects the region gets, so that a change of the policies is noticed.
 type Selections = BTreeMap<Region, String>;
 
 /// Returns the rows that a bucket should have, given its existing rows `found`.

@@ -1,5 +1,9 @@
 //! Finds the objects that the check of the next safe point is waiting for. A region's copy worker
 //! copies them first.
+//!
+//! A *safe point* is the newest cut of a bucket whose objects have all reached a region. The *next*
+//! safe point is a later cut (a numbered, consistent state of the bucket) whose objects are still
+//! arriving.
 
 use holdfast_types::Region;
 

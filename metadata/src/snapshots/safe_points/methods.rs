@@ -1,4 +1,6 @@
-//! Safe points.
+//! The handle's methods that advance safe points and recover objects from them. A *safe point* is
+//! the newest cut of a bucket whose objects have all reached a region. A *cut* is a numbered,
+//! consistent state of a bucket. See [`crate::snapshots::safe_points`].
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;

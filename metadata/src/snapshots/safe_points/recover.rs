@@ -1,11 +1,16 @@
 //! Recovers objects from safe points after the loss of a region.
 //!
+//! A *cut* is a numbered, consistent state of a bucket. A *safe point* is the newest cut of a
+//! bucket whose objects have all reached a region. An object is *lost* if its bytes were only in a
+//! region that an operator has given up (*forgotten*).
+//!
 //! Lost objects don't block the next point. Forgetting a region therefore first saves each point
 //! that a recovery may need as a *loss snapshot*, named `loss-TIME`.
 //!
-//! A recovery restores a key's newest [survivor](super::survivors) if the current object is lost.
-//! On request, it also restores the snapshot's keys that were deleted. It never changes a readable
-//! object, and it keeps the key's later access restrictions.
+//! A recovery restores a key's newest [survivor](super::survivors), an earlier object whose bytes
+//! still exist, if the current object is lost. On request, it also restores the snapshot's keys
+//! that were deleted. It never changes a readable object, and it keeps the key's later access
+//! restrictions.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::RangeInclusive;

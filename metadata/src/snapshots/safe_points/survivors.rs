@@ -11,6 +11,10 @@
 //!   takes its place.
 //! - If the snapshot lacks the key, all objects written before the snapshot count as deleted, even
 //!   if no delete marker remains.
+//!
+//! A *fallback* is an overwritten version that is kept until its replacement has reached the other
+//! regions. A *cut* is a numbered, consistent state of a bucket. The *loss snapshot* names the last
+//! cut that was fully replicated before the loss.
 
 use crate::error::Result;
 use crate::model::{BucketId, Version};

@@ -1,4 +1,6 @@
-//! Examines a version or upload that is due, and applies the current lifecycle rules to it.
+//! Applies the lifecycle rules to one version or upload: expires it, adds a delete marker, changes
+//! its storage class, or aborts the upload. The lifecycle worker sends these commands for each row
+//! whose *due time* (the time of its next check) has come.
 //!
 //! The bucket and the key are locked as for a client request. Then the command reads the version:
 //! its kind, whether and since when it is noncurrent, its tags, and the current rules. The due time

@@ -3,8 +3,8 @@
 //!
 //! The queue is an indexed column: each version and upload has the time at which it must be
 //! examined next. The cost of a pass is therefore proportional to the number of due rows. A writer
-//! sets the due time of its version in the same transaction, under the key's lock. A walk sets the
-//! due times of rows that are older than the rules.
+//! sets the due time of its version in the same transaction, under the key's lock. A *walk* (a
+//! paged scan of the bucket) sets the due times of rows that are older than the rules.
 //!
 //! A due time may be too early, but never too late. [`examine`] decides from the current version
 //! and the current rules, under the same locks as a request. It sets a new due time if no action is

@@ -1,5 +1,9 @@
 //! Replaces or removes the lifecycle rules of a bucket.
 //!
+//! Each set of rules has a random id, its *generation*. Each version and upload has a *due time*,
+//! at which the lifecycle worker applies the rules to it. After a change of the rules, a *walk*
+//! over the bucket recomputes the due times of existing rows.
+//!
 //! The bucket is locked exclusively. All earlier writes have therefore ended, and every later write
 //! sees the new generation and computes its due times from it. The walk starts after this command
 //! commits, so it visits every row whose due time came from other rules.

@@ -1,5 +1,7 @@
 //! Sets the due times of versions and uploads that are older than the rules, one page at a time.
 //!
+//! Each version and upload has a *due time*, at which the lifecycle worker applies the rules to it.
+//!
 //! A page is read without the keys' locks, so a version may change between the read and the update.
 //! The walk therefore only moves a due time earlier. A due time that is too early costs one extra
 //! check, while one that is too late would break a rule. Versions written during the walk get their

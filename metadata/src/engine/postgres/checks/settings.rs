@@ -48,7 +48,9 @@ impl ServerSettings {
         Some(self.0.7.as_str()).filter(|it| !it.is_empty())
     }
 
-    /// Whether `holdfast.single_site` names this very server. `cluster init` puts its name into `holdfast.server`.
+    /// Whether `holdfast.single_site` names this very server, which an operator's takeover does to
+    /// let it commit without a standby. `cluster init` puts the server's name into
+    /// `holdfast.server`.
     pub(crate) fn has_taken_over(&self) -> bool {
         self.single_site() == Some(self.0.8.as_str())
     }

@@ -1,4 +1,5 @@
-//! Reads the leader's [`Vitals`] in one round trip.
+//! Reads the leader's [`Vitals`] (transaction id age, replication slots, blocking locks) in one
+//! round trip.
 
 use std::sync::LazyLock;
 

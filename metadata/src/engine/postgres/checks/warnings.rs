@@ -11,8 +11,8 @@ use crate::config::Failover;
 /// the server.
 const LIMIT_LOCK: i32 = 0x6866_636e;
 
-/// Number of connections that a process has outside its pool: the watch, and a barrier or read
-/// lease.
+/// Number of connections that a process has outside its pool: one that watches the leader, and one
+/// that tests whether standbys confirm commits.
 const BESIDE_POOL: u32 = 2;
 
 /// Connections left free for status probes and for a starting process.

@@ -1,8 +1,12 @@
 //! Detects that a new leader lacks writes that this process has acknowledged.
 //!
-//! The marks on the drives reveal only a rollback of several seconds, but a promoted standby lacks
-//! the *last* commits. Each object write leaves a row with the id of its attempt. A process
-//! therefore remembers its most recent attempts, and checks their rows before it uses a new leader.
+//! The counters that the database writes to the drives (*marks*) reveal only a rollback of several
+//! seconds, but a promoted standby lacks the *last* commits. Each object write leaves a row with
+//! the id of its attempt (an `OpId`). A process therefore remembers its most recent attempts, and
+//! checks their rows before it uses a new leader.
+//!
+//! If a row is missing, the database enters the *reconcile* state, in which nothing is deleted
+//! until an operator confirms it.
 
 use std::collections::VecDeque;
 use std::time::Duration;

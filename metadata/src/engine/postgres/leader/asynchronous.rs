@@ -1,5 +1,8 @@
 //! Keeps a promoted asynchronous standby from serving before an operator has accepted the loss.
 //!
+//! PostgreSQL's *timeline* rises each time a standby is promoted. The *hold* refuses all S3
+//! requests.
+//!
 //! While the leader has only asynchronous standbys and `[metadata] failover` is unset, a row names its timeline. The
 //! row reaches the standbys with the log. So a leader on a later timeline that has the row was one of them, and every
 //! process can see that, also after a restart. The row then causes [`crate::recovery::restore_points::Hold::Promoted`].

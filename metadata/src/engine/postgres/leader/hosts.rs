@@ -1,4 +1,7 @@
 //! The PostgreSQL servers that a URL names, and the search for their leader.
+//!
+//! The *leader* is the server that accepts writes. PostgreSQL's *timeline* rises each time a
+//! standby is promoted. The *system identifier* is shared by a server and its standbys.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;

@@ -1,11 +1,12 @@
 //! Keeps a leader that was cut off from serving reads after another server has been promoted.
 //!
 //! Such a leader cannot commit, but it can still serve reads, and the processes in its region do
-//! not see the new leader. So if the servers are in several regions, each process commits a barrier
-//! every second. A standby in another region confirms it, which proves that the standby still
-//! followed this leader when the barrier was sent. The leader is used for [`TERM`] from then on. A
-//! failover manager must wait longer than that before it promotes a standby. Patroni waits its
-//! `ttl` minus its `loop_wait`, which is 15 s in `docker/regions`.
+//! not see the new leader. So if the servers are in several regions, each process commits a
+//! *barrier* (an empty transaction) every second. A standby in another region confirms it, which
+//! proves that the standby still followed this leader when the barrier was sent. The leader is used
+//! for [`TERM`] from then on, which is the *read lease*. A failover manager must wait longer than
+//! that before it promotes a standby. Patroni waits its `ttl` minus its `loop_wait`, which is 15 s
+//! in `docker/regions`.
 //!
 //! A commit succeeds without a warning if `synchronous_standby_names` is empty, or is emptied while
 //! it waits. A barrier therefore counts only if the setting required another region both before and

@@ -1,4 +1,6 @@
-//! Distinguishes rows that a database has lost from rows that a revocation deleted.
+//! Distinguishes rows that a database has lost from rows that a revocation deleted. A restore needs
+//! this when it compares the backup (`old`) with a newer state of the metadata (`new`), because it
+//! repeats only the revocations.
 //!
 //! Holdfast keeps no tombstones for permissions. A row therefore counts as lost only if Holdfast
 //! could not have produced the state without it.

@@ -1,5 +1,13 @@
 //! Narrows the access in a backup to that of a newer state, and describes the access that could not
 //! be checked.
+//!
+//! A restore uses this so that it undoes no later revocation. It works on four states of the IAM
+//! and bucket rows:
+//!
+//! - `old` is the backup.
+//! - `new` is the newest state that could be read.
+//! - `grants` is `new` plus the rows that `new` has lost by accident (see `losses`).
+//! - `restored` begins as a copy of `old`, and is the result.
 
 use std::collections::BTreeSet;
 

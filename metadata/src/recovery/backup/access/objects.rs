@@ -1,5 +1,6 @@
-//! Narrows the ACLs and tags of a backup's objects to those of a newer state, and finds objects
-//! that would lose their encryption.
+//! Narrows the ACLs and tags of a backup's objects to those of a newer state of the metadata, so
+//! that a restore does not expose an object that was made private since. Also finds objects that
+//! would lose their encryption.
 //!
 //! A store can have more objects than fit in memory. The newer versions are therefore written to a
 //! temporary SQLite database, and the backup is compared with it row by row. The resulting changes

@@ -1,4 +1,6 @@
-//! Writes the kept revocations into the database that is being restored.
+//! Repeats, in the database that is being restored, the revocations that were made after the
+//! backup. They are the difference between the backup's rows and the narrowed rows from `merge` and
+//! `objects`.
 
 use futures::TryStreamExt as _;
 use sqlx::{AssertSqlSafe, Row as _};

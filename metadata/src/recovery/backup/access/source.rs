@@ -1,4 +1,5 @@
-//! Reads a state of the metadata from an image or a database, without modifying it.
+//! Reads the access-related rows from an image (a backup file) or a database, without modifying it.
+//! A restore compares them with its backup to find later revocations.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};

@@ -1,4 +1,8 @@
 //! The access-related rows of one state of the metadata, and the ordering of two states.
+//!
+//! A *state* is read from a backup file (an *image*) or from a database. A restore compares its
+//! backup with the newest state, to find the permissions that were revoked since. The *epoch* rises
+//! each time the metadata is restored or moved to another database.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -270,8 +274,8 @@ impl State {
         )
     }
 
-    /// Returns a lower bound on the state's time. PostgreSQL has no commit groups, but marks its
-    /// drives every few seconds.
+    /// Returns a lower bound on the state's time. PostgreSQL has no commit groups, but records a
+    /// counter and a time for each drive every few seconds.
     pub(super) fn reached_ms(&self) -> u64 {
         let marks = self.rows("drive_marks").values();
         let marks = marks.map(|it| it.number("issued_ms").cast_unsigned());

@@ -1,4 +1,5 @@
-//! Intersects the statements of access policies, as JSON.
+//! Intersects the statements of access policies, as JSON. A restore uses this to allow only the
+//! requests that both the backup's policy and the later policy allow.
 //!
 //! The result is conservative. It matches only requests that both statements match, and is empty if
 //! the text does not prove an overlap.

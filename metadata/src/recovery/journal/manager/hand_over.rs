@@ -1,6 +1,10 @@
 //! Moves the journal off a holder that is being drained, or that is slow. A slow holder matters
 //! because every commit waits for all holders.
 //!
+//! The *holders* are the drives that store the journal. A *term* is a period with one set of
+//! holders, and a *notice* is the file that announces a term on each drive. A new holder first gets
+//! an *image*, a complete copy of the database.
+//!
 //! A new drive joins first, as it does after a failure. The old drive leaves in the term in which
 //! the new one begins to count, so the journal never has fewer holders than it should.
 

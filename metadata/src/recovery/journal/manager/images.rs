@@ -1,5 +1,9 @@
 //! Writes images of the database: to drives that join the journal, and to the holders so that old
 //! records can be deleted.
+//!
+//! An *image* is a complete copy of the database, and a *segment* is a file of the records that
+//! follow it. A drive becomes a *holder* of the journal once it has both. File names include the
+//! *term*, a number that rises with each change of holders.
 
 use std::io;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
 //! Adjusts the journal's number of holders and its quorum to the drives and the layouts. See
 //! [`crate::recovery::journal::quorum`].
 //!
+//! The *holders* are the drives that store the journal. A *term* is a period with one set of
+//! holders, and a *notice* is the file that announces a term on each drive. The quorum's *members*
+//! are the drives of which enough must have that notice before a commit.
+//!
 //! A quorum changes only while the old quorum is met, and only to a quorum that is also met. A
 //! member that is merely offline stays in it. Below the quorum, only the operator can help, by
 //! declaring members lost. Lost members do not count, and the next quorum leaves them out.

@@ -1,6 +1,11 @@
 //! Starts the first term of a process. With too few drives the start is postponed. The store is
 //! then read-only, and writes nothing to the journal until drives return or the operator declares
 //! some lost.
+//!
+//! The *holders* are the drives that store the journal. A *term* is a period with one set of
+//! holders, and a *notice* is the file that announces a term on each drive. The *survey* is the
+//! summary of the journal files on all available drives. The quorum's *members* are the drives of
+//! which a majority must be present for a start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
