@@ -1,4 +1,8 @@
-//! `GET /admin/v1/status`: the verdict, the findings, and the state of every part of the store.
+//! `GET /admin/v1/status`: the findings, and the state of every part of the store.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. The *verdict* is the worst severity among them. A *blob* is the stored bytes of
+//! one PUT or part. A *debt* is a missing fragment that awaits repair.
 
 pub(crate) mod cluster;
 pub mod forecast;
@@ -178,21 +182,22 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     Ok(status)
 }
 
+/// Returns the fields of the status whose numbers are estimates or lower bounds.
 fn inexact(
     totals: &Totals,
     lost_versions: u64,
     is_backlog_estimated: bool,
 ) -> BTreeMap<String, Inexact> {
-    let of = |accuracy| match accuracy {
+    let inexactness = |accuracy| match accuracy {
         Accuracy::Exact => None,
         Accuracy::Estimate => Some(Inexact::About),
         Accuracy::AtLeast => Some(Inexact::AtLeast),
     };
     let fields = [
-        ("open_uploads", of(totals.uploads_accuracy)),
-        ("blobs_with_debts", of(totals.debts_accuracy)),
-        ("debts", of(totals.debts_accuracy)),
-        ("garbage", of(totals.garbage_accuracy)),
+        ("open_uploads", inexactness(totals.uploads_accuracy)),
+        ("blobs_with_debts", inexactness(totals.debts_accuracy)),
+        ("debts", inexactness(totals.debts_accuracy)),
+        ("garbage", inexactness(totals.garbage_accuracy)),
         (
             "lost_versions",
             (lost_versions >= MOST_LOST_COUNTED).then_some(Inexact::AtLeast),
@@ -204,7 +209,7 @@ fn inexact(
     ];
     let fields = fields.into_iter();
     fields
-        .filter_map(|(field, how)| Some((field.to_owned(), how?)))
+        .filter_map(|(field, bound)| Some((field.to_owned(), bound?)))
         .collect()
 }
 

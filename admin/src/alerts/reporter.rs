@@ -1,5 +1,6 @@
-//! The alert loop of one process. Each round computes the findings, updates the ledger and posts
-//! the changes.
+//! The alert loop of one process. Each round computes the findings (the problems that `holdfast
+//! admin status` reports), updates the ledger and posts the changes to the webhook. The *ledger* is
+//! the record of open alerts that all processes share through the metadata.
 //!
 //! With the database, any process may post after claiming that right in the ledger, so a process
 //! that can't reach the webhook does not block the others.
@@ -37,6 +38,7 @@ const GATEWAY_EXTRA_ROUNDS: u32 = 2;
 /// Number of rounds without the database after which a process posts from its own copy of the
 /// ledger.
 const OUTAGE_ROUNDS: u32 = 2;
+/// Number of rounds after which a process renews its registration in the ledger.
 const REGISTER_ROUNDS: u32 = 2 * ROUNDS_PER_DELAY;
 /// A process that has not registered for this many rounds is considered stopped.
 const EXPIRY_ROUNDS: u32 = 10 * ROUNDS_PER_DELAY;
@@ -56,7 +58,7 @@ pub(super) enum Source {
 /// The state that the process saves in its local file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Saved {
+struct SavedState {
     /// The cluster's id. Empty until the process has reached the database for the first time.
     cluster: String,
     ledger: Ledger,
@@ -72,7 +74,7 @@ pub(super) struct Reporter {
     file: PathBuf,
     period: Duration,
     tracker: Tracker,
-    saved: Saved,
+    saved: SavedState,
     rounds_without_database: u32,
     /// Time of the start, or of the last round without the database.
     connected_since: Instant,
@@ -128,6 +130,8 @@ impl Reporter {
         }
     }
 
+    /// Computes the findings and passes them to the tracker. Returns the metadata, or `None` while
+    /// the process is still starting.
     async fn observe<'s>(&mut self, source: Option<&'s Source>) -> Option<&'s Metadata> {
         let (facts, process, metadata, extra_rounds) = match source {
             Some(Source::Worker(it)) => (it.gather_facts().await, &it.facts, &it.metadata, 0),
@@ -189,7 +193,7 @@ impl Reporter {
             let text = metadata.setting(SETTING).await.ok()?.unwrap_or_default();
             let stored = Ledger::parse(&text);
             let (mut ledger, now_ms) = (stored.clone(), metadata.clock_status().shown_ms);
-            self.enter(&mut ledger, now_ms);
+            self.merge_into(&mut ledger, now_ms);
             let mut events = ledger.unsent();
             if may_post && ledger.sender.is_none() && !events.is_empty() {
                 ledger.sender = Some((self.name.clone(), now_ms));
@@ -205,7 +209,9 @@ impl Reporter {
         }
     }
 
-    fn enter(&mut self, ledger: &mut Ledger, now_ms: u64) {
+    /// Merges this process's deliveries, findings and registration into `ledger`, and removes
+    /// expired claims and processes.
+    fn merge_into(&mut self, ledger: &mut Ledger, now_ms: u64) {
         for event in &self.saved.delivered {
             ledger.mark_sent(&self.name, event);
             ledger.failure = None;
@@ -261,6 +267,7 @@ impl Reporter {
         MIN_EXPIRY.max(self.period * EXPIRY_ROUNDS)
     }
 
+    /// Counts the responding processes whose names sort before this one's. They get to post first.
     async fn running_predecessors(&self) -> u32 {
         let address = |name: &str| HttpUrl::parse(name.rsplit_once(' ')?.1).ok();
         let mut probes = Vec::new();
@@ -299,9 +306,9 @@ impl Reporter {
         static WRITING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let (file, json) = (self.file.clone(), serde_json::to_vec(&self.saved)?);
         let write = async {
-            let turn = WRITING.lock().await;
+            let guard = WRITING.lock().await;
             let replace = move || {
-                let _turn = turn;
+                let _guard = guard;
                 durable::replace(&file, &json, 0o666)
             };
             tokio::task::spawn_blocking(replace).await?

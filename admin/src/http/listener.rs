@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::body::Body;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_net::server::{
     HttpService, Limits, Listener, Refusal, RequestBody, RequestId, Stopped, Transport, serve,
 };
@@ -18,7 +18,7 @@ use crate::http::error::AdminError;
 use crate::http::response::with_common_headers;
 
 /// The service of an admin listener.
-#[async_trait]
+#[boxed]
 pub trait AdminService: Send + Sync + 'static {
     /// Responds to a request with the extensions that [`HttpService`] describes.
     async fn respond(&self, request: Request<Body>) -> Response<Body>;
@@ -32,14 +32,14 @@ pub fn serve_admin(
     limits: Limits,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Stopped> {
-    let (service, stop) = (Arc::new(Served(service)), stop.cancelled_owned());
+    let (service, stop) = (Arc::new(ListenerService(service)), stop.cancelled_owned());
     let listener: Listener = listener.into();
     Box::pin(serve(listener, transport, service, limits, stop))
 }
 
-struct Served(Arc<dyn AdminService>);
+struct ListenerService(Arc<dyn AdminService>);
 
-impl HttpService for Served {
+impl HttpService for ListenerService {
     type Body = Body;
 
     const FAVORS_LOOPBACK: bool = true;

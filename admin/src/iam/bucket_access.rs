@@ -1,7 +1,10 @@
-//! Publishes the objects of a bucket, and replaces its bucket policy.
+//! Handlers that publish prefixes of a bucket, and replace its bucket policy. To *publish* a prefix
+//! is to let anonymous clients read its objects. It takes one statement in the bucket policy, which
+//! [`Parts`] keeps apart from the rest.
 //!
-//! The policy and the public access block change in one transaction, and only if neither has changed since they
-//! were read. Only the two switches of the block that concern policies are touched.
+//! The policy and the public access block change in one transaction, and only if neither has
+//! changed since they were read. Of the block's four flags, only the two that concern policies are
+//! touched.
 
 use std::sync::Arc;
 
@@ -81,7 +84,7 @@ async fn change(
             Err(error) => return Err(error.into()),
         }
     }
-    Err(AdminError::exists(format!(
+    Err(AdminError::conflict(format!(
         "the policy of bucket {name} was changed concurrently; repeat the request"
     )))
 }
@@ -113,6 +116,7 @@ async fn check(
         .collect())
 }
 
+/// Returns the policy that results from applying `request` to `old`.
 fn edited(bucket: &BucketContext, old: &Parts, request: &BucketAccessRequest) -> Reply<Parts> {
     let name = &bucket.bucket.name;
     if bucket.holds_backups && !request.publish.is_empty() {
@@ -158,7 +162,7 @@ fn block_after(
     request: &BucketAccessRequest,
 ) -> Reply<PublicAccessBlock> {
     let block = bucket.access.block;
-    let with = |is_on| PublicAccessBlock {
+    let with_policy_block = |is_on| PublicAccessBlock {
         block_public_policy: is_on,
         restrict_public_buckets: is_on,
         ..block
@@ -166,7 +170,7 @@ fn block_after(
     if request.publish.is_empty() {
         let was_last = !old.prefixes.is_empty() && new.prefixes.is_empty();
         return Ok(if was_last && !new.is_rest_public() {
-            with(true)
+            with_policy_block(true)
         } else {
             block
         });
@@ -180,9 +184,10 @@ fn block_after(
             bucket.bucket.name
         )));
     }
-    Ok(with(false))
+    Ok(with_policy_block(false))
 }
 
+/// Returns the changes of one transaction, in an order in which the block never refuses the policy.
 fn steps(
     bucket: &BucketContext,
     text: Option<String>,
@@ -191,15 +196,15 @@ fn steps(
 ) -> BucketAccessChange {
     let old = bucket.access.block;
     // The block must not keep a prefix from being unpublished while other public statements stay.
-    let meanwhile = PublicAccessBlock {
+    let interim = PublicAccessBlock {
         block_public_policy: block.block_public_policy && !keeps_rest,
         ..block
     };
     let policy = bucket.policy_text.clone();
     let mut steps = vec![BucketAccessChange::Expect { policy, block: old }];
-    steps.extend((meanwhile != old).then_some(BucketAccessChange::Block(Some(meanwhile))));
+    steps.extend((interim != old).then_some(BucketAccessChange::Block(Some(interim))));
     steps.push(BucketAccessChange::Policy(text));
-    steps.extend((block != meanwhile).then_some(BucketAccessChange::Block(Some(block))));
+    steps.extend((block != interim).then_some(BucketAccessChange::Block(Some(block))));
     BucketAccessChange::All(steps)
 }
 

@@ -1,5 +1,6 @@
-//! Links: other S3 services, each with a key. Changing a link needs all rights, because it decides
-//! where objects go.
+//! Handlers that add, change, list and remove links. A *link* is another S3 service, registered
+//! with its address and a key. Changing a link needs all rights, because it decides where objects
+//! go.
 
 use std::sync::Arc;
 
@@ -146,7 +147,7 @@ async fn add(admin: &Admin, call: &Call<api::AddLink>) -> Reply<LinkView> {
     let old = find(admin, name).await?.map(|it| it.settings);
     let (settings, secret) = resolve_fields(call.body()?, old.clone())?;
     if old.is_some_and(|old| old.url != settings.url || old.access_key != settings.access_key) {
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "link {name} has another address or key: choose another name, or use `holdfast admin link update`"
         )));
     }

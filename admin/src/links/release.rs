@@ -1,5 +1,8 @@
-//! Releases MinIO's volume, which deletes its files after they are copied. The command, the console
-//! and the step of a single import all start a release here.
+//! Handlers that preview and start the release of a MinIO volume. A *volume* is the data folders of
+//! a stopped MinIO, which an import reads directly. A *release* deletes MinIO's files once their
+//! objects are copied. *Retiring* the volume afterwards removes its link.
+//!
+//! The command, the console and the step of a single import all start a release here.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::imports::{PathSample, ReleaseSpaceView, VolumeRequest, VolumeView};
@@ -21,7 +24,7 @@ handlers!(Admin: release_volume);
 async fn release_volume(admin: &Admin, call: &Call<api::ReleaseVolume>) -> Reply<VolumeView> {
     let link = &registry::require(admin, &call.params.name).await?.name;
     let request = call.body()?;
-    call.note_body();
+    call.audit_body();
     if request.retire {
         if request.start || !request.buckets.is_empty() {
             return Err(AdminError::invalid(
@@ -106,7 +109,7 @@ pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) ->
     let (view, mut planned) = forecast(admin, link, request).await?;
     if !view.obstacles.is_empty() {
         let obstacles = view.obstacles.join("; ");
-        return Err(AdminError::exists(format!(
+        return Err(AdminError::conflict(format!(
             "the release did not start: {obstacles}"
         )));
     }
@@ -116,7 +119,7 @@ pub(super) async fn start(admin: &Admin, link: &str, request: &VolumeRequest) ->
     for import in planned {
         match admin.metadata.begin_import_phase(&import).await {
             Err(MetadataError::SourceChanged) => {
-                return Err(AdminError::exists(format!(
+                return Err(AdminError::conflict(format!(
                     "the import of bucket {} has changed during the checks: repeat the release",
                     import.name
                 )));

@@ -1,4 +1,8 @@
 //! Handlers that take, list, lock, copy and delete snapshots.
+//!
+//! A snapshot's *cut* is the number of the consistent bucket state on which it is built.
+//! *Automatic* snapshots are those that the store takes itself, for the history window and for
+//! recovery after the loss of a region.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::snapshots::named::{
@@ -51,7 +55,7 @@ pub(crate) async fn read(
 
 async fn create(catalog: &Catalog, call: &Call<api::CreateSnapshot>) -> Reply<SnapshotsView> {
     let mut request = call.body()?;
-    call.note_body();
+    call.audit_body();
     let name = SnapshotName::parse(&request.name)?;
     request.buckets.sort();
     request.buckets.dedup();

@@ -1,4 +1,7 @@
 //! The parts of a cluster in `GET /admin/v1/status`: regions, nodes, processes and database servers.
+//!
+//! Each gateway and worker has a row in the metadata, which its heartbeat updates. [`Facts`] is the
+//! snapshot of those rows and of the other state that the status shows.
 
 pub(crate) mod successors;
 
@@ -44,16 +47,21 @@ impl Facts {
         let rows = self.records.as_ref().map_or(&[][..], |it| &it.processes);
         let mut all: Vec<ProcessStatus> = Vec::new();
         for row in without_replaced(rows) {
-            let one = process_status(row, &self.first_region);
+            let status_of_row = process_status(row, &self.first_region);
             let same = all.iter_mut().find(|it| {
-                (&it.name, &it.address, it.online) == (&one.name, &one.address, one.online)
+                (&it.name, &it.address, it.online)
+                    == (
+                        &status_of_row.name,
+                        &status_of_row.address,
+                        status_of_row.online,
+                    )
             });
             match same {
                 Some(same) => {
-                    same.roles.extend(one.roles);
+                    same.roles.extend(status_of_row.roles);
                     same.roles.sort();
                 }
-                None => all.push(one),
+                None => all.push(status_of_row),
             }
         }
         all.sort_by(|a, b| {

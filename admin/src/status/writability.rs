@@ -1,9 +1,10 @@
-//! Checks whether the policies in use can be written in this region now. This is the part of
-//! readiness that depends on placement.
+//! Checks whether the storage policies in use can be written in this region now. This is the part
+//! of readiness that depends on the drives. A policy's *commit mode* says which other regions must
+//! have an object before its write is acknowledged.
 //!
-//! A probe must get a response while the database hangs, and any client may send one. At most one
-//! read of the policies therefore runs at a time, and a probe that does not get the result in time
-//! uses the previous result.
+//! A readiness probe must get a response while the database hangs, and any client may send one. At
+//! most one read of the policies therefore runs at a time, and a probe that does not get the result
+//! in time uses the previous result.
 
 use std::cmp::min_by_key;
 use std::collections::BTreeSet;
@@ -46,7 +47,8 @@ struct PolicyUse {
     varies: bool,
 }
 
-/// Whether the policies can be written, according to the placement code.
+/// Whether the storage policies can be written, according to the code that places fragments on
+/// drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Writability {
     /// The default policy's layout for large objects in this region.
@@ -123,13 +125,13 @@ impl KnownPolicies {
     async fn read(metadata: &Metadata, drives: &[Drive]) -> Result<Self, MetadataError> {
         let all = metadata.policies().await?;
         let (here, mut uses) = (metadata.region(), BTreeSet::new());
-        let has_trouble = |policy: &Policy| {
+        let has_problem = |policy: &Policy| {
             let mut others = policy.regions.iter().filter(|it| it.region != *here);
             (policy.name != DEFAULT_POLICY && !can_write(policy, here, drives))
                 || (policy.commit != CommitMode::Async
                     && others.any(|it| !can_write(policy, &it.region, drives)))
         };
-        if all.iter().any(has_trouble) {
+        if all.iter().any(has_problem) {
             let mut page = metadata.buckets("", None, PAGE).await?;
             while let Some(last) = page.last().map(|it| it.name.clone()) {
                 let admitted = page.iter().filter(|it| it.admits(here));
@@ -157,11 +159,11 @@ impl KnownPolicies {
             .iter()
             .chain(self.all.is_empty().then_some(&assumed))
         {
-            if let Some(why) = shortfall(policy, region, drives, Writes::Owing) {
+            if let Some(cause) = shortfall(policy, region, drives, Writes::Owing) {
                 let name = &policy.name;
-                let is_followed = self.uses.iter().any(|it| it.policy == *name);
-                writability.is_writable &= name != DEFAULT_POLICY && !is_followed;
-                writability.reasons.push(format!("policy {name}: {why}"));
+                let is_used = self.uses.iter().any(|it| it.policy == *name);
+                writability.is_writable &= name != DEFAULT_POLICY && !is_used;
+                writability.reasons.push(format!("policy {name}: {cause}"));
             }
         }
         // A balancer must keep a gateway that can still write to some buckets while another region is down.
@@ -198,7 +200,7 @@ impl PolicyUse {
         let policy = policies.iter().find(|it| it.name == self.policy)?;
         let may_miss = match policy.commit {
             CommitMode::Async => return None,
-            CommitMode::SemiSync(least) => self.awaited.len().saturating_sub(least.into()),
+            CommitMode::SemiSync(min) => self.awaited.len().saturating_sub(min.into()),
             CommitMode::Sync => 0,
         };
         let unable = self

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
+use holdfast_macros::boxed;
 
 use super::queries;
 use crate::buckets::commands::delete_bucket;
@@ -98,17 +98,6 @@ impl Metadata {
             .bucket_setting(bucket, STREAMED_UPLOADS)
             .await?
             .is_some())
-    }
-
-    /// Changes [`Self::accepts_streamed_uploads`].
-    ///
-    /// # Errors
-    /// `NoSuchBucket`.
-    #[boxed]
-    pub async fn set_streamed_uploads(&self, bucket: &str, are_on: bool) -> Result<()> {
-        let value = are_on.then(|| "on".to_owned());
-        self.set_bucket_setting(bucket, STREAMED_UPLOADS, value)
-            .await
     }
 
     /// Sets or removes a bucket's setting.

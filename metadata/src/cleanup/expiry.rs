@@ -4,7 +4,7 @@
 //! An *outcome row* records that a write committed, in case its reply was lost. To *release* an
 //! ended upload or a removed object is to delete its references to blobs, in small batches.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
@@ -30,7 +30,7 @@ pub(crate) struct ExpireUploads {
     pub(crate) limit: usize,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ExpireUploads {
     type Outcome = u64;
 

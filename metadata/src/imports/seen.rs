@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use serde::{Deserialize, Serialize};
 
@@ -100,13 +100,15 @@ impl VersionState {
     }
 }
 
-/// The version of an id, or the current one. The transaction must see one snapshot.
-pub(crate) async fn version_state(
+/// Returns the import state of the version with `id`, or of the current version.
+#[query(snapshot)]
+pub async fn import_version(
     tx: &mut Tx<'_>,
     bucket: BucketId,
-    key: &[u8],
+    key: &str,
     id: Option<&str>,
 ) -> Result<VersionState> {
+    let key = key.as_bytes();
     overrides::require_attached(tx, bucket).await?;
     let selector = id.map_or(VersionSelector::Current, |id| {
         VersionSelector::Exact(VersionId(id.to_owned()))
@@ -227,7 +229,7 @@ pub(crate) struct Relabel {
     pub(crate) at_source: Seen,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Relabel {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

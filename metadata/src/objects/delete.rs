@@ -3,7 +3,7 @@
 //! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
 //! *sequence*).
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::command::{DeleteObject, DeleteOutcome};
 use crate::engine::apply::{Apply, SetKey, SetKind};
@@ -19,7 +19,7 @@ use crate::objects::versions::{KeyChange, Kind};
 use crate::objects::{condition, heads};
 use crate::sql::{Counts, Tx, Writes};
 
-#[async_trait]
+#[boxed]
 impl Apply for DeleteObject {
     type Outcome = DeleteOutcome;
     const BUFFERS_WRITES: bool = true;
@@ -87,7 +87,7 @@ impl Apply for DeleteObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Staged<DeleteObject> {
     type Outcome = DeleteOutcome;
 

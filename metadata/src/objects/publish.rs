@@ -5,7 +5,7 @@
 //! gets new slices of the source's blobs. An *attempt* is one try of a write, identified by an
 //! `OpId`, so that its outcome can be looked up after a lost reply.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::command::{CopyObject, NewBlob, Published, PutObject};
@@ -46,7 +46,7 @@ pub(crate) fn published(
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for PutObject {
     type Outcome = Published;
     const BUFFERS_WRITES: bool = true;
@@ -122,7 +122,7 @@ impl Apply for PutObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Staged<PutObject> {
     type Outcome = Published;
 
@@ -188,7 +188,7 @@ impl PutObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for CopyObject {
     type Outcome = Published;
     const BUFFERS_WRITES: bool = true;
@@ -284,7 +284,7 @@ impl CopyObject {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Staged<CopyObject> {
     type Outcome = Published;
 

@@ -8,7 +8,7 @@
 //! reassigned: the garbage rows that this leaves protect the downloads that still read the source.
 //! Keys are locked in their order, as the commit of an atomic group does.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
 use uuid::Uuid;
 
@@ -35,7 +35,7 @@ use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 
-#[async_trait]
+#[boxed]
 impl Apply for RenameObject {
     type Outcome = ();
     const BUFFERS_WRITES: bool = true;

@@ -3,7 +3,7 @@
 //! A *placement* records which drives hold a blob's fragments in one region. A *walk* pages through
 //! all placements of this region in blob order.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
 
 use crate::cluster::drives::PlacedOn;

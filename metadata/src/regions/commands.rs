@@ -5,7 +5,7 @@
 //! *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full copy*
 //! that a policy requires.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, Region};
 
@@ -71,7 +71,7 @@ pub async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
 /// Queues copies that a request is waiting for, before the bytes are committed as a version.
 pub(crate) struct QueueAwaitedCopies(pub(crate) Vec<(Owed, StoredBytes)>);
 
-#[async_trait]
+#[boxed]
 impl Apply for QueueAwaitedCopies {
     type Outcome = ();
 
@@ -100,7 +100,7 @@ pub(crate) struct ForgetUnwanted {
     pub(crate) after: Option<BlobId>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for ForgetUnwanted {
     type Outcome = Option<BlobId>;
 

@@ -4,8 +4,8 @@
 //! A *backfill* scans a bucket for existing objects that a newly added destination region lacks. To
 //! *forget* a region is to give it up permanently, with the data that only it had.
 
-use async_recursion::async_recursion as boxed;
 use futures::{TryStreamExt as _, stream};
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, Region};
 
 use super::queries;
@@ -207,18 +207,6 @@ impl Metadata {
     pub async fn add_first_region_again(&self, first: &Region) -> Result<()> {
         let mark = self.forgotten_mark(first).await?.unwrap_or_default();
         self.put_setting(FIRST_REGION_ADDED, &mark).await
-    }
-
-    /// Returns the versions after `after` that have lost bytes with a region. Each version is
-    /// returned once.
-    #[boxed]
-    pub async fn lost_versions(
-        &self,
-        after: Option<&PendingCursor>,
-        limit: usize,
-    ) -> Result<Vec<PendingVersion>> {
-        let limit = limit.min(MAX_ROWS);
-        run_query!(self.snapshot, queries::lost(after, limit))
     }
 
     /// Confines a bucket's bytes to `regions`. An empty list allows any region.

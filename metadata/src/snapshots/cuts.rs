@@ -11,7 +11,7 @@
 //! *safe point* is the newest cut of a bucket whose objects have all reached a region. A history
 //! *window* keeps a cut for each recent second with writes.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_model::history::point::time_text;
 
 use super::histories::HistoryRow;
@@ -146,7 +146,7 @@ pub(crate) async fn writers(tx: &mut Tx<'_>, buckets: &[BucketId]) -> Result<Vec
 /// cuts are sorted by bucket.
 pub(crate) struct Confirm(pub(crate) Vec<Cut>);
 
-#[async_trait]
+#[boxed]
 impl Apply for Confirm {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;

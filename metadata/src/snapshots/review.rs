@@ -5,7 +5,7 @@
 //! *schedule* takes snapshots periodically. A history *window* keeps a cut for each recent second
 //! with writes. *Pruning* deletes the undo log rows of dropped cuts.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
@@ -75,7 +75,7 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
 /// Applies retention. Returns whether the bucket's flags are out of date, so that [`update_flags`] must follow.
 pub(crate) struct Review(pub(crate) BucketId);
 
-#[async_trait]
+#[boxed]
 impl Apply for Review {
     type Outcome = bool;
     const MAY_CHANGE_SETTINGS: bool = false;

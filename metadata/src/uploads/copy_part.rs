@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use crate::command::CopyPart;
@@ -24,7 +24,7 @@ use crate::regions::{StoredBytes, Turn, copying};
 use crate::sql::{Statement, Tx, Writes, values};
 use crate::uploads::commands::{insert_part, open_for_part};
 
-#[async_trait]
+#[boxed]
 impl Apply for CopyPart {
     type Outcome = Part;
 

@@ -1,4 +1,6 @@
 //! `holdfast admin iam`: accounts, users, groups, roles, policies, keys and sessions.
+//!
+//! A *holder* is a user, group or role: an entity that holds policies.
 
 pub(super) mod document;
 mod explain;
@@ -298,9 +300,9 @@ impl Admin {
 
     async fn change_iam(&self, account: Option<&str>, change: &IamRequest) -> anyhow::Result<()> {
         let request = api::ChangeIam::new().account(account).with(change);
-        let answer = self.client.call(request).await?;
-        self.print(&answer, show::changed)?;
-        for warning in answer.json()?.warnings {
+        let response = self.client.call(request).await?;
+        self.print(&response, show::changed)?;
+        for warning in response.json()?.warnings {
             eprintln!("warning: {warning}");
         }
         Ok(())
@@ -312,15 +314,12 @@ impl Admin {
         kind: EntityKind,
         account: Option<&str>,
     ) -> anyhow::Result<EntitiesView> {
-        let mut all = EntitiesView::default();
-        loop {
-            let list = api::ListIamEntities::new(kind).account(account);
-            let page = self.fetch(list.after(all.next.as_ref()).request()).await?;
-            all.entities.extend(page.entities);
-            all.next = page.next;
-            if all.next.is_none() {
-                return Ok(all);
-            }
-        }
+        let list = api::ListIamEntities::new(kind).account(account);
+        let page = |after| list.clone().after(after).request();
+        let entities = self.all_pages(page, |it| (it.entities, it.next)).await?;
+        Ok(EntitiesView {
+            entities,
+            next: None,
+        })
     }
 }

@@ -1,9 +1,15 @@
-//! The commands of `holdfast admin metadata` that call a running store.
+//! The commands of `holdfast admin metadata` that call a running store: `backup`, `backups`,
+//! `restore-point` and `reconcile`.
+//!
+//! A backup is a copy of the metadata. While it is kept, the object data that it refers to is not
+//! deleted. A *restore point* is a state of the metadata from before the database lost rows. The
+//! journal on the drives keeps it, so that it can be recovered. After a restore, nothing is deleted
+//! until the operator has *reconciled*: compared the restored metadata with the drives, and
+//! confirmed the result.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin_api::api;
@@ -12,6 +18,7 @@ use holdfast_admin_api::maintenance::backups::{
     BackupView, BackupsView, ExtendRestorePoint, RestorePointView, RestorePointsView, TakeBackup,
 };
 use holdfast_admin_api::units::bytes;
+use holdfast_macros::boxed;
 
 use crate::maintenance::verify::AdminVerifyArgs;
 use crate::text::dates;
@@ -125,9 +132,9 @@ impl Admin {
         });
         // The backup is a single request, so the only progress to show is the elapsed time.
         let progress = Progress::start(self.json, "backing up the metadata");
-        let answer = self.client.call(request).await?;
+        let response = self.client.call(request).await?;
         progress.stop();
-        self.print(&answer, |taken: &BackupView| {
+        self.print(&response, |taken: &BackupView| {
             format!(
                 "{}: {}; the data that it refers to is kept until {}\n",
                 taken.place,
@@ -160,7 +167,7 @@ impl Admin {
         let response = self.client.send(api::ListRestorePoints.request()).await?;
         let points = match response.is_forbidden() {
             true => Vec::new(),
-            false => response.good()?.json()?.restore_points,
+            false => response.error_for_status()?.json()?.restore_points,
         };
         for point in points.iter().filter(|it| it.expires_ms.is_none()) {
             eprintln!(

@@ -1,4 +1,8 @@
 //! `holdfast admin fork`: writable buckets that start as a past state of another bucket.
+//!
+//! That other bucket is the fork's *base*. A *point* is a snapshot's name, or a time within the
+//! history window. *Detaching* turns a fork into an ordinary bucket, which no longer needs its
+//! base. The *Denies* are the base's policy statements that deny reads.
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
@@ -161,7 +165,7 @@ impl Admin {
             if response.is_not_found() {
                 break;
             }
-            let fork = response.good()?.json()?;
+            let fork = response.error_for_status()?.json()?;
             progress.set(Position::new(job.step, fork.objects_done, job.total));
         }
         progress.stop();

@@ -1,4 +1,7 @@
 //! `holdfast admin history`: a bucket's window, size limit and change feed.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read. The *change feed* is a log of the bucket's written and deleted keys.
 
 use anyhow::bail;
 use clap::{ArgGroup, Args, Subcommand};
@@ -135,9 +138,9 @@ fn describe(history: &HistoryView) -> String {
     if let Some(until_ms) = settings.window_locked_until_ms.filter(|it| *it > now_ms()) {
         window += &format!(", locked until {}", time(until_ms));
     }
-    let mut held = versions(history.kept);
+    let mut history_size = versions(history.kept);
     if history.is_pruning {
-        held += " (being updated)";
+        history_size += " (being updated)";
     }
     let mut lines = vec![
         ("bucket", history.bucket.clone()),
@@ -152,7 +155,7 @@ fn describe(history: &HistoryView) -> String {
     );
     lines.extend([
         ("change feed", or_off(settings.feed_seconds, exact)),
-        ("only in history", held),
+        ("only in history", history_size),
         ("size limit", size_limit(history)),
     ]);
     fields(&lines)

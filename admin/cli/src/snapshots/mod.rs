@@ -1,6 +1,10 @@
 //! `holdfast admin snapshot`, `history` and `fork`: the past states of a bucket.
 //!
 //! A command that destroys data shows its effect and changes nothing, unless it is given `--yes`.
+//!
+//! *History* is the past states that a bucket keeps: its snapshots, and a window in which every
+//! second can be read. A *point* is a snapshot's name, or a time within the history window. A
+//! *fork* is a writable bucket that starts as a past state of another bucket, its *base*.
 
 mod changes;
 pub(crate) mod forks;
@@ -23,7 +27,7 @@ use self::named::{CopyArgs, CreateArgs, DeleteArgs, LockArgs};
 use self::restore::RestoreArgs;
 use self::schedule::ScheduleArgs;
 use super::Admin;
-use super::client::Answer;
+use super::client::ApiResponse;
 use crate::text::progress::REDRAW_EVERY;
 use crate::text::units;
 
@@ -79,11 +83,11 @@ impl Admin {
     pub(super) async fn poll<V: DeserializeOwned>(
         &self,
         request: impl Fn() -> ApiRequest<V>,
-    ) -> anyhow::Result<Answer<V>> {
+    ) -> anyhow::Result<ApiResponse<V>> {
         let started = Instant::now();
         loop {
             let response = self.client.send(request()).await;
-            let has_failed = response.as_ref().map_or(true, Answer::is_unavailable);
+            let has_failed = response.as_ref().map_or(true, ApiResponse::is_unavailable);
             if !has_failed || started.elapsed() > OUTAGE_TIMEOUT {
                 return response;
             }

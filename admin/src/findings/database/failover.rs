@@ -2,6 +2,10 @@
 //!
 //! Holdfast has no access to etcd or Patroni. A monitor beside each server reports on them through PostgreSQL: see
 //! `packaging/database/holdfast_database/monitor.py`. A database that was set up without monitors has no such finding.
+//!
+//! A *finding* is one problem that `holdfast admin status` reports, with its cause, its risk and
+//! the next step. A *takeover* is an operator's command that lets one of two sites commit without
+//! the other. A *witness* is a third site that runs only PostgreSQL and etcd.
 
 use holdfast_admin_api::findings::Severity::Warning;
 use holdfast_admin_api::findings::{Code, Finding};
@@ -141,7 +145,7 @@ pub(super) fn takeover_advice(facts: &Facts) -> Option<String> {
     if first.region == second.region {
         return None;
     }
-    let (left, lost) = match (is_offline(first), is_offline(second)) {
+    let (remaining, lost) = match (is_offline(first), is_offline(second)) {
         (false, false) => return None,
         (false, true) => (first.name.as_str(), second.name.as_str()),
         (true, false) => (second.name.as_str(), first.name.as_str()),
@@ -151,7 +155,7 @@ pub(super) fn takeover_advice(facts: &Facts) -> Option<String> {
     Some(format!(
         "Start the offline servers, or restore the network to them. Two sites that were set up by cluster init do not \
          fail over without a witness. To continue at one, make sure that {lost} is stopped and has not taken over \
-         itself, then run `sudo holdfast-database take-over` on {left}."
+         itself, then run `sudo holdfast-database take-over` on {remaining}."
     ))
 }
 
@@ -168,6 +172,7 @@ pub(super) fn rebuild_advice(facts: &Facts, name: &str) -> Option<String> {
     Some(format!("{name} fell too far behind. {step}"))
 }
 
+/// Returns the value of `key` in the monitor's report, which is a list of `key=value` words.
 pub(crate) fn reported<'a>(server: &'a ServerProbe, key: &str) -> Option<&'a str> {
     let mut words = server.monitor_report.as_ref()?.split(' ');
     words.find_map(|word| word.strip_prefix(key)?.strip_prefix('='))

@@ -1,4 +1,6 @@
-//! Decides whether the database can run without the servers on machines that are about to stop.
+//! Decides whether PostgreSQL can run without the servers on machines that are about to stop. The
+//! check that an operator runs before stopping a storage node uses this. An *obstacle* refuses the
+//! stop, and a warning does not.
 //!
 //! A stop is refused only if the other servers would be enough once they are healthy. If they would
 //! never be enough, waiting does not help, and the operator gets a warning instead.
@@ -89,9 +91,9 @@ impl Servers<'_> {
             return;
         }
         let faults = Vec::from_iter(self.remaining.iter().filter_map(|it| self.fault(it)));
-        let able = (self.remaining.iter())
+        let eligible = (self.remaining.iter())
             .filter(|it| self.fault(it).is_none() && self.is_synchronous(it));
-        let is_enough = able.count() >= needed;
+        let is_enough = eligible.count() >= needed;
         if !is_enough && faults.is_empty() {
             stop.warnings.push(format!(
                 "synchronous_standby_names lists too few other standbys: writes stop until {names} is back, unless a \
@@ -108,8 +110,8 @@ impl Servers<'_> {
     }
 
     fn check_failover(&self, stop: &mut DatabaseStop) {
-        let is_well = |it: &&&ServerProbe| self.fault(it).is_none();
-        let candidates = self.remaining.iter().filter(is_well);
+        let is_healthy = |it: &&&ServerProbe| self.fault(it).is_none();
+        let candidates = self.remaining.iter().filter(is_healthy);
         let states = Vec::from_iter(candidates.map(|it| reported(it, "patroni")));
         let refusal = "no standby would replace the database's leader";
         if states.contains(&Some("paused")) {

@@ -1,13 +1,15 @@
 //! Copies a replaced HTTPS certificate between gateways and workers, over mutual TLS with their peer certificates.
+//!
+//! A *peer certificate* is the one with which the processes of a cluster authenticate each other. A
+//! *replacement* is a certificate and key that were set through the admin API.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
-use async_trait::async_trait;
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::SeenProcess;
 use holdfast_net::peers::PeerIdentity;
@@ -20,7 +22,7 @@ use crate::http::auth::MAX_BODY_LEN;
 use crate::http::error::AdminError;
 use crate::http::listener::AdminService;
 use crate::http::origin::FORWARDED;
-use crate::http::peer::{Unanswered, ask_over};
+use crate::http::peer::{ForwardError, send_over};
 
 impl Https {
     /// Lets other processes fetch the replacement from the listener of `service`.
@@ -78,9 +80,9 @@ impl Https {
     async fn fetch(&self, address: &str) -> Result<Replacement, String> {
         let wire = self.peer_wire().ok_or("this needs [peers] certs")?;
         let request = Request::get(PATH).body(()).map_err(|it| it.to_string())?;
-        let response = ask_over(Some(wire), address, &request.into_parts().0, Bytes::new()).await;
+        let response = send_over(Some(wire), address, &request.into_parts().0, Bytes::new()).await;
         let response =
-            response.map_err(|(Unanswered::NotAsked(why) | Unanswered::Asked(why))| why)?;
+            response.map_err(|(ForwardError::NotSent(cause) | ForwardError::Sent(cause))| cause)?;
         if !response.status().is_success() {
             return Err(format!("refused with {}", response.status()));
         }
@@ -97,7 +99,7 @@ struct Sharing {
     service: Arc<dyn AdminService>,
 }
 
-#[async_trait]
+#[boxed]
 impl AdminService for Sharing {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();

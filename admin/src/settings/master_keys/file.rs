@@ -1,5 +1,7 @@
 //! The master key file. It lists the newest key first, is replaced atomically, and is readable only
 //! by its owner.
+//!
+//! A *master key* encrypts the data keys of objects and the secrets of access keys.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -91,7 +93,7 @@ pub(super) fn erase(file: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::error::whole;
+    use super::super::error::error_chain;
     use super::*;
 
     #[test]
@@ -150,7 +152,7 @@ mod tests {
             line.replace(secret, "AAAA"),
         ] {
             fs::write(&file, text).unwrap();
-            let error = whole(&read(&file).unwrap_err());
+            let error = error_chain(&read(&file).unwrap_err());
             assert!(
                 !error.contains(secret) && error.contains("master-keys"),
                 "{error}"

@@ -1,15 +1,15 @@
-//! A gateway's probes. They detect failures while there are no clients, and requests that hang or
-//! never arrive.
+//! A gateway's *probes*: periodic test requests. They detect failures while there are no clients,
+//! and requests that hang or never arrive. A *streak* is a run of failures.
 //!
 //! The probes test the steps of a request separately: the S3 listener, the database over the
 //! clients' connections, and the drives. They use no bucket or object.
 
 use std::time::{Duration, Instant};
 
-use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use holdfast_gateway::ops::{DataFault, DataProbe};
 use holdfast_gateway::outcomes::{Fault, PROBE_HEADER, Tally};
+use holdfast_macros::boxed;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Proxies;
 use holdfast_net::{HttpUrl, probe_listener};

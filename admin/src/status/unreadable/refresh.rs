@@ -1,4 +1,8 @@
-//! Keeps a worker's count of unreadable objects current.
+//! Keeps a worker's count of unreadable objects current, for the status.
+//!
+//! With one region, the census (the background count of blobs that lack fragments) usually shows
+//! that there are none, and no query is needed. Otherwise the count is cached, and a background
+//! search completes it if it has too many blobs to check.
 
 use super::search::Search;
 use super::{Availability, readable_ids};
@@ -20,7 +24,7 @@ impl Admin {
         }
         let readable = readable_ids(&drives);
         let progress = source.progress(&readable);
-        source.note((readable.clone(), progress.is_complete));
+        source.expire_if_changed((readable.clone(), progress.is_complete));
         let metadata = self.metadata.clone();
         let query = async move {
             Availability::count(&metadata, &drives, progress)

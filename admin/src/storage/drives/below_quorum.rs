@@ -1,5 +1,6 @@
 //! Changes the set of drives while SQLite's journal is below its quorum of drives, so that nothing
-//! can be committed.
+//! can be committed. The *journal* is the copy of the metadata on the drives, and every commit must
+//! reach a quorum of them first.
 //!
 //! The offline drives may be running as a separate store. Only the operator can therefore end this
 //! state, by declaring a drive dead with `drive replace` or `drive remove --lost`.
@@ -84,7 +85,11 @@ impl DriveSet {
 
 /// Returns the operator's next steps for a stopped journal. `path` stands for the folder of a new
 /// disk.
-pub(crate) fn ways_out(journal: &JournalStatus, drives: &[Drive], path: &str) -> String {
+pub(crate) fn stopped_journal_advice(
+    journal: &JournalStatus,
+    drives: &[Drive],
+    path: &str,
+) -> String {
     let Some(dead) = drives.iter().find(|it| journal.missing.contains(&it.id)) else {
         return "Check the drives and the log of Holdfast.".to_owned();
     };

@@ -3,8 +3,8 @@
 //! A *lease* is a time-limited right of one process to run a background task. Its *generation*
 //! rises with each new holder. A *term* is the time for which a lease lasts without renewal.
 
-use async_trait::async_trait;
 use futures::future::BoxFuture;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
 
@@ -24,7 +24,7 @@ macro_rules! lease_row {
     };
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for TakeLease {
     type Outcome = LeaseAnswer;
 
@@ -120,7 +120,7 @@ pub(crate) struct RenewLeases {
     pub(crate) term_ms: u64,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for RenewLeases {
     /// The names and generations of the renewed leases.
     type Outcome = Vec<(String, u64)>;
@@ -147,7 +147,7 @@ pub(crate) struct EndLeases {
     pub(crate) holder: Option<Uuid>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for EndLeases {
     type Outcome = ();
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use holdfast_types::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep};
 
@@ -44,7 +45,7 @@ const MIN_TIME_TO_BUFFER: Duration = Duration::from_secs(20);
 
 /// The content of a transaction.
 pub(super) enum Work<'w> {
-    One(&'w mut dyn Job),
+    One(&'w mut Job),
     Set(&'w mut [sets::Entry]),
 }
 
@@ -115,13 +116,13 @@ impl Shared {
         if buffers {
             tx.buffer_writes(prepared);
         }
-        let applying = match work {
+        let applying: BoxFuture<'_, _> = match work {
             Work::One(job) => {
-                tx.begin_with(match job.requester() {
+                tx.begin_with(match job.requester {
                     Requester::Process => BEGIN,
                     _ => BEGIN_FOR_CLIENT,
                 });
-                job.apply(&mut tx)
+                Box::pin(job.apply(&mut tx))
             }
             Work::Set(members) => {
                 tx.begin_with(sets::BEGIN);

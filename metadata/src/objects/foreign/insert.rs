@@ -4,7 +4,7 @@
 //! Imports and replication from other buckets write such *foreign* versions. A key's versions are
 //! ordered by *sequence* number.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 
 use crate::command::Published;
 use crate::engine::apply::Apply;
@@ -83,7 +83,7 @@ impl ForeignWrite {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for InsertForeign {
     type Outcome = Published;
     const MAY_CHANGE_SETTINGS: bool = false;

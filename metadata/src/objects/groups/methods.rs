@@ -2,7 +2,7 @@
 //! together. Until its commit, the writes are *staged*: stored but invisible. See
 //! [`crate::objects::groups`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use uuid::Uuid;
 
 use super::table;

@@ -4,7 +4,7 @@
 //! *layout check* is a queued request to check one blob's layout against the storage classes of the
 //! objects that use it.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::{BlobId, Generation};
 use uuid::Uuid;
 
@@ -137,12 +137,6 @@ impl Metadata {
     pub async fn abandon_move(&self, blob: BlobId, generation: Generation) -> Result<()> {
         let region = &self.inner.region;
         run_command!(self, abandon_move(blob, region, generation))
-    }
-
-    /// The newest re-encode of each bucket, newest first.
-    #[boxed]
-    pub async fn reencodes(&self, limit: usize) -> Result<Vec<ReencodeJob>> {
-        run_query!(self.reader, queries::jobs(limit.min(MAX_ROWS)))
     }
 
     /// Leases a running job that no other worker holds, for `lease_ms`.

@@ -11,7 +11,7 @@
 //! deleted before its quarantine ends, and even then only after [`super::deletion::JudgeStrays`] has
 //! repeated these checks.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::cleanup::horizon;
@@ -22,7 +22,7 @@ use crate::placement::{blobs, placements, strays};
 use crate::repair::inventory::{FoundVerdict, NoteFound};
 use crate::sql::Tx;
 
-#[async_trait]
+#[boxed]
 impl Apply for NoteFound {
     type Outcome = FoundVerdict;
 

@@ -21,10 +21,11 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use self::objects::{ACLS, Outcome};
 pub use self::rows::Revocations;
+pub(super) use self::rows::each_row;
 use self::source::Source;
 use self::state::State;
 use super::RestoreError;

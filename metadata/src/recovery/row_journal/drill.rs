@@ -8,7 +8,7 @@
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::{DriveId, JournalStore};
 
 use super::catalog::{Catalog, decode_record, table_of};
@@ -88,7 +88,7 @@ async fn complete_journal(metadata: &Metadata) -> Result<RegionJournal, DrillErr
         ))
 }
 
-#[async_trait]
+#[boxed]
 impl Source for PostgresSource {
     fn schema(&self) -> &Schema {
         &self.catalog.schema

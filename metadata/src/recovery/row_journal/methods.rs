@@ -5,7 +5,7 @@
 //! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
 //! start.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::engine::{Extent, Reader};
 use crate::error::Result;

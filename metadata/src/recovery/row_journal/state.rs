@@ -6,7 +6,7 @@
 //! start. A segment's *stamp* is a rising number that orders it in the chain. Triggers copy each
 //! changed row into a queue table, where it stays until every region has stored it.
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -245,7 +245,7 @@ pub(crate) struct BeginChain {
     pub(super) seen: Option<RegionJournal>,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginChain {
     type Outcome = ();
 
@@ -294,7 +294,7 @@ impl Confirmation {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Confirmation {
     /// Whether the segment became the last of its chain.
     type Outcome = bool;

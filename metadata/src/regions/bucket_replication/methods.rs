@@ -3,7 +3,7 @@
 //! While an operator has declared a region down, a bucket can *waive* it: its writes then do not
 //! wait for that region.
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 
 use crate::buckets::settings::SetBucketSetting;

@@ -12,7 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
+use holdfast_metadata_macros::command;
 use holdfast_types::{BlobId, FragmentId, Generation, Region};
 
 use crate::command::GARBAGE_GRACE;
@@ -35,7 +36,7 @@ const SLOWEST_BYTES_PER_MS: u64 = 100;
 /// Gives each copy a generation and reserves its drives.
 pub(crate) struct BeginCopies(pub(crate) Vec<BeginCopy>);
 
-#[async_trait]
+#[boxed]
 impl Apply for BeginCopies {
     type Outcome = Vec<Begun>;
 
@@ -110,32 +111,23 @@ impl BeginCopies {
     }
 }
 
-/// Keeps the drives of a slow copy reserved.
-pub(crate) struct RenewCopy {
-    pub(crate) blob: BlobId,
-    pub(crate) region: Region,
-    pub(crate) generation: Generation,
-}
-
-#[async_trait]
-impl Apply for RenewCopy {
-    type Outcome = ();
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let reservation = Reservation {
-            blob: &self.blob,
-            region: &self.region,
-            generation: self.generation,
-        };
-        let renew = reservation.renew(tx.now_ms().saturating_add(ATTEMPT_MS));
-        write(tx, &[blobs::locked_state(&self.blob), renew]).await
-    }
+/// Keeps the drives of a copy to this region reserved for another hour at least.
+#[command]
+pub async fn renew_copy(tx: &mut Tx<'_>, blob: BlobId, generation: Generation) -> Result<()> {
+    let region = tx.region.clone();
+    let reservation = Reservation {
+        blob: &blob,
+        region: &region,
+        generation,
+    };
+    let renew = reservation.renew(tx.now_ms().saturating_add(ATTEMPT_MS));
+    write(tx, &[blobs::locked_state(&blob), renew]).await
 }
 
 /// Records each copy as its blob's placement in the region, and removes the pending copy.
 pub(crate) struct SettleCopies(pub(crate) Vec<SettleCopy>);
 
-#[async_trait]
+#[boxed]
 impl Apply for SettleCopies {
     type Outcome = Vec<SwitchOutcome>;
 

@@ -3,15 +3,14 @@
 //! The worker reads pending (*owed*) copies, *begins* them by reserving drives, writes the
 //! fragments, and *settles* them by recording where they are. See [`crate::regions`].
 
-use async_recursion::async_recursion as boxed;
-use holdfast_types::{BlobId, Generation};
+use holdfast_macros::boxed;
 
 use super::queries;
 use crate::error::{MetadataError, Result};
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::BucketId;
 use crate::placement::reencode::{Begun, SwitchOutcome};
-use crate::regions::copying::commands::{BeginCopies, RenewCopy, SettleCopies};
+use crate::regions::copying::commands::{BeginCopies, SettleCopies};
 use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
 use crate::regions::{BeginCopy, SettleCopy};
 
@@ -81,18 +80,6 @@ impl Metadata {
         let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
         self.number_drives(drives.into_iter()).await?;
         self.run(BeginCopies(copies)).await
-    }
-
-    /// Keeps the drives of a copy to this region reserved for another hour at least.
-    #[boxed]
-    pub async fn renew_copy(&self, blob: BlobId, generation: Generation) -> Result<()> {
-        let region = self.inner.region.clone();
-        self.run(RenewCopy {
-            blob,
-            region,
-            generation,
-        })
-        .await
     }
 
     /// Records each copy as its blob's placement in its region, in one transaction. Skips blobs

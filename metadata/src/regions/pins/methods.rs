@@ -1,7 +1,7 @@
 //! The handle's methods with which a region's copy worker processes pins. A *pin* keeps the objects
 //! under a prefix in a region's cache. See [`crate::regions::pins`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 
 use crate::error::Result;
 use crate::handle::{Metadata, run_query};
@@ -9,15 +9,6 @@ use crate::regions::pins::steps;
 use crate::regions::pins::{PinJob, PinWindow};
 
 impl Metadata {
-    /// Returns the pins in this handle's region that have pending work, with ended pins first.
-    ///
-    /// # Errors
-    /// If the database fails.
-    #[boxed]
-    pub async fn pin_jobs(&self) -> Result<Vec<PinJob>> {
-        run_query!(self.reader, steps::jobs(self.region()))
-    }
-
     /// Lists and records a pin's next objects. Returns the updated pin, or `None` if it was renewed
     /// meanwhile.
     ///

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_metadata_macros::{command, query};
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
@@ -87,9 +87,13 @@ impl PinJob {
     }
 }
 
-/// Returns the pins of a region that have ended or are not settled. Takes one statement if there
-/// are none.
-pub(crate) async fn jobs(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<PinJob>> {
+/// Returns the pins in this handle's region that have pending work, with ended pins first.
+///
+/// # Errors
+/// If the database fails.
+#[query]
+pub async fn pin_jobs(tx: &mut Tx<'_>) -> Result<Vec<PinJob>> {
+    let region = &tx.region.clone();
     let sql = "SELECT pin_id, prefix, progress, CASE WHEN expires_ms > $2 THEN bucket_id END FROM pins WHERE region = $1 \
                AND (is_settled = 0 OR expires_ms <= $2 OR (SELECT 1 FROM buckets WHERE buckets.bucket_id = pins.bucket_id) IS NULL) \
                ORDER BY expires_ms";
@@ -344,7 +348,7 @@ static MARK_RELEASED: ListSql = ListSql::new(
     ),
 );
 
-#[async_trait]
+#[boxed]
 impl Apply for PinStep {
     type Outcome = Option<PinJob>;
     const MAY_CHANGE_SETTINGS: bool = false;

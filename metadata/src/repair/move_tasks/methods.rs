@@ -2,7 +2,7 @@
 //! processes. The planner *posts* and *collects* tasks, and the others *claim* and *report* them.
 //! See [`crate::repair::move_tasks`].
 
-use async_recursion::async_recursion as boxed;
+use holdfast_macros::boxed;
 use tokio::time::Instant;
 
 use super::table;

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
+use holdfast_macros::boxed;
 use holdfast_types::Region;
 
 use super::Reach;
@@ -114,7 +114,7 @@ pub(crate) struct Align {
     reach: Reach,
 }
 
-#[async_trait]
+#[boxed]
 impl Apply for Align {
     type Outcome = ();
 

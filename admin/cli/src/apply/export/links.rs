@@ -1,4 +1,5 @@
-//! The `[[link]]` entries of an export, without their secrets.
+//! The `[[link]]` entries of an export, without their secrets. A *link* is another S3 service,
+//! registered with its address and a key.
 
 use holdfast_admin_api::api;
 use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView, LinksView};
@@ -13,7 +14,7 @@ impl Admin {
         if response.is_forbidden() {
             eprintln!("warning: the export has no links, because this key lacks admin:ListLinks");
         } else {
-            let view: LinksView = response.good()?.json()?;
+            let view: LinksView = response.error_for_status()?.json()?;
             for link in view.links {
                 file.push(entry(link)?);
             }

@@ -1,34 +1,41 @@
-//! Plans changes to buckets and their regions and limits, and checks their owners. A bucket is
-//! never deleted.
+//! Plans the changes that make buckets match a cluster file: creation, regions, storage policy,
+//! limits, on/off settings and read mode. It also checks each bucket's owner. A bucket is never
+//! deleted.
+//!
+//! A *note* is the server's record of the value that `apply` last set, such as
+//! `bucket/films/policy`. It lets `apply` detect manual changes.
 
 use holdfast_admin_api::buckets::quotas::QuotaView;
 use holdfast_admin_api::buckets::rate_limits::RateLimitView;
 use holdfast_admin_api::buckets::read_modes::ReadModeView;
-use holdfast_admin_api::buckets::{BucketChange, BucketView, StreamedUploadsChoice};
-use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::buckets::switches::SWITCHES;
+use holdfast_admin_api::buckets::{BucketChange, BucketView};
+use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
 use holdfast_admin_api::regions::BucketRegions;
-use holdfast_admin_api::regions::safe_points::SafePointsChoice;
 use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::FIRST_NAME;
 use holdfast_model::read_mode::ReadMode;
 
-use super::account_limits::rates;
-use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change};
+use super::account_limits::{self, rate_limit_text};
+use super::{Change, Cluster, Notes, Plan, PlanOptions, Setting, Stage, change};
 use crate::apply::file::{BucketEntry, ClusterFile};
 
-pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, options: PlanOptions, plan: &mut Plan) {
     for entry in &file.bucket {
         let name = entry.name();
         let found = cluster.buckets.iter().find(|it| it.name == name);
         let obstacle = missing_policy(file, entry, cluster, plan);
         if let Some(reason) = obstacle.or_else(|| wrong_owner(file, entry, found, cluster)) {
-            plan.warn(format!("bucket {name}"), reason);
+            plan.add_problem(format!("bucket {name}"), reason);
             continue;
         }
         match found {
-            Some(bucket) => update(entry, bucket, cluster, allowed, plan),
-            None if !allowed.by_hand && cluster.was_applied(&note_of(name)) => {
-                plan.leave_by_hand(format!("bucket {name}"), "it was deleted by hand");
+            Some(bucket) => {
+                let (what, settings) = (format!("bucket {name}"), settings(entry, bucket, cluster));
+                plan.set_each(Stage::BucketSetting, &what, settings, cluster, options);
+            }
+            None if !options.override_manual && cluster.was_applied(&note_name(name)) => {
+                plan.keep_manual_change(format!("bucket {name}"), "it was deleted by hand");
             }
             None => create(entry, plan),
         }
@@ -88,14 +95,14 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
         let Some(bucket) = buckets.find(|it| it.name == entry.name()) else {
             continue;
         };
-        notes.insert(note_of(entry.name()), String::new());
-        for setting in settings(entry, bucket, cluster) {
+        notes.insert(note_name(entry.name()), String::new());
+        for (setting, _) in settings(entry, bucket, cluster) {
             setting.note(cluster, notes);
         }
     }
 }
 
-fn note_of(bucket: &str) -> String {
+fn note_name(bucket: &str) -> String {
     format!("bucket/{bucket}")
 }
 
@@ -114,76 +121,106 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
         .rate_limit
         .filter(|it| *it != RateLimitView::default());
     let later = [
-        regions.map(|it| format!(", confined to {}", places(&it))),
-        quota.map(|it| format!(", a quota of {}", limits(&it))),
-        rate_limit.map(|it| format!(", a rate limit of {}", rates(&it))),
+        regions.map(|it| format!(", confined to {}", regions_text(&it))),
+        quota.map(|it| format!(", a quota of {}", quota_text(&it))),
+        rate_limit.map(|it| format!(", a rate limit of {}", rate_limit_text(&it))),
         entry
             .read_mode
             .as_ref()
             .map(|it| format!(", read mode {it}")),
-        (entry.safe_points == Some(false)).then(|| ", without safe points".to_owned()),
-        (entry.streamed_uploads == Some(true)).then(|| ", with streamed uploads".to_owned()),
     ];
+    let switches = SWITCHES
+        .iter()
+        .filter(|it| entry.switch(it) == Some(!it.default))
+        .map(|it| format!(", {}", it.text.in_plan));
     let account = entry.account.as_ref().map(|it| format!(" in account {it}"));
-    let words = format!(
+    let description = format!(
         "create bucket {name}{} with policy {policy}",
         account.unwrap_or_default()
     );
     plan.changes.push(Change {
-        then: later.into_iter().flatten().collect(),
-        ..change(Stage::Bucket, words, api::CreateBucket.with(&body))
+        follow_up: later.into_iter().flatten().chain(switches).collect(),
+        ..change(Stage::Bucket, description, api::CreateBucket.with(&body))
     });
 }
 
-fn settings(entry: &BucketEntry, bucket: &BucketView, cluster: &Cluster) -> Vec<Setting> {
-    let setting = |name: &str, now, wanted, untouched| Setting {
-        note: format!("{}/{name}", note_of(&bucket.name)),
-        now,
-        wanted,
-        untouched: Some(untouched),
+/// Returns the settings that have a route each, with the request that sets the file's value.
+fn settings(
+    entry: &BucketEntry,
+    bucket: &BucketView,
+    cluster: &Cluster,
+) -> Vec<(Setting, ApiRequest)> {
+    let (name, note) = (entry.name(), note_name(entry.name()));
+    let setting = |key: &str, now: &str, wanted: Option<&str>, default: &str| Setting {
+        note: format!("{note}/{key}"),
+        now: now.to_owned(),
+        wanted: wanted.map(str::to_owned),
+        default_value: Some(default.to_owned()),
     };
-    let no_limit = limits(&QuotaView::default());
-    let quota = entry.quota.as_ref().map(limits);
-    let regions = regions_of(entry).map(|it| places(&it));
-    let mut settings = vec![
-        // Regions come first, because a bucket can be confined only while it is empty.
-        setting("regions", places(&bucket.regions), regions, places(&[])),
+    let mut settings = Vec::new();
+
+    // Regions come first, because a bucket can be confined only while it is empty.
+    let regions = regions_of(entry);
+    let (now, wanted) = (
+        regions_text(&bucket.regions),
+        regions.as_deref().map(regions_text),
+    );
+    let regions = regions.unwrap_or_default();
+    settings.push((
+        setting("regions", &now, wanted.as_deref(), &regions_text(&[])),
+        api::SetBucketRegions::new(name)
+            .with(&BucketRegions { regions })
+            .untyped(),
+    ));
+    let body = BucketChange {
+        policy: entry.policy.clone(),
+        ..BucketChange::default()
+    };
+    settings.push((
         setting(
             "policy",
-            bucket.policy.clone(),
-            entry.policy.clone(),
-            DEFAULT_POLICY.to_owned(),
+            &bucket.policy,
+            entry.policy.as_deref(),
+            DEFAULT_POLICY,
         ),
-        setting("quota", limits(&bucket.quota), quota, no_limit),
-    ];
-    // These settings are recorded only if the file has them, because the applied record is limited
-    // to 1 MiB.
-    settings.extend(entry.rate_limit.as_ref().map(|wanted| {
-        let no_limit = rates(&RateLimitView::default());
-        setting(
-            "rate_limit",
-            rates(&bucket.rate_limit),
-            Some(rates(wanted)),
-            no_limit,
-        )
-    }));
-    let word = |are_on| if are_on { "on" } else { "off" }.to_owned();
-    settings.extend(entry.streamed_uploads.map(|wanted| {
-        let now = word(bucket.streamed_uploads);
-        setting("streamed_uploads", now, Some(word(wanted)), word(false))
-    }));
-    settings.extend(entry.safe_points.map(|wanted| {
-        setting(
-            "safe_points",
-            word(!bucket.has_no_safe_points),
-            Some(word(wanted)),
-            word(true),
-        )
-    }));
-    settings.extend(cluster.read_modes.get(&bucket.name).map(|now| {
-        let strong = ReadMode::default().to_string();
-        setting("read_mode", now.clone(), entry.read_mode.clone(), strong)
-    }));
+        api::SetBucketStoragePolicy::new(name).with(&body).untyped(),
+    ));
+    let request = api::SetBucketQuota::new(name).with(&entry.quota.unwrap_or_default());
+    let quota = account_limits::quota(&note, &bucket.quota, entry.quota);
+    settings.push((quota, request.untyped()));
+
+    // The other settings are recorded only if the file has them, because the applied record is
+    // limited to 1 MiB.
+    if let Some(wanted) = entry.rate_limit {
+        settings.push((
+            account_limits::rate_limit(&note, &bucket.rate_limit, Some(wanted)),
+            api::SetBucketRateLimit::new(name).with(&wanted).untyped(),
+        ));
+    }
+    let state = |is_on| if is_on { "on" } else { "off" };
+    // The plan lists the switches in the reverse of their order in the table and in an export.
+    for switch in SWITCHES.iter().rev() {
+        if let Some(wanted) = entry.switch(switch) {
+            let now = state(bucket.switches.is_on(switch));
+            settings.push((
+                setting(switch.name, now, Some(state(wanted)), state(switch.default)),
+                (switch.request)(name, wanted).untyped(),
+            ));
+        }
+    }
+    if let Some((now, mode)) = cluster.read_modes.get(name).zip(entry.read_mode.clone()) {
+        settings.push((
+            setting(
+                "read_mode",
+                now,
+                Some(&mode),
+                &ReadMode::default().to_string(),
+            ),
+            api::SetBucketReadMode::new(name)
+                .with(&ReadModeView { mode })
+                .untyped(),
+        ));
+    }
     settings
 }
 
@@ -193,7 +230,7 @@ fn regions_of(entry: &BucketEntry) -> Option<Vec<String>> {
     Some(regions.iter().map(ToString::to_string).collect())
 }
 
-fn places(regions: &[String]) -> String {
+fn regions_text(regions: &[String]) -> String {
     match regions {
         [] => "any region".to_owned(),
         regions => regions.join(", "),
@@ -201,82 +238,11 @@ fn places(regions: &[String]) -> String {
 }
 
 /// Formats a quota with exact numbers, because rounding could hide a change.
-pub(super) fn limits(quota: &QuotaView) -> String {
+pub(super) fn quota_text(quota: &QuotaView) -> String {
     match (quota.bytes, quota.objects) {
         (None, None) => "no limit".to_owned(),
         (Some(bytes), None) => format!("{bytes} bytes"),
         (None, Some(objects)) => format!("{objects} objects"),
         (Some(bytes), Some(objects)) => format!("{bytes} bytes and {objects} objects"),
-    }
-}
-
-fn update(
-    entry: &BucketEntry,
-    bucket: &BucketView,
-    cluster: &Cluster,
-    allowed: Allowed,
-    plan: &mut Plan,
-) {
-    let name = entry.name();
-    let settings = settings(entry, bucket, cluster);
-    for setting in plan.changing(&format!("bucket {name}"), &settings, cluster, allowed) {
-        let wanted = setting.wanted().to_owned();
-        let (what, request) = match setting.name() {
-            "quota" => {
-                let quota = entry.quota.unwrap_or_default();
-                (
-                    "quota",
-                    api::SetBucketQuota::new(name).with(&quota).untyped(),
-                )
-            }
-            "rate_limit" => {
-                let limit = entry.rate_limit.unwrap_or_default();
-                (
-                    "rate limit",
-                    api::SetBucketRateLimit::new(name).with(&limit).untyped(),
-                )
-            }
-            "read_mode" => {
-                let mode = ReadModeView { mode: wanted };
-                (
-                    "read mode",
-                    api::SetBucketReadMode::new(name).with(&mode).untyped(),
-                )
-            }
-            "safe_points" => {
-                let choice = SafePointsChoice {
-                    enabled: wanted == "on",
-                };
-                (
-                    "safe points",
-                    api::SetBucketSafePoints::new(name).with(&choice).untyped(),
-                )
-            }
-            "streamed_uploads" => {
-                let choice = StreamedUploadsChoice {
-                    enabled: wanted == "on",
-                };
-                let request = api::SetBucketStreamedUploads::new(name).with(&choice);
-                ("streamed uploads", request.untyped())
-            }
-            "regions" => {
-                let regions = regions_of(entry).unwrap_or_default();
-                let request = api::SetBucketRegions::new(name).with(&BucketRegions { regions });
-                ("regions", request.untyped())
-            }
-            _ => {
-                let body = BucketChange {
-                    policy: Some(wanted),
-                    ..BucketChange::default()
-                };
-                (
-                    "policy",
-                    api::SetBucketStoragePolicy::new(name).with(&body).untyped(),
-                )
-            }
-        };
-        let words = format!("set the {what} of bucket {name}: {}", setting.wanted());
-        plan.changes
-            .push(change(Stage::BucketSetting, words, request));
     }
 }
