@@ -263,7 +263,7 @@ impl SeenProcess {
     /// Whether the process may still be serving requests. A crashed process's row stays for a day,
     /// but a paused process may resume.
     pub const fn may_serve(&self) -> bool {
-        self.seen_ms_ago < SERVES_MS
+        self.seen_ms_ago < HEARTBEAT_TIMEOUT_MS
     }
 }
 
@@ -303,4 +303,4 @@ pub struct MasterKeysInUse {
 
 /// How long a process counts as serving after its last heartbeat. It is longer than a failover, and
 /// than the database takes to abort a frozen process's work.
-const SERVES_MS: u64 = 60_000;
+const HEARTBEAT_TIMEOUT_MS: u64 = 60_000;

@@ -252,7 +252,7 @@ pub enum OpenError {
 impl OpenError {
     /// Returns `NoRoom` if the disk of the database at `path` is full, and otherwise `error`. A
     /// full disk can cause any kind of error.
-    pub(crate) async fn with_room_in_mind(error: Self, path: &Path) -> Self {
+    pub(crate) async fn or_no_room(error: Self, path: &Path) -> Self {
         if !matches!(error, Self::Database(_) | Self::Io { .. }) {
             return error;
         }
@@ -261,13 +261,13 @@ impl OpenError {
 }
 
 /// SQLite's primary result codes for temporary failures: busy, locked, I/O error, can't open.
-const SQLITE_AWAY: [i64; 4] = [5, 6, 10, 14];
+const SQLITE_TRANSIENT: [i64; 4] = [5, 6, 10, 14];
 
 /// PostgreSQL's SQLSTATE prefixes for temporary failures: connection error, read-only standby, idle
 /// transaction timeout, failed login, missing database, insufficient resources, database not
 /// accepting connections, operator intervention, system error. Problems that an operator must fix
 /// are included, because this process recovers from them without a restart.
-const POSTGRES_AWAY: [&str; 9] = ["08", "25006", "25P03", "28", "3D", "53", "55", "57", "58"];
+const POSTGRES_TRANSIENT: [&str; 9] = ["08", "25006", "25P03", "28", "3D", "53", "55", "57", "58"];
 
 /// Replaces PostgreSQL's message, which may be in any language.
 const LOCK_TIMEOUT: &str = "lock timeout: another transaction holds a lock that this one needs";
@@ -358,14 +358,16 @@ impl From<sqlx::Error> for MetadataError {
             sqlx::Error::Database(database) => {
                 let code = database.code().unwrap_or_default();
                 let sqlite = code.parse::<i64>().map(|code| code & 0xff);
-                let away = if code.len() == 5 {
-                    POSTGRES_AWAY.iter().any(|class| code.starts_with(class))
+                let is_transient = if code.len() == 5 {
+                    POSTGRES_TRANSIENT
+                        .iter()
+                        .any(|class| code.starts_with(class))
                 } else {
-                    sqlite.is_ok_and(|code| SQLITE_AWAY.contains(&code))
+                    sqlite.is_ok_and(|code| SQLITE_TRANSIENT.contains(&code))
                 };
                 if code == "55P03" {
                     Self::Unavailable(LOCK_TIMEOUT.to_owned())
-                } else if away {
+                } else if is_transient {
                     Self::Unavailable(error.to_string())
                 } else {
                     Self::Database(Arc::new(error))

@@ -166,7 +166,7 @@ impl Metadata {
         let metadata = Self::over(engine, engine_context, config);
         metadata.resume_clock().await?;
         // This saves the first requests a query. If it fails, they load the numbers themselves.
-        if let Err(error) = metadata.learn_drives().await {
+        if let Err(error) = metadata.reload_drive_numbers().await {
             tracing::warn!(%error, "can't read the drive numbers yet");
         }
         Ok(metadata)
@@ -190,7 +190,7 @@ impl Metadata {
 
     fn over(engine: Engine, engine_context: EngineContext, config: &MetadataConfig) -> Self {
         // Opening may have switched the clock to the database's time, so trust its current value.
-        engine_context.guard.begin_anew();
+        engine_context.guard.reset_anchor();
         Self {
             inner: Arc::new(Inner {
                 engine,
@@ -295,8 +295,11 @@ impl Metadata {
     ) -> Result<T> {
         job.term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         job.assumption.clone_from(&self.assumption);
-        let place = self.timer.as_ref().map(|it| it.place(self.now_ms()));
-        job.pin = AuthorizedTarget { place, ..self.pin };
+        let write_order = self.timer.as_ref().map(|it| it.write_order(self.now_ms()));
+        job.pin = AuthorizedTarget {
+            write_order,
+            ..self.pin
+        };
         let engine = &self.inner.engine;
         let outcome = engine.run((job, receiver), &self.requester).await;
         if shapes_new_bytes && may_have_committed(&outcome) {

@@ -422,15 +422,15 @@ const fn check_selection(
 
 /// Validates a write quorum. Below `k + 1`, a single failure could destroy an acknowledged write.
 fn check_quorum(layout: Layout, found: u8) -> Result<(), PolicyError> {
-    let least = layout.k() + u8::from(layout.m() > 0);
-    let most = layout.width();
-    if (least..=most).contains(&found) {
+    let min = layout.k() + u8::from(layout.m() > 0);
+    let max = layout.width();
+    if (min..=max).contains(&found) {
         Ok(())
     } else {
         Err(PolicyError::Quorum {
             layout,
-            least,
-            most,
+            least: min,
+            most: max,
             found,
         })
     }

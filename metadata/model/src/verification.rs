@@ -285,10 +285,10 @@ impl Report {
     }
 
     /// Records that an invariant was not checked.
-    pub fn skip(&mut self, invariant: Invariant, why: &str) {
+    pub fn skip(&mut self, invariant: Invariant, reason: &str) {
         self.not_checked.push(NotChecked {
             invariant,
-            why: why.to_owned(),
+            why: reason.to_owned(),
         });
     }
 

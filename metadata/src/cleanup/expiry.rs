@@ -51,8 +51,8 @@ impl Apply for ExpireUploads {
                 abandoned.push(*upload);
             }
         }
-        let room = release::release_each(tx, &abandoned, ROWS_AT_ONCE).await?;
-        let released = release::step(tx, room).await?;
+        let row_budget = release::release_each(tx, &abandoned, ROWS_AT_ONCE).await?;
+        let released = release::step(tx, row_budget).await?;
         let ended_before = now_ms.saturating_sub(COMPLETED_UPLOAD_KEPT.as_millis() as u64);
         let mut forgotten = 0;
         for state in ["completed", "aborted"] {
@@ -89,11 +89,11 @@ impl ExpireUploads {
         }
         // Other transactions may have ended some of these uploads, or may be adding a part.
         let mut reads = Reads::new();
-        reads.extend(found.iter().map(locks::upload_alone));
-        let still = reads.add(Statement::new(concat!(old!(), " FOR UPDATE"), values));
-        let mut still = ids(&tx.fetch_batch(&reads).await?.take(still))?;
-        still.retain(|upload| found.contains(upload));
-        Ok(still)
+        reads.extend(found.iter().map(locks::exclusive_upload));
+        let still_old = reads.add(Statement::new(concat!(old!(), " FOR UPDATE"), values));
+        let mut still_old = ids(&tx.fetch_batch(&reads).await?.take(still_old))?;
+        still_old.retain(|upload| found.contains(upload));
+        Ok(still_old)
     }
 }
 

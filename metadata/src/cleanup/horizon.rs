@@ -15,7 +15,7 @@ use holdfast_types::mutant::{self, Mutant};
 
 use crate::error::{MetadataError, Result};
 use crate::recovery::backup::Backup;
-use crate::recovery::restore_points::rows::PIN;
+use crate::recovery::restore_points::rows::BACKUP_ROW_ID;
 use crate::recovery::row_journal::state::{pending_ms, source};
 use crate::sql::{Row, Tx, values};
 
@@ -108,7 +108,7 @@ pub async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
         .fetch(
             "SELECT backup_id, taken_ms, expires_ms, place, bytes FROM backups \
              WHERE backup_id <> $1 ORDER BY taken_ms DESC, backup_id",
-            values![&PIN],
+            values![&BACKUP_ROW_ID],
         )
         .await?;
     rows.iter().map(read_backup).collect()

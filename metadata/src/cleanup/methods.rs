@@ -59,8 +59,8 @@ impl Metadata {
     #[boxed]
     pub async fn due_garbage(&self, after: Option<&Garbage>, limit: usize) -> Result<Vec<Garbage>> {
         let due = self.due_garbage_sooner(after, limit, 0).await?;
-        let ours = due.into_iter().filter(|(_, is_ours)| *is_ours);
-        Ok(ours.map(|(garbage, _)| garbage).collect())
+        let local = due.into_iter().filter(|(_, is_local)| *is_local);
+        Ok(local.map(|(garbage, _)| garbage).collect())
     }
 
     /// Like `due_garbage`, but also returns garbage whose grace period ends within `sooner_ms`. A

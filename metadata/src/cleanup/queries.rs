@@ -95,7 +95,7 @@ pub(crate) async fn due_strays(
     limit: usize,
     sooner_ms: i64,
 ) -> Result<StrayPage> {
-    match strays::Due::read(tx, sooner_ms).await? {
+    match strays::Horizons::read(tx, sooner_ms).await? {
         None => Ok(StrayPage::EMPTY),
         Some(due) => strays::due_page(tx, drive, number, after, due, limit).await,
     }
@@ -168,12 +168,12 @@ pub(crate) async fn changes(
     after: ChangeCursor,
     limit: usize,
 ) -> Result<Vec<Change>> {
-    let numbers_alone = "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, \
+    let by_number_only = "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, \
          event, version_id, size, etag, principal, source_address, request_id, at_ms, notification, storage_class \
          FROM changes WHERE (transaction_id, change_number) > ($1, $2) \
          ORDER BY transaction_id, change_number LIMIT $3";
     let sql = tx.dialect().pick(
-        numbers_alone,
+        by_number_only,
         concat!(
             "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, event, version_id, \
              size, etag, principal, source_address, request_id, at_ms, notification, storage_class \
@@ -183,7 +183,7 @@ pub(crate) async fn changes(
         ),
     );
     let sql = if mutant::active(Mutant::SequenceCursor) {
-        numbers_alone
+        by_number_only
     } else {
         sql
     };

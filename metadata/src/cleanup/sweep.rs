@@ -83,7 +83,7 @@ impl Apply for BeginSweeps {
                 batch.push(objectives::record_missed(blob, tx.now_ms()));
             }
             if tx.has_regions() {
-                batch.extend(copying::table::forget_dead(tx, &dying_list));
+                batch.extend(copying::table::cancel_for_dead_blobs(tx, &dying_list));
             }
         }
         if !dropped.is_empty() {
@@ -117,7 +117,7 @@ struct Locked {
 impl BeginSweeps {
     async fn lock(&self, tx: &mut Tx<'_>) -> Result<Locked> {
         let (blobs, mut reads) = (listed(&self.blobs)?, Reads::new());
-        reads.extend(locks::blobs_alone(&self.blobs));
+        reads.extend(locks::exclusive_blobs(&self.blobs));
         let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&blobs]));
         let garbage = reads.add(GARBAGE.with(tx, values![&blobs]));
         let mut rows = tx.fetch_batch(&reads).await?;
@@ -197,7 +197,7 @@ pub async fn finish_sweeps(tx: &mut Tx<'_>, blobs: BTreeSet<BlobId>) -> Result<(
     let (ids, region) = (listed(&blobs)?, &tx.region.clone());
     let mut reads = Reads::new();
     let states = reads.add(placements::LOCK_BLOBS.with(tx, values![&ids]));
-    let indebted = reads.add(INDEBTED.with(tx, values![&ids, region.as_str()]));
+    let indebted = reads.add(WITH_DEBTS.with(tx, values![&ids, region.as_str()]));
     let mut rows = tx.fetch_batch(&reads).await?;
     let (states, indebted) = (rows.take(states), read_blobs(&rows.take(indebted))?);
     // Garbage rows of an id that has no blob row are removed too.
@@ -261,7 +261,7 @@ static DROP_GARBAGE: ListSql = ListSql::new(
     "DELETE FROM garbage WHERE {ROW_IN_LIST garbage}",
 );
 
-static INDEBTED: ListSql = ListSql::new(
+static WITH_DEBTS: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id FROM debts WHERE blob_id {IN_LIST} AND region = $2",
 );

@@ -90,7 +90,7 @@ impl Recorded {
 
 /// A wall-clock time and the monotonic time at the same moment.
 #[derive(Debug, Clone, Copy)]
-struct Pair {
+struct ClockReading {
     shown_ms: u64,
     steady_ms: u64,
 }
@@ -98,11 +98,11 @@ struct Pair {
 #[derive(Debug)]
 struct State {
     /// The last reading at which the clock was trusted.
-    anchor: Pair,
+    anchor: ClockReading,
     /// Additional time that may have passed since `anchor` without the monotonic clock counting it.
-    unseen_ms: u64,
+    uncounted_ms: u64,
     /// The unconfirmed time to which an earlier process saw the clock jump forward.
-    jumped_to: Option<Pair>,
+    jumped_to: Option<ClockReading>,
     /// Why the clock is not trusted, and when deletions stopped.
     doubt: Option<(ClockDoubt, u64)>,
     /// Whether the system has reported the clock as synchronised since this process started.
@@ -123,7 +123,7 @@ impl ClockGuard {
         let state = read(&*clock).map(|now| {
             Mutex::new(State {
                 anchor: now,
-                unseen_ms: 0,
+                uncounted_ms: 0,
                 jumped_to: None,
                 doubt: None,
                 was_synchronised: false,
@@ -134,8 +134,8 @@ impl ClockGuard {
     }
 
     /// Trusts the current wall-clock time, after the clock's source has been replaced.
-    pub(crate) fn begin_anew(&self) {
-        if let Some((mut state, now)) = self.look() {
+    pub(crate) fn reset_anchor(&self) {
+        if let Some((mut state, now)) = self.lock_and_read() {
             state.trust(now);
         }
     }
@@ -148,21 +148,21 @@ impl ClockGuard {
     /// Resumes from the state that an earlier process recorded. Must be called before anything is
     /// deleted.
     pub(crate) fn resume(&self, recorded: Recorded) {
-        let Some((mut state, now)) = self.look() else {
+        let Some((mut state, now)) = self.lock_and_read() else {
             return;
         };
-        state.anchor = Pair {
+        state.anchor = ClockReading {
             shown_ms: recorded.trusted_ms,
             steady_ms: now.steady_ms,
         };
-        state.unseen_ms = DAY_MS;
+        state.uncounted_ms = DAY_MS;
         state.jumped_to =
-            (recorded.jumped && recorded.shown_ms > recorded.trusted_ms).then_some(Pair {
+            (recorded.jumped && recorded.shown_ms > recorded.trusted_ms).then_some(ClockReading {
                 shown_ms: recorded.shown_ms,
                 steady_ms: now.steady_ms,
             });
         state.recorded = Some(recorded);
-        state.judge(now);
+        state.evaluate(now);
         if let Some((doubt, _)) = &mut state.doubt
             && recorded.jumped
         {
@@ -172,8 +172,8 @@ impl ClockGuard {
 
     /// Returns the times for a transaction that begins now.
     pub(crate) fn moment(&self) -> Moment {
-        match self.look() {
-            Some((mut state, now)) => state.judge(now),
+        match self.lock_and_read() {
+            Some((mut state, now)) => state.evaluate(now),
             None => {
                 let now_ms = self.clock.now_ms();
                 Moment {
@@ -186,9 +186,9 @@ impl ClockGuard {
 
     /// Returns the current state of the clock.
     pub(crate) fn status(&self) -> ClockStatus {
-        match self.look() {
+        match self.lock_and_read() {
             Some((mut state, now)) => {
-                let moment = state.judge(now);
+                let moment = state.evaluate(now);
                 ClockStatus {
                     doubt: state.doubt.map(|(doubt, _)| doubt),
                     shown_ms: now.shown_ms,
@@ -210,15 +210,15 @@ impl ClockGuard {
 
     /// Returns the clock if its synchronisation state still needs to be queried. That query may
     /// block.
-    pub(crate) fn to_ask(&self) -> Option<Arc<dyn Clock>> {
-        let (state, _) = self.look()?;
+    pub(crate) fn clock_to_query(&self) -> Option<Arc<dyn Clock>> {
+        let (state, _) = self.lock_and_read()?;
         (!state.was_synchronised).then(|| Arc::clone(&self.clock))
     }
 
     /// Notes that the system reports its clock as synchronised.
     pub(crate) fn note_synchronised(&self) {
-        if let Some((mut state, now)) = self.look() {
-            state.judge(now);
+        if let Some((mut state, now)) = self.lock_and_read() {
+            state.evaluate(now);
             state.was_synchronised = true;
             if matches!(state.doubt, Some((ClockDoubt::Unsynchronised, _))) {
                 state.trust(now);
@@ -228,7 +228,7 @@ impl ClockGuard {
 
     /// Trusts the clock after an operator's confirmation, which has been stored as `recorded`.
     pub(crate) fn confirm(&self, recorded: Recorded) {
-        if let Some((mut state, now)) = self.look() {
+        if let Some((mut state, now)) = self.lock_and_read() {
             state.trust(now);
             state.recorded = Some(recorded);
         }
@@ -236,8 +236,8 @@ impl ClockGuard {
 
     /// Returns the state to record, if a new record is due.
     pub(crate) fn to_record(&self) -> Option<Recorded> {
-        let (mut state, now) = self.look()?;
-        state.judge(now);
+        let (mut state, now) = self.lock_and_read()?;
+        state.evaluate(now);
         let trusted_ms = state
             .doubt
             .map_or(now.shown_ms, |(_, stopped_ms)| stopped_ms);
@@ -257,13 +257,13 @@ impl ClockGuard {
     }
 
     /// Notes that this state has been recorded.
-    pub(crate) fn note_recorded(&self, what: Recorded) {
-        if let Some((mut state, _)) = self.look() {
-            state.recorded = Some(what);
+    pub(crate) fn note_recorded(&self, record: Recorded) {
+        if let Some((mut state, _)) = self.lock_and_read() {
+            state.recorded = Some(record);
         }
     }
 
-    fn look(&self) -> Option<(MutexGuard<'_, State>, Pair)> {
+    fn lock_and_read(&self) -> Option<(MutexGuard<'_, State>, ClockReading)> {
         let state = self.state.as_ref()?;
         // Lock before reading the clock, so that readings are processed in order.
         let state = state.lock();
@@ -272,14 +272,14 @@ impl ClockGuard {
 }
 
 impl State {
-    fn expected_ms(&self, now: Pair) -> u64 {
+    fn expected_ms(&self, now: ClockReading) -> u64 {
         let passed = now.steady_ms.saturating_sub(self.anchor.steady_ms);
         self.anchor.shown_ms.saturating_add(passed)
     }
 
     /// Whether the clock is still at or after the time that it jumped to. The one-day allowance at
     /// startup does not apply to such a jump.
-    fn shows_the_jump(&self, now: Pair) -> bool {
+    fn is_still_jumped(&self, now: ClockReading) -> bool {
         self.jumped_to.is_some_and(|then| {
             let passed = now.steady_ms.saturating_sub(then.steady_ms);
             now.shown_ms.saturating_add(TOLERANCE_MS) >= then.shown_ms.saturating_add(passed)
@@ -288,15 +288,15 @@ impl State {
 
     /// Checks whether a reading is plausible, updates the state, and returns the transaction's
     /// times.
-    fn judge(&mut self, now: Pair) -> Moment {
+    fn evaluate(&mut self, now: ClockReading) -> Moment {
         let expected_ms = self.expected_ms(now);
-        let latest_ms = expected_ms.saturating_add(self.unseen_ms + TOLERANCE_MS);
+        let latest_ms = expected_ms.saturating_add(self.uncounted_ms + TOLERANCE_MS);
         let is_right = (expected_ms.saturating_sub(TOLERANCE_MS)..=latest_ms)
             .contains(&now.shown_ms)
-            && !self.shows_the_jump(now);
+            && !self.is_still_jumped(now);
         if is_right || mutant::active(Mutant::TrustAnyClock) {
             let passed = now.steady_ms.saturating_sub(self.anchor.steady_ms);
-            if self.doubt.is_some() || self.unseen_ms > 0 || passed >= DAY_MS {
+            if self.doubt.is_some() || self.uncounted_ms > 0 || passed >= DAY_MS {
                 self.trust(now);
             }
             return Moment {
@@ -317,22 +317,22 @@ impl State {
         }
     }
 
-    fn trust(&mut self, now: Pair) {
+    fn trust(&mut self, now: ClockReading) {
         self.anchor = now;
-        self.unseen_ms = 0;
+        self.uncounted_ms = 0;
         self.jumped_to = None;
         self.doubt = None;
     }
 }
 
 /// Reads both clocks at the same moment. Retries if the process was paused between the readings.
-fn read(clock: &dyn Clock) -> Option<Pair> {
+fn read(clock: &dyn Clock) -> Option<ClockReading> {
     loop {
         let before_ms = clock.steady_ms()?;
         let shown_ms = clock.now_ms();
         let steady_ms = clock.steady_ms()?;
         if steady_ms.saturating_sub(before_ms) <= TOLERANCE_MS / 10 {
-            return Some(Pair {
+            return Some(ClockReading {
                 shown_ms,
                 steady_ms,
             });

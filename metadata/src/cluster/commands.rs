@@ -52,9 +52,9 @@ pub(crate) async fn announce(
         values![now_ms.saturating_sub(FORGOTTEN_AFTER_MS), &process.id],
     );
     tx.execute_all(&[renew, forget]).await?;
-    let facts = wrapping_key::Facts::read(tx).await?;
+    let facts = wrapping_key::KeyFacts::read(tx).await?;
     facts.note_unshared(tx).await?;
-    Ok((facts.for_process(&process), facts.better().is_some()))
+    Ok((facts.for_process(&process), facts.replacement().is_some()))
 }
 
 /// Records the reads in progress of a gateway. To be called after each [`Metadata::announce`].

@@ -65,7 +65,7 @@ pub enum Queue {
     Webhooks,
 }
 
-/// A queue has work if any of its conditions holds. The parameters are the columns of [`GIVEN`].
+/// A queue has work if any of its conditions holds. The parameters are the columns of [`PARAMETERS`].
 #[rustfmt::skip]
 const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Changes, "(SELECT MIN(transaction_id) FROM changes WHERE transaction_id >= changes_floor) IS NOT NULL"),
@@ -107,7 +107,7 @@ const CONDITIONS: &[(Queue, &str)] = &[
 ];
 
 /// Hides the values from the planner, so that PostgreSQL keeps one plan. Planning costs far more than running.
-const GIVEN: &str = "WITH given AS MATERIALIZED \
+const PARAMETERS: &str = "WITH given AS MATERIALIZED \
     (SELECT $1 AS now_ms, $2 AS trusted_ms, $3 AS expired_ms, $4 AS own_region, \
     $5 AS changes_floor, $6 AS journal_floor, $7 AS blobs_floor, $8 AS deltas_floor, \
     $9 AS garbage_floor, $10 AS samples_floor, $11 AS fallbacks_floor)";
@@ -128,7 +128,7 @@ fn statement(last_columns: &str) -> String {
         format!("CAST(CASE WHEN {holds} THEN 1 ELSE 0 END AS BIGINT)")
     };
     let columns = Vec::from_iter(by_queue().map(column)).join(", ");
-    format!("{GIVEN} SELECT {columns}, {last_columns} FROM given")
+    format!("{PARAMETERS} SELECT {columns}, {last_columns} FROM given")
 }
 
 /// Returns the queues in which the workers of `region` may find work. On PostgreSQL, also returns
@@ -159,11 +159,11 @@ pub(crate) async fn pending(
     let row = tx.fetch_one(sql, values).await?;
     let row = row.ok_or(MetadataError::NotFound("queues"))?;
     let pending = read(&row)?;
-    let seen = match tx.dialect() {
+    let observation = match tx.dialect() {
         Dialect::Sqlite => None,
         Dialect::Postgres => Some(Observation::read(row.without(by_queue().count()))?),
     };
-    Ok((pending, seen))
+    Ok((pending, observation))
 }
 
 fn read(row: &Row) -> Result<BTreeSet<Queue>> {

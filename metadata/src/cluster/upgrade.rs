@@ -14,7 +14,7 @@ use crate::sql::{Tx, values};
 
 /// How long an older process counts as running after its last report, unless it stopped cleanly. A
 /// silent process may only be hung.
-pub(crate) const SILENT_COUNTS_MS: u64 = 3_600_000;
+pub(crate) const SILENT_PROCESS_TIMEOUT_MS: u64 = 3_600_000;
 
 /// The oldest release that can start with this store.
 #[query]
@@ -39,14 +39,17 @@ pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
         return Ok(true);
     }
     let mut older = queries::processes(tx).await?;
-    older.retain(|seen| !at_least(&seen.process.version, OURS));
-    if older.iter().any(|seen| seen.seen_ms_ago < SILENT_COUNTS_MS) {
+    older.retain(|heartbeat| !at_least(&heartbeat.process.version, OURS));
+    if older
+        .iter()
+        .any(|heartbeat| heartbeat.seen_ms_ago < SILENT_PROCESS_TIMEOUT_MS)
+    {
         return Ok(false);
     }
     // The trigger would refuse these rows in the restore of a backup.
-    for seen in older {
+    for heartbeat in older {
         let sql = "DELETE FROM processes WHERE id = $1";
-        tx.execute(sql, values![&seen.process.id]).await?;
+        tx.execute(sql, values![&heartbeat.process.id]).await?;
     }
     let sql = "UPDATE meta SET value = $1 WHERE name = 'oldest_binary'";
     tx.execute(sql, values![OURS]).await?;

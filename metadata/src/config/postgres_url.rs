@@ -47,9 +47,11 @@ impl FromStr for PostgresUrl {
 
     fn from_str(text: &str) -> Result<Self, NotPostgres> {
         let text = text.trim();
-        let is_one =
+        let is_postgres_url =
             SCHEMES.iter().any(|scheme| text.starts_with(scheme)) && options(text).is_some();
-        is_one.then(|| Self(text.to_owned())).ok_or(NotPostgres)
+        is_postgres_url
+            .then(|| Self(text.to_owned()))
+            .ok_or(NotPostgres)
     }
 }
 
@@ -73,10 +75,10 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
     let url = url.trim();
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let (scheme, rest) = address.split_once("://")?;
-    let (place, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let (user, hosts) = place.rsplit_once('@').unwrap_or(("", place));
+    let (hosts_text, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let (user, hosts) = hosts_text.rsplit_once('@').unwrap_or(("", hosts_text));
     let query = query.replace("%2C", ",").replace("%2c", ",");
-    let parameters = query.split('&').filter_map(|one| one.split_once('='));
+    let parameters = query.split('&').filter_map(|server| server.split_once('='));
     // Holdfast finds the leader itself, so `target_session_attrs` is ignored.
     let parameters: Vec<(&str, &str)> = parameters
         .filter(|(name, _)| *name != "target_session_attrs")
@@ -87,22 +89,22 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
     if count == 1 {
         return Some(vec![parse_one(url)?]);
     }
-    let one = |index: usize| {
+    let server = |index: usize| {
         let host = nth(hosts, index, count)?;
         let at = if user.is_empty() { "" } else { "@" };
-        let mut one = format!("{scheme}://{user}{at}{host}/{database}?");
+        let mut server = format!("{scheme}://{user}{at}{host}/{database}?");
         for (name, value) in &parameters {
             let value = if is_list(name) {
                 nth(value, index, count)?
             } else {
                 value
             };
-            one = one + name + "=" + value + "&";
+            server = server + name + "=" + value + "&";
         }
-        parse_one(one.trim_end_matches(['&', '?']))
+        parse_one(server.trim_end_matches(['&', '?']))
     };
-    (count <= MOST_HOSTS)
-        .then(|| (0..count).map(one).collect())
+    (count <= MAX_HOSTS)
+        .then(|| (0..count).map(server).collect())
         .flatten()
 }
 
@@ -165,7 +167,7 @@ pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, 
 }
 
 /// Upper limit on the hosts in a URL, well above the size of any cluster.
-const MOST_HOSTS: usize = 16;
+const MAX_HOSTS: usize = 16;
 
 /// Whether a parameter may have a value for each server.
 fn is_list(name: &str) -> bool {
@@ -191,7 +193,7 @@ pub(crate) fn shown(url: &str) -> String {
         return address.to_owned();
     };
     match rest.rsplit_once('@') {
-        Some((_, place)) => format!("{scheme}://{place}"),
+        Some((_, hosts_text)) => format!("{scheme}://{hosts_text}"),
         // The password contains an unencoded `?`, so the text before it is not a host.
         None if options.contains('@') => format!("{scheme}://..."),
         None => format!("{scheme}://{rest}"),
@@ -233,10 +235,10 @@ mod tests {
     fn several_servers_are_named_as_for_psql() {
         let named = |url: &str| -> Option<Vec<String>> {
             let options = options(url)?;
-            let shown = |one: &PgConnectOptions| {
-                let socket = one.get_socket().map(|path| path.display().to_string());
-                let host = socket.unwrap_or_else(|| one.get_host().to_owned());
-                format!("{}@{host}:{}", one.get_username(), one.get_port())
+            let shown = |server: &PgConnectOptions| {
+                let socket = server.get_socket().map(|path| path.display().to_string());
+                let host = socket.unwrap_or_else(|| server.get_host().to_owned());
+                format!("{}@{host}:{}", server.get_username(), server.get_port())
             };
             Some(options.iter().map(shown).collect())
         };

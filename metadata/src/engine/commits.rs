@@ -33,17 +33,17 @@ pub async fn watch_commits<T>(request: impl Future<Output = T>) -> (T, bool) {
 
 /// Awaits the outcome of a submitted command.
 pub(super) async fn outcome<T>(
-    verdict: oneshot::Receiver<Result<T>>,
+    result: oneshot::Receiver<Result<T>>,
     op: Option<OpId>,
 ) -> Result<T> {
     // Counted first, because a caller's timeout does not stop a commit.
     let _unwatched = COMMITS.try_with(|it| it.set(it.get() + 1));
-    let verdict = verdict.await;
-    let verdict = verdict.unwrap_or(Err(MetadataError::OutcomeUnknown(op)));
-    if !may_have_committed(&verdict) {
+    let result = result.await;
+    let result = result.unwrap_or(Err(MetadataError::OutcomeUnknown(op)));
+    if !may_have_committed(&result) {
         let _unwatched = COMMITS.try_with(|it| it.set(it.get().saturating_sub(1)));
     }
-    verdict
+    result
 }
 
 #[cfg(test)]
@@ -52,9 +52,9 @@ mod tests {
 
     use super::*;
 
-    async fn command(verdict: Option<Result<()>>) -> Result<()> {
+    async fn command(result: Option<Result<()>>) -> Result<()> {
         let (sender, receiver) = oneshot::channel();
-        drop(verdict.map(|it| sender.send(it)));
+        drop(result.map(|it| sender.send(it)));
         outcome(receiver, None).await
     }
 

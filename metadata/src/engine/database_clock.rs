@@ -12,22 +12,22 @@ use holdfast_types::Clock;
 use parking_lot::RwLock;
 
 /// A sample with a longer round trip is too imprecise to use.
-const PROMPT: Duration = Duration::from_millis(APART_MS);
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(MAX_SKEW_MS);
 
 /// Maximum difference between the clocks of two processes. Each knows the time to within half of
 /// the longest accepted round trip.
-pub(crate) const APART_MS: u64 = 200;
+pub(crate) const MAX_SKEW_MS: u64 = 200;
 
 /// A backward correction up to this size only pauses the clock briefly. A larger one means that the
 /// database's clock was set, which [`crate::cluster::clock_guard`] handles.
-const SMALL_MS: u64 = 60_000;
+const MAX_SMALL_CORRECTION_MS: u64 = 60_000;
 
 /// A clock that follows the database server's time.
 pub(crate) struct DatabaseClock {
     machine: Arc<dyn Clock>,
     reading: RwLock<Option<Reading>>,
     /// The latest time that this clock has returned.
-    shown_ms: AtomicU64,
+    latest_ms: AtomicU64,
 }
 
 /// One sample of the database's clock.
@@ -43,17 +43,17 @@ impl DatabaseClock {
         Self {
             machine,
             reading: RwLock::new(None),
-            shown_ms: AtomicU64::new(0),
+            latest_ms: AtomicU64::new(0),
         }
     }
 
-    /// Records the response, just received, to a time query that was sent at `asked`.
-    pub(crate) fn note(&self, asked: Instant, now_ms: u64) {
-        let trip = asked.elapsed();
+    /// Records the response, just received, to a time query that was sent at `sent_at`.
+    pub(crate) fn note(&self, sent_at: Instant, now_ms: u64) {
+        let trip = sent_at.elapsed();
         let mut reading = self.reading.write();
-        if reading.is_none() || trip < PROMPT {
+        if reading.is_none() || trip < MAX_ROUND_TRIP {
             *reading = Some(Reading {
-                at: asked + trip / 2,
+                at: sent_at + trip / 2,
                 now_ms,
             });
         }
@@ -74,11 +74,11 @@ impl DatabaseClock {
 impl Clock for DatabaseClock {
     fn now_ms(&self) -> u64 {
         let now_ms = self.read_ms();
-        let shown_ms = self.shown_ms.fetch_max(now_ms, Ordering::Relaxed);
-        if shown_ms.saturating_sub(now_ms) < SMALL_MS {
-            return now_ms.max(shown_ms);
+        let latest_ms = self.latest_ms.fetch_max(now_ms, Ordering::Relaxed);
+        if latest_ms.saturating_sub(now_ms) < MAX_SMALL_CORRECTION_MS {
+            return now_ms.max(latest_ms);
         }
-        self.shown_ms.store(now_ms, Ordering::Relaxed);
+        self.latest_ms.store(now_ms, Ordering::Relaxed);
         now_ms
     }
 
@@ -88,7 +88,8 @@ impl Clock for DatabaseClock {
 
     /// Whether this machine's clock is synchronised, and agrees with the database's.
     fn is_synchronised(&self) -> bool {
-        self.machine.now_ms().abs_diff(self.read_ms()) < SMALL_MS && self.machine.is_synchronised()
+        self.machine.now_ms().abs_diff(self.read_ms()) < MAX_SMALL_CORRECTION_MS
+            && self.machine.is_synchronised()
     }
 }
 
@@ -116,10 +117,10 @@ mod tests {
     fn a_slow_answer_is_no_measure() {
         let clock = DatabaseClock::new(Arc::new(ManualClock::new(5)));
         clock.note(Instant::now(), 1_000_000);
-        let Some(asked) = Instant::now().checked_sub(Duration::from_secs(50)) else {
+        let Some(sent_at) = Instant::now().checked_sub(Duration::from_secs(50)) else {
             return;
         };
-        clock.note(asked, 3_000_000);
+        clock.note(sent_at, 3_000_000);
         assert!(clock.now_ms() < 2_000_000);
     }
 }

@@ -102,8 +102,8 @@ impl Job {
 
     /// See [`crate::objects::write_order::WriteOrder::exclude_queue_time`].
     pub(super) fn exclude_queue_time(&mut self, time: Duration) {
-        if let Some(place) = &mut self.pin.place {
-            place.exclude_queue_time(time);
+        if let Some(write_order) = &mut self.pin.write_order {
+            write_order.exclude_queue_time(time);
         }
     }
 

@@ -42,10 +42,10 @@ use uuid::Uuid;
 
 use self::checks::settings::ServerSettings;
 use self::key_queues::KeyQueues;
-use self::leader::Seen;
+use self::leader::LeaderState;
 use self::leader::acknowledged::Acknowledged;
 use self::leader::no_leader::NoLeader;
-use self::leader::watch::{Ask, Watch};
+use self::leader::watch::{LockRequest, Watch};
 use self::read_sets::ReadSets;
 use self::sets::Sets;
 use self::transaction::Work;
@@ -63,8 +63,8 @@ use crate::model::OpId;
 use crate::objects::outcomes;
 use crate::schema::{self, vacuum};
 
+pub(crate) use self::leader::Access;
 pub(super) use self::leader::Leader;
-pub(crate) use self::leader::Need;
 pub(crate) use self::leader::hosts::Hosts;
 pub(crate) use self::local::LocalReads;
 pub(crate) use self::pool::Pooled;
@@ -95,13 +95,13 @@ pub(crate) struct PostgresEngine {
     hosts: Arc<Hosts>,
     local: Option<Arc<LocalReads>>,
     tasks: TaskTracker,
-    asks: mpsc::Sender<Ask>,
+    lock_requests: mpsc::Sender<LockRequest>,
     closed: CancellationToken,
     _dropped: DropGuard,
 }
 
 struct Shared {
-    seen: Arc<Seen>,
+    leader_state: Arc<LeaderState>,
     acknowledged: Arc<Acknowledged>,
     keys: KeyQueues,
     sets: Sets,
@@ -143,14 +143,14 @@ impl PostgresEngine {
         if checks::pooler::shares_backends(&mut found.connection, &found.options).await? {
             return Err(NoLeader::Pooler.into());
         }
-        let asked = std::time::Instant::now();
-        let look = ServerSettings::at(&mut found.connection).await?;
+        let sent_at = std::time::Instant::now();
+        let settings = ServerSettings::at(&mut found.connection).await?;
         // This machine's clock may be wrong, so sample the database's clock before anything uses
         // the time.
         if let Some(clock) = &engine_context.database_clock {
-            clock.note(asked, look.now_ms());
+            clock.note(sent_at, settings.now_ms());
         }
-        if let Some(trouble) = hosts.trouble(&look, &found.options) {
+        if let Some(trouble) = hosts.trouble(&settings, &found.options) {
             return Err(OpenError::Unsafe(trouble));
         }
         leader::asynchronous::refuse_new_store(&mut found.connection, hosts.failover()).await?;
@@ -159,15 +159,15 @@ impl PostgresEngine {
         // waits for the watch.
         imported::adopt(&mut found.connection).await?;
         let has_thresholds = vacuum::set_thresholds(&mut found.connection).await;
-        let (asks, asked) = mpsc::channel(1);
-        let mut engine = Self::new(config, Arc::clone(&hosts), asks, engine_context);
+        let (lock_requests, lock_receiver) = mpsc::channel(1);
+        let mut engine = Self::new(config, Arc::clone(&hosts), lock_requests, engine_context);
         let (shared, closed) = (&engine.shared, &engine.closed);
         let watch = Watch {
             hosts: Arc::clone(&hosts),
-            seen: Arc::clone(&shared.seen),
+            leader_state: Arc::clone(&shared.leader_state),
             engine_context: shared.engine_context.clone(),
             acknowledged: Arc::clone(&shared.acknowledged),
-            asks: asked,
+            lock_requests: lock_receiver,
             closed: closed.clone(),
             claim: None,
         };
@@ -177,7 +177,7 @@ impl PostgresEngine {
             tokio::spawn(closed.clone().run_until_cancelled_owned(setting));
         }
         if !hosts.voters().is_empty() {
-            let watching = leader::isolation::watch(hosts, Arc::clone(&shared.seen));
+            let watching = leader::isolation::watch(hosts, Arc::clone(&shared.leader_state));
             tokio::spawn(closed.clone().run_until_cancelled_owned(watching));
         }
         engine.first_connection().await?;
@@ -200,7 +200,7 @@ impl PostgresEngine {
             mpsc::channel(1).0,
             engine_context,
         );
-        engine.shared.seen.refuse_all(NO_LEADER_YET);
+        engine.shared.leader_state.refuse_all(NO_LEADER_YET);
         engine.start_local_reads(&region, Some(saved));
         Ok(engine)
     }
@@ -208,16 +208,16 @@ impl PostgresEngine {
     fn new(
         config: &MetadataConfig,
         hosts: Arc<Hosts>,
-        asks: mpsc::Sender<Ask>,
+        lock_requests: mpsc::Sender<LockRequest>,
         engine_context: EngineContext,
     ) -> Self {
-        let seen = Seen::new(hosts.failover(), config.postgres_connections.max(1));
+        let leader_state = LeaderState::new(hosts.failover(), config.postgres_connections.max(1));
         let closed = CancellationToken::new();
         Self {
             hosts,
             local: None,
             shared: Arc::new(Shared {
-                seen: Arc::new(seen),
+                leader_state: Arc::new(leader_state),
                 acknowledged: Arc::default(),
                 keys: KeyQueues::default(),
                 sets: Sets::default(),
@@ -227,7 +227,7 @@ impl PostgresEngine {
                 engine_context,
             }),
             tasks: TaskTracker::new(),
-            asks,
+            lock_requests,
             _dropped: closed.clone().drop_guard(),
             closed,
         }
@@ -243,7 +243,7 @@ impl PostgresEngine {
 
     /// See [`crate::Metadata::leader_region`].
     pub(crate) fn leader_region(&self) -> Option<Region> {
-        self.shared.seen.leader_region()
+        self.shared.leader_state.leader_region()
     }
 
     /// See [`crate::Metadata::is_far_and_writes_alone`].
@@ -261,26 +261,26 @@ impl PostgresEngine {
 
     /// See [`crate::Metadata::database_warnings`].
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.shared.seen.warnings()
+        self.shared.leader_state.warnings()
     }
 
     /// Set before any request uses a leader that has [`crate::recovery::restore_points::Hold::Promoted`].
     pub(crate) fn found_promoted(&self) -> &AtomicBool {
-        &self.shared.seen.found_promoted
+        &self.shared.leader_state.found_promoted
     }
 
     /// See [`crate::Metadata::admits_read`].
-    pub(crate) fn admits(&self, need: Need) -> bool {
-        let in_sets = match need {
-            Need::Reads => self.shared.read_sets.waiting_members(),
-            Need::Writes => 0,
+    pub(crate) fn admits(&self, access: Access) -> bool {
+        let in_sets = match access {
+            Access::Reads => self.shared.read_sets.waiting_members(),
+            Access::Writes => 0,
         };
-        self.shared.seen.admits(need, in_sets)
+        self.shared.leader_state.admits(access, in_sets)
     }
 
     /// See [`crate::Metadata::slow_database`].
     pub(crate) fn slow_database(&self) -> Option<SlowDatabase> {
-        self.shared.seen.slow_database()
+        self.shared.leader_state.slow_database()
     }
 
     /// See [`crate::Metadata::probe_database`].
@@ -314,7 +314,7 @@ impl PostgresEngine {
         if self.tasks.is_closed() {
             return Err(MetadataError::Unavailable(CLOSED.to_owned()));
         }
-        let refusal = self.shared.seen.refusal(Need::Writes);
+        let refusal = self.shared.leader_state.refusal(Access::Writes);
         refusal.map_err(MetadataError::Unavailable)?;
         self.tasks.spawn(Arc::clone(&self.shared).run(job));
         Ok(())
@@ -328,30 +328,33 @@ impl PostgresEngine {
     /// See [`super::Engine::serve`].
     pub(super) async fn serve(&self, sharing: Sharing) -> Result<SoleServer, OpenError> {
         let began = Instant::now();
-        let mut told = false;
+        let mut has_logged = false;
         loop {
-            let (answer, answered) = oneshot::channel();
-            let ask = Ask { sharing, answer };
-            let is_asked = self.asks.send(ask).await.is_ok();
-            let error = match timeout(DEADLINE, answered).await {
+            let (response, response_receiver) = oneshot::channel();
+            let request = LockRequest {
+                sharing,
+                response: response,
+            };
+            let is_sent = self.lock_requests.send(request).await.is_ok();
+            let error = match timeout(DEADLINE, response_receiver).await {
                 Ok(Ok(Ok(server))) => return Ok(server),
                 Ok(Ok(Err(error @ (OpenError::InUse(_) | OpenError::InUseByCluster(_))))) => error,
                 Ok(Ok(Err(error))) => return Err(error),
-                Ok(Err(_)) if is_asked => {
+                Ok(Err(_)) if is_sent => {
                     OpenError::NoLeader("the database connection was lost".to_owned())
                 }
                 Ok(Err(_)) => return Err(OpenError::NoLeader(CLOSED.to_owned())),
                 Err(_) => return Err(OpenError::NoLeader(late().to_string())),
             };
-            if began.elapsed() > sole_server::PATIENCE {
+            if began.elapsed() > sole_server::EXIT_TIMEOUT {
                 return Err(error);
             }
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut has_logged, true) {
                 tracing::warn!(
                     "waiting for other processes to release the metadata database: {error}"
                 );
             }
-            sleep(sole_server::EVERY).await;
+            sleep(sole_server::POLL_INTERVAL).await;
         }
     }
 
@@ -386,41 +389,42 @@ impl PostgresEngine {
 
     /// See [`super::Engine::should_retry`].
     pub(super) async fn should_retry(&self, error: &MetadataError, tries: &mut Tries) -> bool {
-        let seen = &self.shared.seen;
-        let is_away = matches!(error, MetadataError::Unavailable(_));
-        let may_return = seen.waits_for_leader() && seen.refusal(Need::Reads).is_ok();
-        if !is_away || !may_return || tries.are_spent() {
+        let leader_state = &self.shared.leader_state;
+        let is_unavailable = matches!(error, MetadataError::Unavailable(_));
+        let may_return =
+            leader_state.waits_for_leader() && leader_state.refusal(Access::Reads).is_ok();
+        if !is_unavailable || !may_return || tries.are_spent() {
             return false;
         }
-        seen.look_again(tries.deadline).await;
+        leader_state.recheck(tries.deadline).await;
         true
     }
 
     /// See [`super::Engine::healthy`].
     pub(super) fn healthy(&self) -> Result<(), String> {
-        self.refusal(Need::Reads)?;
-        self.shared.seen.pool_health()
+        self.refusal(Access::Reads)?;
+        self.shared.leader_state.pool_health()
     }
 
     pub(super) fn has_leader(&self) -> bool {
-        self.shared.seen.is_ready()
+        self.shared.leader_state.is_ready()
     }
 
     /// See [`super::Engine::writable`].
     pub(super) fn writable(&self) -> Result<(), String> {
-        self.refusal(Need::Writes)
+        self.refusal(Access::Writes)
     }
 
     pub(crate) fn can_commit(&self) -> Result<(), String> {
         self.writable()?;
-        self.shared.seen.can_commit()
+        self.shared.leader_state.can_commit()
     }
 
-    fn refusal(&self, need: Need) -> Result<(), String> {
+    fn refusal(&self, access: Access) -> Result<(), String> {
         if self.closed.is_cancelled() {
             return Err(CLOSED.to_owned());
         }
-        self.shared.seen.refusal(need)
+        self.shared.leader_state.refusal(access)
     }
 
     /// See [`super::Engine::close`].
@@ -428,7 +432,7 @@ impl PostgresEngine {
         self.tasks.close();
         self.tasks.wait().await;
         self.closed.cancel();
-        self.shared.seen.close().await;
+        self.shared.leader_state.close().await;
     }
 }
 
@@ -459,16 +463,19 @@ impl Shared {
     async fn connection(&self, requester: &Requester) -> Result<(Arc<Leader>, Pooled)> {
         let mut tries = Tries::default();
         loop {
-            let leader = self.seen.leader(Need::Reads, tries.deadline).await?;
+            let leader = self
+                .leader_state
+                .leader(Access::Reads, tries.deadline)
+                .await?;
             match self
-                .acquire(&leader, Need::Reads, requester, tries.deadline)
+                .acquire(&leader, Access::Reads, requester, tries.deadline)
                 .await
             {
                 Ok(connection) => return Ok((leader, connection)),
-                Err(error) if !self.seen.waits_for_leader() || tries.are_spent() => {
+                Err(error) if !self.leader_state.waits_for_leader() || tries.are_spent() => {
                     return Err(error);
                 }
-                Err(_) => self.seen.look_again(tries.deadline).await,
+                Err(_) => self.leader_state.recheck(tries.deadline).await,
             }
         }
     }
@@ -476,13 +483,13 @@ impl Shared {
     async fn acquire(
         &self,
         leader: &Leader,
-        need: Need,
+        access: Access,
         requester: &Requester,
         deadline: Instant,
     ) -> Result<Pooled> {
         let connection = self
-            .seen
-            .connection(leader, need, requester, deadline)
+            .leader_state
+            .connection(leader, access, requester, deadline)
             .await?;
         // A hook may pause a transaction between its statements.
         if self.engine_context.hook.is_some() {
@@ -502,13 +509,13 @@ impl Shared {
             let error: MetadataError = match begun {
                 Ok(Ok(())) => return Ok((leader, connection)),
                 Ok(Err(error)) => error.into(),
-                Err(lapse) => lapse.into(),
+                Err(abort_cause) => abort_cause.into(),
             };
             drop(connection);
             if tries.are_spent() {
                 return Err(error);
             }
-            self.seen.look_again(tries.deadline).await;
+            self.leader_state.recheck(tries.deadline).await;
         }
     }
 
@@ -559,7 +566,7 @@ impl Shared {
                 Attempt::Failed(error) => return Some(Err(error)),
                 // The jitter keeps the conflicting transactions from colliding again.
                 Attempt::Again(_) if may_try => sleep(jitter(attempts)).await,
-                Attempt::Moved(_) if may_try => self.seen.look_again(deadline).await,
+                Attempt::Moved(_) if may_try => self.leader_state.recheck(deadline).await,
                 Attempt::Blocked(_) if Instant::now() < deadline => attempts -= 1,
                 Attempt::Blocked(error) | Attempt::Moved(error @ MetadataError::Unavailable(_)) => {
                     return Some(Err(error));
@@ -587,9 +594,9 @@ impl Shared {
         requester: &Requester,
         deadline: Instant,
     ) -> Result<(Arc<Leader>, Pooled), Attempt> {
-        let leader = requester.while_present(self.seen.leader(Need::Writes, deadline));
+        let leader = requester.while_present(self.leader_state.leader(Access::Writes, deadline));
         let leader = leader.await.map_err(Attempt::Failed)?;
-        let acquired = self.acquire(&leader, Need::Writes, requester, deadline);
+        let acquired = self.acquire(&leader, Access::Writes, requester, deadline);
         match requester.while_present(acquired).await {
             Ok(connection) => Ok((leader, connection)),
             Err(error @ MetadataError::Abandoned) => Err(Attempt::Failed(error)),
@@ -601,13 +608,13 @@ impl Shared {
     async fn settle(&self, op: OpId, requester: Requester) -> Option<Result<()>> {
         tracing::warn!(?op, "the outcome of a COMMIT is unknown: resolving it");
         let deadline = Instant::now() + RESOLVE_DEADLINE;
-        while Instant::now() < deadline && !self.seen.is_cut_off() {
-            let (mut resolving, mut answer) = Job::new(outcomes::Resolve { op });
+        while Instant::now() < deadline && !self.leader_state.is_cut_off() {
+            let (mut resolving, mut response) = Job::new(outcomes::Resolve { op });
             resolving.requester = requester.clone();
             if matches!(self.attempt(&mut resolving, deadline).await, Attempt::Done) {
                 resolving.committed();
             }
-            match answer.try_recv() {
+            match response.try_recv() {
                 Ok(Ok(Resolved::Happened)) => return Some(Ok(())),
                 Ok(Ok(Resolved::Never)) if mutant::active(Mutant::UnknownIsDone) => {
                     return Some(Ok(()));

@@ -26,18 +26,18 @@ pub(crate) enum Requester {
 }
 
 pub(crate) struct ClientRequest {
-    left: CancellationToken,
+    disconnected: CancellationToken,
     caller: Caller,
     pub(super) queued: Semaphore,
 }
 
 impl Requester {
-    /// Narrows [`Self::Clients`] to one request, whose commands are abandoned once `left` is cancelled.
-    pub(crate) fn for_request(&self, left: CancellationToken, caller: Caller) -> Self {
+    /// Narrows [`Self::Clients`] to one request, whose commands are abandoned once `disconnected` is cancelled.
+    pub(crate) fn for_request(&self, disconnected: CancellationToken, caller: Caller) -> Self {
         let queued = Semaphore::new(QUEUED_PER_REQUEST);
         match self {
             Self::Clients => Self::Request(Arc::new(ClientRequest {
-                left,
+                disconnected,
                 caller,
                 queued,
             })),
@@ -63,7 +63,9 @@ impl Requester {
 
     pub(super) fn check_present(&self) -> Result<()> {
         match self {
-            Self::Request(request) if request.left.is_cancelled() => Err(MetadataError::Abandoned),
+            Self::Request(request) if request.disconnected.is_cancelled() => {
+                Err(MetadataError::Abandoned)
+            }
             _ => Ok(()),
         }
     }
@@ -77,7 +79,7 @@ impl Requester {
             return wait.await;
         };
         request
-            .left
+            .disconnected
             .run_until_cancelled(wait)
             .await
             .unwrap_or(Err(MetadataError::Abandoned))

@@ -25,18 +25,18 @@ use crate::schema;
 const LOCK: i64 = 0x686f_6c64_6661_7374;
 
 /// How long startup waits for a killed process, whose last statement may still be running.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often startup checks whether that process is gone.
-pub(super) const EVERY: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether a process shares its database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sharing {
     /// A standalone server, which takes the lock exclusively.
-    Alone,
+    Exclusive,
     /// A cluster process, which shares the lock with the other cluster processes.
-    Together,
+    Shared,
 }
 
 /// A guard which ensures that no incompatible process uses the database. Dropping it releases the
@@ -87,8 +87,8 @@ impl Claim {
     /// Tries to take the lock. The error names the current holders.
     pub(super) async fn take(&mut self, connection: &mut PgConnection) -> Result<(), OpenError> {
         let (is_held, pid): (bool, i32) = sqlx::query_as(match self.sharing {
-            Sharing::Alone => "SELECT pg_try_advisory_lock($1), pg_backend_pid()",
-            Sharing::Together => "SELECT pg_try_advisory_lock_shared($1), pg_backend_pid()",
+            Sharing::Exclusive => "SELECT pg_try_advisory_lock($1), pg_backend_pid()",
+            Sharing::Shared => "SELECT pg_try_advisory_lock_shared($1), pg_backend_pid()",
         })
         .bind(LOCK)
         .fetch_one(&mut *connection)
@@ -150,8 +150,8 @@ impl Claim {
     /// Releases the lock.
     pub(super) async fn give_up(self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
         let unlock = match self.sharing {
-            Sharing::Alone => "SELECT pg_advisory_unlock($1)",
-            Sharing::Together => "SELECT pg_advisory_unlock_shared($1)",
+            Sharing::Exclusive => "SELECT pg_advisory_unlock($1)",
+            Sharing::Shared => "SELECT pg_advisory_unlock_shared($1)",
         };
         if self.is_held {
             sqlx::query(unlock).bind(LOCK).execute(connection).await?;
@@ -202,10 +202,10 @@ const HOLDERS: &str = "SELECT a.pid, COALESCE(host(a.client_addr), 'its own mach
      WHERE l.locktype = 'advisory' AND l.granted AND d.datname = current_database() \
      AND (l.classid::bigint << 32) + l.objid::bigint = $1 AND a.pid <> $2 ORDER BY a.pid LIMIT 20";
 
-async fn holders(connection: &mut PgConnection, but_for: i32) -> Result<Holders, sqlx::Error> {
+async fn holders(connection: &mut PgConnection, except_pid: i32) -> Result<Holders, sqlx::Error> {
     let rows: Vec<(i32, String, bool)> = sqlx::query_as(HOLDERS)
         .bind(LOCK)
-        .bind(but_for)
+        .bind(except_pid)
         .fetch_all(connection)
         .await?;
     let holders = rows.into_iter().map(|(pid, address, is_shared)| Holder {
@@ -220,7 +220,7 @@ async fn holders(connection: &mut PgConnection, but_for: i32) -> Result<Holders,
 /// migration, which running processes would not survive. Waits briefly for a process that was just
 /// killed.
 pub(crate) async fn exclude_all(connection: &mut PgConnection) -> Result<(), OpenError> {
-    match keep_all_out(connection).await? {
+    match lock_exclusively(connection).await? {
         None => Ok(()),
         Some(holders) => Err(OpenError::OlderProcesses(holders.to_string())),
     }
@@ -228,7 +228,7 @@ pub(crate) async fn exclude_all(connection: &mut PgConnection) -> Result<(), Ope
 
 /// Like `exclude_all`, for a database that no process should be using at all.
 pub(crate) async fn refuse_users(connection: &mut PgConnection) -> Result<(), OpenError> {
-    match keep_all_out(connection).await? {
+    match lock_exclusively(connection).await? {
         None => Ok(()),
         Some(holders) => Err(holders.refusal()),
     }
@@ -236,19 +236,19 @@ pub(crate) async fn refuse_users(connection: &mut PgConnection) -> Result<(), Op
 
 /// Takes the lock exclusively until the transaction ends. Returns the holders if the lock is still
 /// taken after a short wait.
-async fn keep_all_out(connection: &mut PgConnection) -> Result<Option<Holders>, sqlx::Error> {
+async fn lock_exclusively(connection: &mut PgConnection) -> Result<Option<Holders>, sqlx::Error> {
     let began = Instant::now();
     loop {
-        let is_ours: bool = sqlx::query_scalar("SELECT pg_try_advisory_xact_lock($1)")
+        let is_acquired: bool = sqlx::query_scalar("SELECT pg_try_advisory_xact_lock($1)")
             .bind(LOCK)
             .fetch_one(&mut *connection)
             .await?;
-        if is_ours {
+        if is_acquired {
             return Ok(None);
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > EXIT_TIMEOUT {
             return holders(connection, 0).await.map(Some);
         }
-        sleep(EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

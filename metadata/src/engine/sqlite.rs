@@ -36,7 +36,7 @@ use journaling::{JournalChange, JournalRequest};
 use readers::Readers;
 use reserve::Reserve;
 use settings_cache::SettingsCache;
-use writer::{Room, Writer};
+use writer::{FreeSpace, Writer};
 
 /// Maximum number of images that are read at once, for the journal and for backups.
 const IMAGES: u32 = 8;
@@ -48,7 +48,7 @@ const WRITER_CACHE_KIB: usize = 16 << 10;
 pub(crate) struct SqliteEngine {
     engine_context: EngineContext,
     queue: Mutex<Option<mpsc::Sender<Box<Job>>>>,
-    orders: mpsc::Sender<JournalRequest>,
+    journal_requests: mpsc::Sender<JournalRequest>,
     journal: Mutex<Option<Arc<Mutex<SharedJournalState>>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
     files: Arc<Files>,
@@ -79,7 +79,7 @@ impl SqliteEngine {
     ) -> Result<Self, OpenError> {
         let opened = async {
             let files = Arc::new(Files::lock(path)?);
-            reserve::make_room(path).await;
+            reserve::release_if_full(path).await;
             let mut connection = files.connect().await?;
             schema::migrate_sqlite(&mut connection).await?;
             let position = Position::of_sqlite(&mut connection).await?;
@@ -89,24 +89,27 @@ impl SqliteEngine {
         };
         let (files, connection, position) = match opened.await {
             Ok(opened) => opened,
-            Err(error) => return Err(OpenError::with_room_in_mind(error, path).await),
+            Err(error) => return Err(OpenError::or_no_room(error, path).await),
         };
-        files.let_readers_in();
-        let short = reserve.is_given_up().then(|| free_space::full(path));
+        files.open_readers();
+        let low_space_message = reserve.is_released().then(|| free_space::full(path));
         let (queue, jobs) = FairQueue::new();
-        let (orders, ordered) = mpsc::channel(1);
+        let (journal_requests, journal_receiver) = mpsc::channel(1);
         let writer = Writer::new(
             connection,
             position,
             Arc::clone(&files),
             engine_context.clone(),
-            Room { reserve, short },
+            FreeSpace {
+                reserve,
+                low_space_message,
+            },
         );
-        let writer = on_own_thread(writer.run(jobs, ordered)).map_err(sqlx::Error::Io)?;
+        let writer = on_own_thread(writer.run(jobs, journal_receiver)).map_err(sqlx::Error::Io)?;
         Ok(Self {
             engine_context,
             queue: Mutex::new(Some(queue)),
-            orders,
+            journal_requests,
             journal: Mutex::new(None),
             writer: Mutex::new(Some(writer)),
             files,
@@ -125,7 +128,7 @@ impl SqliteEngine {
     /// See [`super::Engine::keep_journal`].
     pub(super) async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
         let status = self
-            .order(|reply| JournalRequest::Keep(config, reply))
+            .request(|reply| JournalRequest::Keep(config, reply))
             .await?;
         *self.journal.lock() = Some(status);
         Ok(())
@@ -133,35 +136,39 @@ impl SqliteEngine {
 
     /// Applies a change to the journal, and returns whether it is complete.
     pub(crate) async fn change_journal(&self, change: JournalChange) -> Result<bool, String> {
-        self.order(|reply| JournalRequest::Change(change, reply))
+        self.request(|reply| JournalRequest::Change(change, reply))
             .await
     }
 
-    async fn order<T>(
+    async fn request<T>(
         &self,
-        order: impl FnOnce(oneshot::Sender<Result<T, String>>) -> JournalRequest,
+        request: impl FnOnce(oneshot::Sender<Result<T, String>>) -> JournalRequest,
     ) -> Result<T, String> {
         let closed = || "the metadata is closed".to_owned();
         let (reply, outcome) = oneshot::channel();
-        self.orders.send(order(reply)).await.map_err(|_| closed())?;
+        self.journal_requests
+            .send(request(reply))
+            .await
+            .map_err(|_| closed())?;
         outcome.await.map_err(|_| closed())?
     }
 
     /// See [`super::Engine::journal_status`].
     pub(super) fn journal_status(&self) -> Option<JournalStatus> {
-        self.journal_board().map(|it| it.lock().status.clone())
+        self.shared_journal_state()
+            .map(|it| it.lock().status.clone())
     }
 
     /// Returns `None` until the journal is started.
-    pub(crate) fn journal_board(&self) -> Option<Arc<Mutex<SharedJournalState>>> {
+    pub(crate) fn shared_journal_state(&self) -> Option<Arc<Mutex<SharedJournalState>>> {
         self.journal.lock().clone()
     }
 
     /// See [`crate::Metadata::report_journal_damage`].
     pub(super) fn report_journal_damage(&self, drive: DriveId, damage: String) {
-        if let Some(board) = self.journal_board() {
-            let mut board = board.lock();
-            board.note_damage(drive, damage, self.now_ms());
+        if let Some(shared_state) = self.shared_journal_state() {
+            let mut shared_state = shared_state.lock();
+            shared_state.note_damage(drive, damage, self.now_ms());
         }
     }
 
@@ -348,7 +355,7 @@ impl Files {
     }
 
     /// Opens the reader pools, unless they are already open.
-    pub(super) fn let_readers_in(&self) {
+    pub(super) fn open_readers(&self) {
         let mut readers = self.readers.write();
         if readers.is_some() {
             return;

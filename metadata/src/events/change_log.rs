@@ -45,7 +45,7 @@ pub(crate) struct TrimChanges {
 }
 
 /// The columns of a log row that trimming needs.
-struct Aged {
+struct LogRowAge {
     cursor: ChangeCursor,
     at_ms: u64,
 }
@@ -62,7 +62,7 @@ impl Apply for TrimChanges {
                 ..Trimmed::default()
             });
         }
-        let (forced, late) = self.cut(tx).await?;
+        let (forced, late) = self.trim_by_force(tx).await?;
         if passed + forced > 0 {
             forget_rules(tx).await?;
         }
@@ -108,7 +108,7 @@ impl TrimChanges {
     }
 
     /// Trims rows that exceed the log's size or age limit, even if consumers have not read them.
-    async fn cut(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
+    async fn trim_by_force(&self, tx: &mut Tx<'_>) -> Result<(u64, Vec<ChangeConsumer>)> {
         let newest = tx
             .fetch_one(
                 "SELECT change_number FROM changes WHERE transaction_id >= $1 \
@@ -131,13 +131,14 @@ impl TrimChanges {
             ),
         );
         let rows = tx.fetch(sql, values![self.limit, self.floor]).await?;
-        let rows: Vec<Aged> = rows.iter().map(read_aged).collect::<Result<_, _>>()?;
-        let too_much = |row: &&Aged| row.cursor.number < keep_from || row.at_ms < keep_since_ms;
+        let rows: Vec<LogRowAge> = rows.iter().map(read_row_age).collect::<Result<_, _>>()?;
+        let too_much =
+            |row: &&LogRowAge| row.cursor.number < keep_from || row.at_ms < keep_since_ms;
         let Some(last) = rows.iter().take_while(too_much).last() else {
             return Ok((0, Vec::new()));
         };
         queue::feed_mirrors(tx, last.cursor, self.limit).await?;
-        let late = pass_by_force(tx, last.cursor).await?;
+        let late = skip_consumers_to(tx, last.cursor).await?;
         let removed = tx
             .execute(
                 "DELETE FROM changes WHERE (transaction_id, change_number) <= ($1, $2)",
@@ -148,8 +149,8 @@ impl TrimChanges {
     }
 }
 
-fn read_aged(row: &Row) -> Result<Aged> {
-    Ok(Aged {
+fn read_row_age(row: &Row) -> Result<LogRowAge> {
+    Ok(LogRowAge {
         cursor: ChangeCursor {
             transaction: row.number(0)?,
             number: row.number(1)?,
@@ -159,7 +160,7 @@ fn read_aged(row: &Row) -> Result<Aged> {
 }
 
 /// Advances all consumers that are behind `to`, and counts the changes that each one missed.
-async fn pass_by_force(tx: &mut Tx<'_>, to: ChangeCursor) -> Result<Vec<ChangeConsumer>> {
+async fn skip_consumers_to(tx: &mut Tx<'_>, to: ChangeCursor) -> Result<Vec<ChangeConsumer>> {
     let now_ms = tx.now_ms();
     let rows = tx
         .fetch(

@@ -23,14 +23,16 @@ use crate::sql::{Tx, oldest_running, values};
 #[command]
 pub async fn create_webhook(tx: &mut Tx<'_>, webhook: Webhook) -> Result<u64> {
     let detail = crate::engine::apply::json(&webhook.detail)?;
-    let made = tx
+    let inserted = tx
         .fetch_one(
             "INSERT INTO webhooks (name, detail, token) VALUES ($1, $2, $3) \
              ON CONFLICT (name) DO NOTHING RETURNING webhook_number",
             values![&webhook.name, &detail, webhook.token.as_deref()],
         )
         .await?;
-    let number = made.ok_or(MetadataError::Exists("webhook"))?.number(0)?;
+    let number = inserted
+        .ok_or(MetadataError::Exists("webhook"))?
+        .number(0)?;
     register(tx, &webhook_consumer(&webhook.name, number)).await?;
     Ok(number)
 }

@@ -36,9 +36,9 @@ impl Metadata {
             return self.load_context(access_key, bucket).await;
         }
         let (cache, began) = (&self.inner.contexts, Instant::now());
-        let _turn = match self.requester {
+        let _permit = match self.requester {
             Requester::Process => None,
-            _ => cache.turn_to_load().await,
+            _ => cache.load_permit().await,
         };
         // A statement that was sent after this call began proves as much as a load.
         let current = cache.get(access_key, bucket, |confirmed| confirmed > began);

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Metadata;
 use crate::engine::Engine;
-use crate::engine::postgres::{Need, PostgresEngine};
+use crate::engine::postgres::{Access, PostgresEngine};
 use crate::engine::requester::Requester;
 use crate::objects::write_order::RequestTimer;
 
@@ -20,31 +20,31 @@ impl Metadata {
         }
     }
 
-    /// Ties a handle from [`Self::for_clients`] to one request: once `left` is cancelled, commands whose commit has not
+    /// Ties a handle from [`Self::for_clients`] to one request: once `disconnected` is cancelled, commands whose commit has not
     /// begun fail with `Abandoned`. Other handles are unaffected. With a `timer`, its writes can be `Overtaken`.
     /// Its commands take turns with those of other callers.
     #[must_use]
     pub fn for_request(
         &self,
         caller: Caller,
-        left: CancellationToken,
+        disconnected: CancellationToken,
         timer: Option<RequestTimer>,
     ) -> Self {
         Self {
             timer,
-            requester: self.requester.for_request(left, caller),
+            requester: self.requester.for_request(disconnected, caller),
             ..self.clone()
         }
     }
 
     /// False while clients' queries wait too long for PostgreSQL. A new request should then be refused before it does any work.
     pub fn admits_read(&self) -> bool {
-        self.admits(Need::Reads)
+        self.admits(Access::Reads)
     }
 
     /// Like `admits_read`, for a request that also sends commands.
     pub fn admits_write(&self) -> bool {
-        self.admits(Need::Writes) && self.admits(Need::Reads)
+        self.admits(Access::Writes) && self.admits(Access::Reads)
     }
 
     /// Returns true if the leader is in another region, a PUT would now get its own transaction,
@@ -62,11 +62,11 @@ impl Metadata {
         }
     }
 
-    fn admits(&self, need: Need) -> bool {
+    fn admits(&self, access: Access) -> bool {
         match &self.inner.engine {
             // SQLite's queue is bounded, and its commit groups grow with the load.
             Engine::Sqlite(_) => true,
-            Engine::Postgres(engine) => engine.admits(need),
+            Engine::Postgres(engine) => engine.admits(access),
         }
     }
 }

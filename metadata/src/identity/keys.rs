@@ -82,7 +82,7 @@ fn read_with_secret(row: &Row) -> Result<KeyRow> {
     })
 }
 
-pub(crate) async fn one(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyRow>> {
+pub(crate) async fn find_row(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyRow>> {
     let sql = select_keys!("WHERE access_key = $1");
     let row = tx.fetch_one(sql, values![access_key]).await?;
     row.as_ref().map(read_with_secret).transpose()
@@ -185,7 +185,7 @@ async fn insert_row(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> 
 }
 
 pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bool) -> Result<()> {
-    let key = one(tx, access_key).await?;
+    let key = find_row(tx, access_key).await?;
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
     // This also converts a row without a `status`.
     delete_row(tx, access_key).await?;

@@ -152,14 +152,14 @@ impl Secrets {
         let sql = "SELECT 1 FROM access_keys WHERE sealed_secret IS NOT NULL AND root_fingerprint IS NULL LIMIT 1";
         // A standalone server that waits for the drives that hold its key must not store plain
         // secrets meanwhile.
-        let is_alone = self.keyring.get().is_some_and(|it| !it.is_shared());
-        if (is_alone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
+        let is_standalone = self.keyring.get().is_some_and(|it| !it.is_shared());
+        if (is_standalone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
             return Ok(None);
         }
         let processes = cluster::queries::processes(tx).await?;
         let is_shared = self.wrapping().is_ok_and(|key| {
-            let mut serving = processes.iter().filter(|seen| seen.may_serve());
-            serving.all(|seen| seen.process.has_master_key(key.id().as_str()))
+            let mut serving = processes.iter().filter(|heartbeat| heartbeat.may_serve());
+            serving.all(|heartbeat| heartbeat.process.has_master_key(key.id().as_str()))
         });
         if !is_shared {
             return Ok(Some(PlainReason::MasterKeyNotShared));
@@ -168,8 +168,9 @@ impl Secrets {
             return Ok(Some(PlainReason::MasterKeyWasNotShared));
         }
         // A standalone server has no process rows.
-        let is_gateway =
-            |seen: &SeenProcess| seen.may_serve() && seen.process.role == ProcessRole::Gateway;
+        let is_gateway = |heartbeat: &SeenProcess| {
+            heartbeat.may_serve() && heartbeat.process.role == ProcessRole::Gateway
+        };
         let has_gateway = processes.is_empty() || processes.iter().any(is_gateway);
         Ok((!has_gateway).then_some(PlainReason::NoGateway))
     }

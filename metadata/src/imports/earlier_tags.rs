@@ -23,41 +23,44 @@ const MAX_EARLIER: usize = 16;
 const SELECT: &str =
     "SELECT seen FROM import_seen WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
 
-fn row_id(own: &Version) -> String {
-    format!("{ID_PREFIX}{}", own.version_id.0)
+fn row_id(local: &Version) -> String {
+    format!("{ID_PREFIX}{}", local.version_id.0)
 }
 
 /// The states whose tags [`crate::Metadata::relabel_imported`] has superseded.
 ///
 /// Tags of an overwritten object are left out.
 #[query]
-pub async fn earlier_import_tags(tx: &mut Tx<'_>, own: &Version) -> Result<Vec<Seen>> {
+pub async fn earlier_import_tags(tx: &mut Tx<'_>, local: &Version) -> Result<Vec<Seen>> {
     let row = tx
-        .fetch_one(SELECT, values![own.bucket.0, &own.key, &row_id(own)])
+        .fetch_one(SELECT, values![local.bucket.0, &local.key, &row_id(local)])
         .await?;
     let mut earlier: Vec<Seen> = row.map_or(Ok(Vec::new()), |it| it.json(0))?;
-    earlier.retain(|it| it.etag == own.etag);
+    earlier.retain(|it| it.etag == local.etag);
     Ok(earlier)
 }
 
-/// Records the tags of `own` and of its `import_seen` row, if the source now has different tags.
+/// Records the tags of `local` and of its `import_seen` row, if the source now has different tags.
 /// The caller holds the key's lock.
-pub(super) async fn remember(tx: &mut Tx<'_>, own: &Version, at_source: &Seen) -> Result<()> {
+pub(super) async fn remember(tx: &mut Tx<'_>, local: &Version, at_source: &Seen) -> Result<()> {
     let row = tx
-        .fetch_one(SELECT, values![own.bucket.0, &own.key, &own.version_id.0])
+        .fetch_one(
+            SELECT,
+            values![local.bucket.0, &local.key, &local.version_id.0],
+        )
         .await?;
-    let mut earlier = vec![Seen::from(own)];
+    let mut earlier = vec![Seen::from(local)];
     earlier.extend(row.map(|it| it.json::<Seen>(0)).transpose()?);
     earlier.retain(|it| !it.tags.is_empty() && it.tags != at_source.tags);
     if earlier.is_empty() {
         return Ok(());
     }
-    earlier.extend(earlier_import_tags(tx, own).await?);
+    earlier.extend(earlier_import_tags(tx, local).await?);
     earlier.dedup();
     earlier.truncate(MAX_EARLIER);
     tx.execute(
         UPSERT,
-        values![own.bucket.0, &own.key, &row_id(own), &json(&earlier)?],
+        values![local.bucket.0, &local.key, &row_id(local), &json(&earlier)?],
     )
     .await
     .map(drop)

@@ -51,12 +51,12 @@ impl Metadata {
     #[boxed]
     pub async fn relabel_imported(
         &self,
-        own: &Version,
+        local: &Version,
         wanted: Seen,
         at_source: Seen,
     ) -> Result<()> {
         self.run(Relabel {
-            own: own.clone(),
+            own: local.clone(),
             wanted,
             at_source,
         })

@@ -29,11 +29,11 @@ pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
 /// that follow it.
 const GAP: u64 = 1 << 24;
 
-pub(crate) async fn find(
+pub(crate) async fn find_slot(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
     id: &VersionId,
-    place: &ImportPlace,
+    import_position: &ImportPlace,
     current: Option<&Existing>,
 ) -> Result<Slot> {
     let Writing { bucket, key, .. } = writing;
@@ -47,7 +47,7 @@ pub(crate) async fn find(
             "the source has versioning by now: enable it here too",
         ));
     }
-    if current.is_none() && place.beneath.is_none() {
+    if current.is_none() && import_position.beneath.is_none() {
         return Ok(Slot::Current {
             sequence: GAP,
             replaced: None,
@@ -55,15 +55,15 @@ pub(crate) async fn find(
     }
     let existing = write::exact(tx, bucket.id, key, id).await?;
     let newest = versions::next_older(tx, bucket.id, key, RESERVED_SEQUENCES, u64::MAX).await?;
-    if existing.as_ref().map(|it| it.uid) != place.replaces
-        || place.beneath.is_none() && newest.map(|it| it.uid) != place.newest
+    if existing.as_ref().map(|it| it.uid) != import_position.replaces
+        || import_position.beneath.is_none() && newest.map(|it| it.uid) != import_position.newest
     {
         return Err(MetadataError::SourceChanged);
     }
     if let Some(outdated) = existing {
         remove(tx, writing, outdated).await?;
     }
-    let limit = match &place.beneath {
+    let limit = match &import_position.beneath {
         Some(id) => {
             match versions::version(tx, bucket.id, key, &VersionSelector::Exact(id.clone())).await {
                 Ok(newer) if newer.is_imported() => newer.sequence,
@@ -77,7 +77,7 @@ pub(crate) async fn find(
     };
     let older = versions::next_older(tx, bucket.id, key, limit, u64::MAX).await?;
     let floor = older.as_ref().map_or(0, |it| it.sequence);
-    let sequence = if place.beneath.is_some() {
+    let sequence = if import_position.beneath.is_some() {
         limit - 1
     } else {
         floor + GAP

@@ -57,18 +57,18 @@ pub async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
 }
 
 /// Returns the position of a replica. Fails with `PreconditionFailed` if the key already has the
-/// version. `own` is the origin of this bucket.
-pub(crate) async fn find(
+/// version. `own_origin` is the origin of this bucket.
+pub(crate) async fn find_slot(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
     replica: &Foreign,
     origin: &str,
-    own: &str,
+    own_origin: &str,
 ) -> Result<Slot> {
     let (bucket, key, at_ms) = (writing.bucket.id, writing.key, replica.last_modified_ms);
     check(tx, &writing, replica).await?;
     // A null version and an imported one were sent under their uid.
-    if origin == own
+    if origin == own_origin
         && let Ok(uid) = Uuid::try_parse(&replica.version_id.0)
         && versions::of_uid(tx, &uid)
             .await?
@@ -76,7 +76,7 @@ pub(crate) async fn find(
     {
         return Err(ALREADY_HERE);
     }
-    let origin_of = |version: &Version| version.replica_origin().unwrap_or(own).to_owned();
+    let origin_of = |version: &Version| version.replica_origin().unwrap_or(own_origin).to_owned();
     let mut older = versions::next_older(tx, bucket, key, u64::MAX, at_ms).await?;
     while let Some(tied) =
         older.take_if(|it| it.last_modified_ms == at_ms && origin_of(it).as_str() > origin)
@@ -93,7 +93,7 @@ pub(crate) async fn find(
     let Some(newer) = newer.filter(|_| !mutant::active(Mutant::LastArrivalWins)) else {
         return Ok(Slot::Logged);
     };
-    if origin_of(&newer) != origin && origin != own {
+    if origin_of(&newer) != origin && origin != own_origin {
         let sql = "INSERT INTO link_conflicts (bucket_id, uid, key, loser, winner, at_ms) VALUES ($1, $2, $3, $4, $5, $6)";
         let now_ms = tx.now_ms();
         tx.execute(

@@ -80,7 +80,7 @@ pub(crate) async fn replace(
             .position(|it| it.plan.destination == plan.destination);
         let (mut dated, start_ms) = (
             plan.clone(),
-            tx.now_ms().saturating_sub(tx.dates_apart_ms()),
+            tx.now_ms().saturating_sub(tx.max_clock_skew_ms()),
         );
         starts::inherit(
             &mut dated.rules,

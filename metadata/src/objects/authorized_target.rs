@@ -16,18 +16,18 @@ pub(crate) struct AuthorizedTarget {
     pub(crate) bucket: Option<BucketId>,
     pub(crate) version: Option<Uuid>,
     /// Set for a client's write, which must not change a key that a later request has changed.
-    pub(crate) place: Option<WriteOrder>,
+    pub(crate) write_order: Option<WriteOrder>,
 }
 
 impl AuthorizedTarget {
     /// Returns the write's arrival time, or 0 for a change that is not ordered among the clients'
     /// writes.
     pub(crate) fn arrived_ms(self) -> u64 {
-        self.place.map_or(0, |it| it.arrived_ms)
+        self.write_order.map_or(0, |it| it.arrived_ms)
     }
 
     pub(crate) fn is_overtaken(self, last_arrived_ms: Option<u64>) -> bool {
-        self.place
+        self.write_order
             .is_some_and(|it| it.is_overtaken(last_arrived_ms))
     }
 

@@ -105,16 +105,16 @@ fn evaluate(condition: &WriteCondition, object: Option<Validators<'_>>) -> Resul
 /// removed meanwhile is not detected.
 ///
 /// Two kinds of change are ignored. One dated after `now_ms` was made under a wrong clock, and
-/// would fail every upload until that time. One within `apart_ms` of the start may have come
+/// would fail every upload until that time. One within `max_skew_ms` of the start may have come
 /// earlier, because the clocks of two processes can differ by that much.
 pub(crate) const fn check_unchanged(
     began_ms: u64,
     changed_ms: Option<u64>,
     now_ms: u64,
-    apart_ms: u64,
+    max_skew_ms: u64,
 ) -> Result<()> {
     match changed_ms {
-        Some(changed_ms) if changed_ms > began_ms + apart_ms && changed_ms <= now_ms => {
+        Some(changed_ms) if changed_ms > began_ms + max_skew_ms && changed_ms <= now_ms => {
             Err(MetadataError::ChangedMeanwhile)
         }
         _ => Ok(()),
@@ -131,8 +131,9 @@ mod tests {
 
     #[test]
     fn what_another_process_may_have_written_before_is_no_change() {
-        let is_unchanged =
-            |changed_ms, apart_ms| check_unchanged(1000, Some(changed_ms), 9000, apart_ms).is_ok();
+        let is_unchanged = |changed_ms, max_skew_ms| {
+            check_unchanged(1000, Some(changed_ms), 9000, max_skew_ms).is_ok()
+        };
         assert!(is_unchanged(1000, 0) && !is_unchanged(1001, 0));
         assert!(is_unchanged(1200, 200) && !is_unchanged(1201, 200));
         assert!(is_unchanged(9001, 0), "by a clock that was ahead");

@@ -11,7 +11,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Attributes, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
 use crate::objects::groups::GroupWrite;
 use crate::objects::groups::staging::{Staged, Staging};
-use crate::objects::lock_key::{Keys, Open, Opened};
+use crate::objects::lock_key::{Keys, LockKey, LockedState};
 use crate::objects::outcomes::Recorded;
 use crate::objects::versions::drop_bytes::Disposal;
 use crate::objects::versions::write::{self, NewVersion};
@@ -41,20 +41,20 @@ impl Apply for DeleteObject {
         let version = self.version.exact();
         if version.is_some_and(|it| !it.is_null()) {
             // No later write can reuse the id.
-            tx.pin.place = None;
+            tx.pin.write_order = None;
         }
         let keys = match version {
             Some(_) => Keys::Known,
             // Create a `heads` row even for an unknown key, so that a stalled write can't create
             // the key afterwards.
-            None if tx.pin.place.is_some() => Keys::All,
+            None if tx.pin.write_order.is_some() => Keys::All,
             None => Keys::KnownOrVersioned,
         };
-        let open = Open::new(&self.bucket, &self.key, keys).of_version(version);
+        let open = LockKey::new(&self.bucket, &self.key, keys).of_version(version);
         let mut opened = open.run(tx).await?;
         if opened.head.is_none() && opened.bucket.mode.is_importing() {
             // The key's lock orders this delete and the import of the key.
-            opened = Open::new(&self.bucket, &self.key, Keys::All)
+            opened = LockKey::new(&self.bucket, &self.key, Keys::All)
                 .of_version(version)
                 .run(tx)
                 .await?;
@@ -104,8 +104,8 @@ impl Apply for Staged<DeleteObject> {
         if delete.version.exact().is_some() {
             return Err(MetadataError::NoSuchVersion);
         }
-        let place = (delete.bucket.as_str(), &self.group, delete.key.as_slice());
-        let staging = Staging::begin(tx, place, None).await?;
+        let group_key = (delete.bucket.as_str(), &self.group, delete.key.as_slice());
+        let staging = Staging::begin(tx, group_key, None).await?;
         let write = GroupWrite {
             condition: delete.condition.clone(),
             ..staging.write(ChangeEvent::Delete)
@@ -126,7 +126,7 @@ impl DeleteObject {
     async fn remove<'w>(
         &'w self,
         tx: &mut Tx<'_>,
-        opened: &Opened,
+        opened: &LockedState,
         mut writes: Writes<'w>,
     ) -> Result<Counts> {
         let logged = self.origin.logs(match self.origin.cause {
@@ -151,7 +151,7 @@ impl DeleteObject {
                 {
                     let writing = opened.writing(&self.key)?;
                     KeyChange::apply(tx, writing, Kind::Hide(logged)).await?;
-                } else if opened.head.is_some() && tx.pin.place.is_some() {
+                } else if opened.head.is_some() && tx.pin.write_order.is_some() {
                     writes.push(heads::queue(bucket.id, &self.key, tx.now_ms()));
                 }
                 tx.execute_batch(&writes).await
@@ -163,7 +163,7 @@ impl DeleteObject {
     async fn put_marker(
         &self,
         tx: &mut Tx<'_>,
-        opened: &Opened,
+        opened: &LockedState,
         writes: Writes<'_>,
     ) -> Result<(Counts, DeleteOutcome)> {
         let attributes = Attributes::default();

@@ -129,7 +129,7 @@ macro_rules! older_than {
 
 /// Selects the older versions of a key, followed by the later keys. This is a union because neither
 /// planner turns an OR into two range scans.
-macro_rules! rest_and_behind {
+macro_rules! rest_of_key_and_later {
     ($end:literal) => {
         concat!(
             "SELECT * FROM (SELECT * FROM (",
@@ -186,8 +186,11 @@ impl Source for Versions {
                 let id = id.as_ref().map(|id| id.0.as_str());
                 let values = values![self.0.0, key, limit, id, *sequence, end.unwrap_or_default()];
                 match end {
-                    Some(_) => tx.fetch(rest_and_behind!(" AND key < $6"), values).await?,
-                    None => tx.fetch(rest_and_behind!(""), &values[..5]).await?,
+                    Some(_) => {
+                        tx.fetch(rest_of_key_and_later!(" AND key < $6"), values)
+                            .await?
+                    }
+                    None => tx.fetch(rest_of_key_and_later!(""), &values[..5]).await?,
                 }
             }
         };
@@ -215,14 +218,14 @@ fn read_all(rows: &[Row]) -> Result<Vec<Version>> {
 /// Whether a page is read by one statement, which sees one state without a transaction around it.
 pub(crate) fn is_one_statement(query: &ListQuery, dialect: Dialect) -> bool {
     let has_folders = query.delimiter.as_ref().is_some_and(|it| !it.is_empty());
-    !has_folders || (dialect == Dialect::Postgres && folders::behind_delimiter(query).is_some())
+    !has_folders || (dialect == Dialect::Postgres && folders::delimiter_successor(query).is_some())
 }
 
 /// Returns a page of current objects.
 pub(crate) async fn objects(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListPage> {
     let scan = Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit);
     let from = scan.start(query.after.as_deref());
-    let page = match (&from, folders::behind_delimiter(query)) {
+    let page = match (&from, folders::delimiter_successor(query)) {
         (Some(Position::From(from)), Some(behind))
             if tx.dialect() == Dialect::Postgres && scan.limit > 0 =>
         {
@@ -240,7 +243,7 @@ pub(crate) async fn versions(tx: &mut Tx<'_>, query: &ListQuery) -> Result<ListP
         (Some(after), Some(version)) => scan.start_within(after, OlderThan::id(version.clone())),
         _ => scan.start(query.after.as_deref()),
     };
-    let page = match (&from, folders::behind_delimiter(query)) {
+    let page = match (&from, folders::delimiter_successor(query)) {
         (Some(from), Some(behind)) if tx.dialect() == Dialect::Postgres && scan.limit > 0 => {
             let (from, older_than) = match from {
                 Position::From(from) => (from, None),

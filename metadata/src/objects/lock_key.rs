@@ -22,7 +22,7 @@ use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
 /// Returns the statements that PUT and DELETE begin with on PostgreSQL, for
 /// [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
-    let open = |keys| Open::new("", b"", keys);
+    let open = |keys| LockKey::new("", b"", keys);
     vec![
         Lock::bucket("").share(),
         buckets::commands::by_name(""),
@@ -45,7 +45,7 @@ pub(crate) enum Keys {
 }
 
 /// A request to lock a bucket and a key, and to read one version.
-pub(crate) struct Open<'o> {
+pub(crate) struct LockKey<'o> {
     bucket: &'o str,
     key: &'o [u8],
     keys: Keys,
@@ -53,7 +53,7 @@ pub(crate) struct Open<'o> {
 }
 
 /// The state that was read under the locks.
-pub(crate) struct Opened {
+pub(crate) struct LockedState {
     pub(crate) bucket: Bucket,
     /// The key's head, if the key was locked.
     pub(crate) head: Option<Head>,
@@ -107,7 +107,7 @@ impl KeyRead {
     }
 }
 
-impl Opened {
+impl LockedState {
     pub(crate) fn read(rows: &mut Fetched, bucket: BucketRead, key: KeyRead) -> Result<Self> {
         let pin = bucket.1;
         let bucket = bucket.read(rows)?;
@@ -131,7 +131,7 @@ impl Opened {
     }
 }
 
-impl<'o> Open<'o> {
+impl<'o> LockKey<'o> {
     /// Opens a key with its current version.
     pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: Keys) -> Self {
         Self {
@@ -158,11 +158,11 @@ impl<'o> Open<'o> {
     }
 
     /// Locks the bucket and the key, and reads nothing else.
-    pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<Opened> {
+    pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<LockedState> {
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, self.bucket, None);
         let key = self.add_to(tx, &mut reads);
-        Opened::read(&mut tx.fetch_batch(&reads).await?, bucket, key)
+        LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, key)
     }
 
     /// Takes the key's lock.

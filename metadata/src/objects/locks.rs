@@ -67,7 +67,7 @@ macro_rules! share {
 /// Takes the exclusive lock with this name, or times out after three seconds (see the module
 /// comment). The same timeout applies to the transaction's later locks. The holder loses the lock
 /// if it is idle for five seconds.
-macro_rules! alone {
+macro_rules! exclusive {
     ($name:literal) => {
         concat!(
             "SELECT set_config('lock_timeout', '3s', true), \
@@ -141,7 +141,7 @@ impl<'n> Lock<'n> {
 
     /// Returns the statement that takes the lock exclusively.
     pub(crate) fn alone(self) -> Statement<'n> {
-        Statement::lock(alone!("$1 || $2"), values![self.kind, self.name])
+        Statement::lock(exclusive!("$1 || $2"), values![self.kind, self.name])
     }
 }
 
@@ -160,7 +160,7 @@ pub(crate) fn share_bucket_of(id: BucketId) -> Statement<'static> {
 pub(crate) fn bucket_of_alone(id: BucketId) -> Statement<'static> {
     Statement::lock(
         concat!(
-            alone!("'bucket ' || name"),
+            exclusive!("'bucket ' || name"),
             " FROM buckets WHERE bucket_id = $1"
         ),
         values![id.0],
@@ -187,8 +187,8 @@ pub(crate) fn share_upload(id: &Uuid) -> Statement<'_> {
 }
 
 /// Takes an upload's lock exclusively.
-pub(crate) fn upload_alone(id: &Uuid) -> Statement<'_> {
-    Statement::lock(alone!("'upload ' || encode($1, 'hex')"), values![id])
+pub(crate) fn exclusive_upload(id: &Uuid) -> Statement<'_> {
+    Statement::lock(exclusive!("'upload ' || encode($1, 'hex')"), values![id])
 }
 
 /// Takes the shared locks of all blobs that `owner` refers to, which keeps them live. An object may
@@ -218,17 +218,17 @@ pub(crate) fn share_blobs_of(owner: &Uuid) -> Statement<'_> {
 }
 
 /// Takes a blob's lock exclusively. This also covers the other blobs that map to the same lock.
-pub(crate) fn blob_alone(blob: &BlobId) -> Statement<'_> {
+pub(crate) fn exclusive_blob(blob: &BlobId) -> Statement<'_> {
     Statement::lock(
-        alone!("'blobs ' || substr(encode($1, 'hex'), 32)"),
+        exclusive!("'blobs ' || substr(encode($1, 'hex'), 32)"),
         values![blob],
     )
 }
 
 /// Takes the locks of many blobs exclusively: at most sixteen locks, always in the same order.
-pub(crate) fn blobs_alone(blobs: &BTreeSet<BlobId>) -> Vec<Statement<'_>> {
+pub(crate) fn exclusive_blobs(blobs: &BTreeSet<BlobId>) -> Vec<Statement<'_>> {
     let by_digit = BTreeMap::from_iter(blobs.iter().map(|blob| (blob.as_bytes()[15] & 15, blob)));
-    by_digit.into_values().map(blob_alone).collect()
+    by_digit.into_values().map(exclusive_blob).collect()
 }
 
 /// Takes `lock`, then runs `read` and returns its row.

@@ -17,7 +17,7 @@ use crate::model::{
     Bucket, BucketLock, Bypass, ChangeEvent, DefaultRetention, LockState, Retention, RetentionMode,
     VersionLock, VersionSelector, Versioning,
 };
-use crate::objects::lock_key::{Keys, Open, Opened};
+use crate::objects::lock_key::{Keys, LockKey, LockedState};
 use crate::objects::versions::write::{Existing, Head};
 use crate::objects::versions::{KeyChange, Kind, LockEdit};
 use crate::sql::{Row, Tx, values};
@@ -62,16 +62,16 @@ pub(crate) fn release_replaced(
 
 /// Returns the object lock of a new version: the requested lock, with the bucket's default
 /// retention as the fallback.
-pub(crate) fn of_new(bucket: &Bucket, head: Head, asked: &LockState) -> Result<LockState> {
+pub(crate) fn of_new(bucket: &Bucket, head: Head, requested: &LockState) -> Result<LockState> {
     match bucket.object_lock {
-        BucketLock::Off if asked.is_empty() => Ok(LockState::default()),
+        BucketLock::Off if requested.is_empty() => Ok(LockState::default()),
         BucketLock::Off => Err(MetadataError::NoObjectLock),
         BucketLock::On(default) => Ok(LockState {
             // The default retention starts at the key's own time, which never goes back.
-            retention: asked
+            retention: requested
                 .retention
                 .or_else(|| default.map(|default| default.from(head.last_modified_ms))),
-            legal_hold: asked.legal_hold,
+            legal_hold: requested.legal_hold,
         }),
         BucketLock::Unreadable => Err(unreadable(bucket)),
     }
@@ -181,7 +181,7 @@ impl Apply for PutLegalHold {
 /// The version that a request selects, read under its key's lock, in a bucket with object lock
 /// enabled.
 struct LockableVersion {
-    opened: Opened,
+    opened: LockedState,
     existing: Existing,
 }
 
@@ -196,7 +196,7 @@ impl LockableVersion {
             VersionSelector::Current => MetadataError::NoSuchKey,
             VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
         };
-        let open = Open::new(bucket, key, Keys::Known).of_version(version.exact());
+        let open = LockKey::new(bucket, key, Keys::Known).of_version(version.exact());
         let opened = open.run(tx).await?;
         match opened.bucket.object_lock {
             BucketLock::On(_) => {}

@@ -249,7 +249,11 @@ impl<'p> PublishedBlob<'p> {
                 writes.push(debts::insertion(fragment, *drive, kind, now_ms));
             }
             for (fragment, drive) in &placed.strays {
-                writes.push(strays::leaving(*drive, fragment, self.strays_not_before_ms));
+                writes.push(strays::insertion(
+                    *drive,
+                    fragment,
+                    self.strays_not_before_ms,
+                ));
             }
         }
     }

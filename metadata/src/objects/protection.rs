@@ -92,7 +92,7 @@ pub(crate) async fn strengthen_past(
     version: &Version,
 ) -> Result<()> {
     let mut reads = Reads::new();
-    let policies = reads.add(Policies::all_in_any_case());
+    let policies = reads.add(Policies::all_even_without_regions());
     let placed = reads.add(slices::in_all_regions(&version.uid, &(0..version.size)));
     let mut rows = tx.fetch_batch(&reads).await?;
     let policies = Policies::read(Some(rows.take(policies)))?;

@@ -14,7 +14,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, Version, VersionId, Versioning};
 use crate::objects::groups::GroupWrite;
 use crate::objects::groups::staging::{Staged, Staging, StagingRead};
-use crate::objects::lock_key::{BucketRead, Keys, Open, Opened};
+use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
 use crate::objects::lookup::versions;
 use crate::objects::outcomes::{self, Owner, Publishing, Recorded};
 use crate::objects::versions::slices;
@@ -77,10 +77,10 @@ impl Apply for PutObject {
             &self.bucket,
             outcomes::lock_of(self.blob.as_ref()),
         );
-        let key = Open::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
+        let key = LockKey::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
         let policies = Policies::of_write(tx, &self.bucket, &class).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = Opened::read(&mut rows, bucket, key)?;
+        let opened = LockedState::read(&mut rows, bucket, key)?;
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
         let (bucket, current) = (&opened.bucket, opened.existing.as_ref());
         condition::check(&self.condition, current)?;
@@ -94,11 +94,11 @@ impl Apply for PutObject {
             len: size,
         };
         let publishing = Publishing::new(tx, &self.op, self.blob.as_ref(), owner)?;
-        let owed = policies.owed(bucket, &Candidate::new(&self.key, &self.attributes, size));
+        let copy_plan = policies.owed(bucket, &Candidate::new(&self.key, &self.attributes, size));
         let debts = self
             .blob
             .as_ref()
-            .map(|blob| owed.new_blob(blob, tx.now_ms()));
+            .map(|blob| copy_plan.new_blob(blob, tx.now_ms()));
         let debts = debts.unwrap_or_default();
         let new = NewVersion {
             uid,
@@ -136,8 +136,8 @@ impl Apply for Staged<PutObject> {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let (put, blob) = (&self.write, self.write.blob.as_ref());
-        let place = (put.bucket.as_str(), &self.group, put.key.as_slice());
-        let staging = Staging::begin(tx, place, outcomes::lock_of(blob)).await?;
+        let group_key = (put.bucket.as_str(), &self.group, put.key.as_slice());
+        let staging = Staging::begin(tx, group_key, outcomes::lock_of(blob)).await?;
         copying::table::check_admitted(&staging.bucket, blob)?;
         let write = GroupWrite {
             size: put.size()?,
@@ -154,7 +154,9 @@ impl Apply for Staged<PutObject> {
         };
         let publishing = Publishing::new(tx, &put.op, blob, owner)?;
         let object = Candidate::new(&put.key, &put.attributes, write.size);
-        let early = staging.policies.owed_early(&staging.bucket, &object);
+        let early = staging
+            .policies
+            .early_destinations(&staging.bucket, &object);
         let mut writes = Writes::new();
         let publication = publishing.add_to(&mut writes);
         if let Some(blob) = blob {
@@ -236,19 +238,19 @@ impl CopyObject {
             &self.bucket,
             [locks::share_blobs_of(source)],
         );
-        let key = Open::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
-        let found = reads.add(read);
+        let key = LockKey::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
+        let source_row = reads.add(read);
         let slices = reads.add(live_slices(source));
         let policies = Policies::of_write(tx, &self.bucket, &class).map(|read| reads.add(read));
         let can_not_share = tx
             .has_regions()
             .then(|| reads.add(copying::table::can_not_share(source, &self.bucket)));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let mut opened = Opened::read(&mut rows, bucket, key)?;
+        let mut opened = LockedState::read(&mut rows, bucket, key)?;
         if limit != HistoryLimit::Enforced {
             opened.bucket.mode.ignore_history_limit();
         }
-        let (found, slices) = (rows.row(found), rows.row(slices));
+        let (source_row, slices) = (rows.row(source_row), rows.row(slices));
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
         if can_not_share.is_some_and(|read| rows.row(read).is_some()) {
             return Err(MetadataError::SourceChanged);
@@ -257,30 +259,35 @@ impl CopyObject {
         condition::check(&self.condition, current)?;
         let writing = opened.writing(&self.key)?;
         let lock = object_lock::of_new(bucket, writing.head, &self.lock)?;
-        let (found, slices) = read_source(tx, source, found, slices).await?;
+        let (source_row, slices) = read_source(tx, source, source_row, slices).await?;
         let uid = Uuid::now_v7();
-        let owed = policies.owed(
+        let copy_plan = policies.owed(
             bucket,
-            &Candidate::new(&self.key, &self.attributes, found.size),
+            &Candidate::new(&self.key, &self.attributes, source_row.size),
         );
         let new = NewVersion {
             attributes: &self.attributes,
             lock,
-            is_owed: !owed.to.is_empty(),
-            ..NewVersion::copy(bucket, uid, &found, &self.origin)
+            is_owed: !copy_plan.to.is_empty(),
+            ..NewVersion::copy(bucket, uid, &source_row, &self.origin)
         };
         let taken = StoredBytes::Version(*source);
-        let classes = ClassChange::between(&found.attributes, &self.attributes);
+        let classes = ClassChange::between(&source_row.attributes, &self.attributes);
         let mut writes = Writes::new();
         let sharing = Sharing::add(&mut writes, &self.op, (source, slices), &uid, tx.now_ms());
         writes.extend(classes.check_blobs_of(source));
-        if found.bucket != bucket.id {
+        if source_row.bucket != bucket.id {
             writes.push(layout_checks::check_copied(source, bucket));
         }
-        writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
+        writes.extend(copy_plan.stored(&taken, Turn::Written, tx.now_ms()));
         let mut changed = write::replace(tx, writing, current, &new, writes).await?;
         sharing.check(&mut changed)?;
-        Ok(published(bucket, writing.head, new.version_id, &found.etag))
+        Ok(published(
+            bucket,
+            writing.head,
+            new.version_id,
+            &source_row.etag,
+        ))
     }
 }
 
@@ -298,10 +305,15 @@ impl Apply for Staged<CopyObject> {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let (copy, source) = (&self.write, &self.write.source);
-        let place = (copy.bucket.as_str(), &self.group, copy.key.as_slice());
+        let group_key = (copy.bucket.as_str(), &self.group, copy.key.as_slice());
         let mut reads = Reads::new();
-        let staging = StagingRead::add(tx, &mut reads, place, Some(locks::share_blobs_of(source)));
-        let found = reads.add(versions::by_uid(source));
+        let staging = StagingRead::add(
+            tx,
+            &mut reads,
+            group_key,
+            Some(locks::share_blobs_of(source)),
+        );
+        let source_row = reads.add(versions::by_uid(source));
         let slices = reads.add(live_slices(source));
         let can_not_share = reads.add(copying::table::can_not_share(source, &copy.bucket));
         let mut rows = tx.fetch_batch(&reads).await?;
@@ -309,17 +321,18 @@ impl Apply for Staged<CopyObject> {
         if rows.row(can_not_share).is_some() {
             return Err(MetadataError::SourceChanged);
         }
-        let (found, slices) = read_source(tx, source, rows.row(found), rows.row(slices)).await?;
+        let (source_row, slices) =
+            read_source(tx, source, rows.row(source_row), rows.row(slices)).await?;
         let write = GroupWrite {
-            size: found.size,
-            etag: found.etag,
-            parts: found.parts,
+            size: source_row.size,
+            etag: source_row.etag,
+            parts: source_row.parts,
             attributes: copy.attributes.clone(),
             condition: copy.condition.clone(),
             lock: copy.lock,
             ..staging.write(ChangeEvent::Copy)
         };
-        let classes = ClassChange::between(&found.attributes, &copy.attributes);
+        let classes = ClassChange::between(&source_row.attributes, &copy.attributes);
         let mut writes = Writes::new();
         let sharing = Sharing::add(
             &mut writes,
@@ -329,7 +342,7 @@ impl Apply for Staged<CopyObject> {
             tx.now_ms(),
         );
         writes.extend(classes.check_blobs_of(source));
-        if found.bucket != staging.bucket.id {
+        if source_row.bucket != staging.bucket.id {
             writes.push(layout_checks::check_copied(source, &staging.bucket));
         }
         let (mut changed, staged) = staging.finish(tx, write, writes).await?;
@@ -343,24 +356,24 @@ impl Apply for Staged<CopyObject> {
 pub(super) async fn read_source(
     tx: &mut Tx<'_>,
     source: &Uuid,
-    found: Option<Row>,
+    source_row: Option<Row>,
     slices: Option<Row>,
 ) -> Result<(Version, u64)> {
-    let found = match found {
-        Some(found) => Some(found),
+    let source_row = match source_row {
+        Some(source_row) => Some(source_row),
         None => tx.fetch_statement(&undo_log::by_uid(source)).await?.pop(),
     };
-    let found = found.as_ref().map(versions::read).transpose()?;
-    let found = found
-        .filter(|found| !found.is_delete_marker)
+    let source_row = source_row.as_ref().map(versions::read).transpose()?;
+    let source_row = source_row
+        .filter(|source_row| !source_row.is_delete_marker)
         .ok_or(MetadataError::SourceChanged)?;
-    let slices = match count_whole(slices.as_ref(), found.size) {
+    let slices = match count_if_complete(slices.as_ref(), source_row.size) {
         Err(MetadataError::SourceChanged) if copying::table::has_lost(tx, source).await? => {
             return Err(MetadataError::Lost);
         }
         slices => slices?,
     };
-    Ok((found, slices))
+    Ok((source_row, slices))
 }
 
 /// The writes that record an attempt and give a new version the bytes of a source.
@@ -417,7 +430,7 @@ pub(crate) fn live_slices(source: &Uuid) -> Statement<'_> {
 }
 
 /// Returns the number of slices, or fails unless they add up to `size` bytes.
-pub(crate) fn count_whole(counted: Option<&Row>, size: u64) -> Result<u64> {
+pub(crate) fn count_if_complete(counted: Option<&Row>, size: u64) -> Result<u64> {
     let counted = counted.ok_or(MetadataError::SourceChanged)?;
     if counted.number(1)? == size {
         counted.number(0)

@@ -19,14 +19,14 @@ use crate::error::{MetadataError, Result};
 use crate::model::{
     Attributes, Bucket, Bypass, ChangeEvent, LockState, OpId, Version, VersionId, Versioning,
 };
-use crate::objects::lock_key::{BucketRead, KeyRead, Keys, Open};
+use crate::objects::lock_key::{BucketRead, KeyRead, Keys, LockKey};
 use crate::objects::lookup::versions;
 use crate::objects::outcomes::{self, Recorded};
 use crate::objects::publish::{Sharing, live_slices, read_source};
 use crate::objects::versions::dating::LifecycleSchedule;
 use crate::objects::versions::drop_bytes::Disposal;
 use crate::objects::versions::write::{Existing, Head, NewVersion, Writing};
-use crate::objects::versions::{Before, KeyChange, Kind};
+use crate::objects::versions::{AffectedVersions, KeyChange, Kind};
 use crate::objects::{locks, object_lock};
 use crate::placement::reencode::layout_checks;
 use crate::regions::copying::table::Policies;
@@ -62,7 +62,7 @@ impl Apply for RenameObject {
             [locks::share_blobs_of(&self.source)],
         );
         let mut lock = |key| {
-            let open = Open::new(&self.bucket, key, Keys::All);
+            let open = LockKey::new(&self.bucket, key, Keys::All);
             let current = open.add_to(tx, &mut reads);
             (current, reads.add(open.of_version(Some(&null)).existing()))
         };
@@ -74,7 +74,7 @@ impl Apply for RenameObject {
         };
         let source = reads.add(versions::by_uid(&self.source));
         let slices = reads.add(live_slices(&self.source));
-        let policies = reads.add(Policies::all_in_any_case());
+        let policies = reads.add(Policies::all_even_without_regions());
         let cut = reads.add(undo_log::newest_cut(&self.bucket));
         let mut rows = tx.fetch_batch(&reads).await?;
         let bucket = bucket.read(&mut rows)?;
@@ -126,14 +126,14 @@ impl RenameObject {
     ) -> Result<()> {
         let uid = Uuid::now_v7();
         let object = Candidate::new(&self.key, &source.attributes, source.size);
-        let owed = match tx.has_regions() {
+        let copy_plan = match tx.has_regions() {
             true => policies.owed(bucket, &object),
             false => Policies::default().owed(bucket, &object),
         };
         let bytes = StoredBytes::Version(source.uid);
         let renamed = NewVersion {
             lock: object_lock::of_new(bucket, to.head, &LockState::default())?,
-            is_owed: source.size > 0 && !owed.to.is_empty(),
+            is_owed: source.size > 0 && !copy_plan.to.is_empty(),
             ..NewVersion::copy(bucket, uid, source, &self.origin)
         };
         let no_attributes = Attributes::default();
@@ -162,7 +162,7 @@ impl RenameObject {
         if policy.is_some_and(|policy| !policy.treats_alike(&self.source_key, &self.key)) {
             writes.push(layout_checks::check_version(&source.uid));
         }
-        writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
+        writes.extend(copy_plan.stored(&bytes, Turn::Written, tx.now_ms()));
         let mut changed = creation.after(cut).send(tx, writes).await?;
         deletion.after(cut).send(tx, Writes::new()).await?;
         sharing.check(&mut changed)
@@ -226,8 +226,8 @@ impl LockedKey {
         }
     }
 
-    const fn before(&self) -> Before<'_> {
-        Before {
+    const fn before(&self) -> AffectedVersions<'_> {
+        AffectedVersions {
             current: self.current.as_ref(),
             null: self.null.as_ref(),
         }

@@ -6,7 +6,7 @@ use crate::command::PutTags;
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::{ChangeEvent, VersionSelector};
-use crate::objects::lock_key::{BucketRead, Keys, Open, Opened};
+use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
 use crate::objects::lookup::versions;
 use crate::objects::versions::{Edit, KeyChange, Kind};
 use crate::regions::copying::table::Policies;
@@ -31,11 +31,11 @@ impl Apply for PutTags {
         };
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, &self.bucket, None);
-        let open = Open::new(&self.bucket, &self.key, Keys::Known);
+        let open = LockKey::new(&self.bucket, &self.key, Keys::Known);
         let key = open.of_version(self.version.exact()).add_to(tx, &mut reads);
         let policies = Policies::all(tx).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = Opened::read(&mut rows, bucket, key)?;
+        let opened = LockedState::read(&mut rows, bucket, key)?;
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
         // A delete marker has no tags.
         let existing = opened.existing.as_ref();

@@ -64,7 +64,7 @@ impl RequestTimer {
     }
 
     /// Returns the position in the write order of a command that is queued at `now_ms`.
-    pub(crate) fn place(&self, now_ms: u64) -> WriteOrder {
+    pub(crate) fn write_order(&self, now_ms: u64) -> WriteOrder {
         let times = &self.0;
         let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
         let arrived_ms = *times.arrived_ms.get_or_init(|| date(times.arrived));
@@ -122,12 +122,15 @@ mod tests {
     async fn a_queued_write_yields_only_to_one_that_arrived_after_it_was_queued() {
         let timer = RequestTimer::new(Instant::now());
         advance(ms(600)).await;
-        let place = timer.place(10_600);
-        assert_eq!(place.arrived_ms, 10_000);
-        assert!(!place.is_overtaken(Some(10_900)), "it has not waited long");
+        let write_order = timer.write_order(10_600);
+        assert_eq!(write_order.arrived_ms, 10_000);
+        assert!(
+            !write_order.is_overtaken(Some(10_900)),
+            "it has not waited long"
+        );
         advance(ms(5000)).await;
-        assert!(!place.is_overtaken(None) && !place.is_overtaken(Some(10_550)));
-        assert!(place.is_overtaken(Some(10_900)));
+        assert!(!write_order.is_overtaken(None) && !write_order.is_overtaken(Some(10_550)));
+        assert!(write_order.is_overtaken(Some(10_900)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -135,10 +138,10 @@ mod tests {
         let is_overtaken = async |stalled, queued, by_ms: u64| {
             let timer = RequestTimer::new(Instant::now());
             advance(ms(stalled)).await;
-            let mut place = timer.place(stalled);
+            let mut write_order = timer.write_order(stalled);
             advance(ms(queued)).await;
-            place.exclude_queue_time(ms(queued));
-            place.is_overtaken(Some(by_ms))
+            write_order.exclude_queue_time(ms(queued));
+            write_order.is_overtaken(Some(by_ms))
         };
         assert!(!is_overtaken(0, 4000, 4000).await);
         assert!(!is_overtaken(0, 9000, 4000).await);
@@ -151,7 +154,7 @@ mod tests {
         let timer = RequestTimer::new(Instant::now());
         advance(ms(9000)).await;
         timer.exclude(ms(7000));
-        let place = timer.place(19_000);
-        assert!(!place.is_overtaken(Some(16_000)) && place.is_overtaken(Some(17_200)));
+        let write_order = timer.write_order(19_000);
+        assert!(!write_order.is_overtaken(Some(16_000)) && write_order.is_overtaken(Some(17_200)));
     }
 }

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Placement, Region};
 
 use super::placements::{self, PackedBlob};
-use super::{BLOB, blob_list, listed_fragment, place_after, read_fragment, strays};
+use super::{BLOB, blob_list, cursor_columns, listed_fragment, read_fragment, strays};
 use crate::error::{MetadataError, Result};
 use crate::model::{Debt, DebtKind};
 use crate::repair::OwedFragment;
@@ -30,7 +30,7 @@ use crate::sql::{Dialect, ListSql, Row, Statement, Tx, list, values};
 pub(crate) type NumberedDebt = (Debt, u32);
 
 /// A blob and its fragments with debts, each with the number of its intended drive.
-pub(crate) type NumberedOwed = (PackedBlob, Vec<(OwedFragment, u32)>);
+pub(crate) type NumberedBlobDebts = (PackedBlob, Vec<(OwedFragment, u32)>);
 
 const fn kind_text(kind: DebtKind) -> &'static str {
     match kind {
@@ -140,7 +140,7 @@ pub(crate) async fn insert_all(
 
 /// Returns the number of a fragment's intended drive (0 for none), or `None` if the fragment has no
 /// debt.
-pub(crate) async fn meant_for(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<Option<u32>> {
+pub(crate) async fn intended_drive(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<Option<u32>> {
     let row = tx
         .fetch_one(
             "SELECT drive_number FROM debts WHERE blob_id = $1 AND region = $2 \
@@ -218,7 +218,7 @@ pub(crate) fn stale_removal<'v>(
          AND placements.region = debts.region AND placements.generation = debts.generation)",
         values![blob, region.as_str()],
     );
-    [strays::leave_for_stale_debts(tx, blob, region), delete]
+    [strays::record_for_stale_debts(tx, blob, region), delete]
 }
 
 /// Returns the debts after `after`, ordered by blob, region, generation and index.
@@ -227,7 +227,7 @@ pub(crate) async fn page(
     after: Option<&Debt>,
     limit: usize,
 ) -> Result<Vec<NumberedDebt>> {
-    let (blob, region, generation, index) = place_after(after.map(|debt| &debt.fragment));
+    let (blob, region, generation, index) = cursor_columns(after.map(|debt| &debt.fragment));
     let rows = tx
         .fetch(
             "SELECT blob_id, region, generation, fragment_index, drive_number, kind \
@@ -251,12 +251,12 @@ fn read_debt(row: &Row) -> Result<NumberedDebt> {
 /// Returns the live blobs after `after` whose newest placement in a region has debts, ordered by
 /// id. Reads at most `limit` debts, and never splits a blob's debts across pages. `limit` must
 /// exceed a blob's number of fragments.
-pub(crate) async fn owed(
+pub(crate) async fn blobs_with_debts(
     tx: &mut Tx<'_>,
     region: &Region,
     after: Option<BlobId>,
     limit: usize,
-) -> Result<Vec<NumberedOwed>> {
+) -> Result<Vec<NumberedBlobDebts>> {
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
     let rows = tx
         .fetch(
@@ -274,7 +274,7 @@ pub(crate) async fn owed(
         )
         .await?;
     let is_cut = rows.len() == limit;
-    let mut found: Vec<NumberedOwed> = Vec::new();
+    let mut found: Vec<NumberedBlobDebts> = Vec::new();
     for row in &rows {
         let blob = row.blob(0)?;
         let fragment = OwedFragment {
@@ -283,12 +283,12 @@ pub(crate) async fn owed(
             kind: kind(&row.text(7)?)?,
             created_ms: row.number(8)?,
         };
-        let owed = (fragment, row.small(6)?);
+        let debt = (fragment, row.small(6)?);
         match found.last_mut().filter(|last| last.0.0 == blob) {
-            Some((_, fragments)) => fragments.push(owed),
+            Some((_, fragments)) => fragments.push(debt),
             None => {
                 let placement = placements::read(row, 2, region)?;
-                found.push(((blob, row.number(1)?, placement), vec![owed]));
+                found.push(((blob, row.number(1)?, placement), vec![debt]));
             }
         }
     }

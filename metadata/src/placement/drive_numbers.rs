@@ -18,11 +18,11 @@ pub(crate) const NUMBER_LEN: usize = 4;
 /// A two-way cache of all drive numbers seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct DriveNumbers {
-    known: RwLock<Known>,
+    known: RwLock<Mappings>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct Mappings {
     by_id: HashMap<DriveId, u32>,
     by_number: HashMap<u32, DriveId>,
 }

@@ -40,7 +40,7 @@ impl Metadata {
         let is_strange = |blob| unpack_blob(numbers, blob).is_err();
         if packed.placed.iter().any(is_strange) {
             // A number that is not known yet may be a new drive's.
-            self.learn_drives().await?;
+            self.reload_drive_numbers().await?;
         }
         let mut page = PlacementPage {
             placed: Vec::with_capacity(packed.placed.len()),
@@ -85,7 +85,7 @@ impl Metadata {
     ) -> Result<Option<BlobLocation>> {
         let found = run_query!(
             self.reader,
-            placements::one(&self.inner.region, blob, generation)
+            placements::of_generation(&self.inner.region, blob, generation)
         )?;
         self.named(|numbers| {
             let placed = found.as_ref().map(|blob| unpack_blob(numbers, blob));

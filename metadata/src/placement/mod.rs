@@ -51,7 +51,7 @@ fn read_fragment(row: &Row) -> Result<FragmentId> {
 }
 
 /// Converts a page cursor to those four columns. `None` sorts before all rows.
-fn place_after(after: Option<&FragmentId>) -> (&[u8], &str, u32, i64) {
+fn cursor_columns(after: Option<&FragmentId>) -> (&[u8], &str, u32, i64) {
     after.map_or((&[], "", 0, -1), |fragment| {
         (
             fragment.blob.as_bytes(),

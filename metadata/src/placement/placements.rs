@@ -222,7 +222,7 @@ pub(crate) async fn drive_of(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<O
 type Key = (BlobId, String, Generation);
 
 /// The placements of live blobs whose rows this transaction has locked.
-pub(crate) struct Locked {
+pub(crate) struct LockedPlacements {
     /// Whether each blob that has a row is live, and its length.
     blobs: HashMap<BlobId, (bool, u64)>,
     /// The layout and the packed drives of each placement.
@@ -255,7 +255,7 @@ static SAVE: ListSql = ListSql::new(
 );
 
 /// Locks the rows of `blobs` in the order of their ids, and then the placements of those that are live.
-pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Locked> {
+pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<LockedPlacements> {
     let (dialect, listed) = (tx.dialect(), blob_list(&blobs)?);
     let (mut blobs, mut live) = (HashMap::new(), Vec::new());
     for row in tx.fetch(LOCK_BLOBS.text(dialect), values![&listed]).await? {
@@ -272,14 +272,14 @@ pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Lock
         rows.insert(key, (row.text(3)?, row.bytes(4)?));
     }
     let changed = BTreeSet::new();
-    Ok(Locked {
+    Ok(LockedPlacements {
         blobs,
         rows,
         changed,
     })
 }
 
-impl Locked {
+impl LockedPlacements {
     /// Whether a blob is live, or `None` if it has no row.
     pub(crate) fn is_live(&self, blob: BlobId) -> Option<bool> {
         self.blobs.get(&blob).map(|it| it.0)
@@ -308,15 +308,15 @@ impl Locked {
     /// Returns the blobs with a placement whose layout is unreadable or does not match its list of
     /// drives.
     pub(crate) fn damaged(&self) -> BTreeSet<BlobId> {
-        let is_whole = |(layout, drives): &(String, Vec<u8>)| {
+        let is_well_formed = |(layout, drives): &(String, Vec<u8>)| {
             let width = layout.parse().map(|it: Layout| usize::from(it.width()));
             width.is_ok_and(|width| drives.len() == width * NUMBER_LEN)
         };
-        let damaged = self.rows.iter().filter(|(_, row)| !is_whole(row));
+        let damaged = self.rows.iter().filter(|(_, row)| !is_well_formed(row));
         damaged.map(|((blob, ..), _)| *blob).collect()
     }
 
-    /// Changes the packed drives of a fragment's placement, for [`Locked::save`].
+    /// Changes the packed drives of a fragment's placement, for [`LockedPlacements::save`].
     pub(crate) fn change(&mut self, fragment: &FragmentId, change: impl FnOnce(&mut [u8])) {
         let region = fragment.region.as_str().to_owned();
         let key = (fragment.blob, region, fragment.generation);
@@ -342,7 +342,7 @@ impl Locked {
 }
 
 /// The data that a re-encode needs from the placement that it replaces.
-pub(crate) struct Newest {
+pub(crate) struct NewestPlacement {
     pub(crate) generation: Generation,
     pub(crate) last_generation: u32,
     pub(crate) drives: Vec<u8>,
@@ -353,7 +353,7 @@ pub(crate) async fn newest_of(
     tx: &mut Tx<'_>,
     blob: &BlobId,
     region: &Region,
-) -> Result<Option<Newest>> {
+) -> Result<Option<NewestPlacement>> {
     let row = tx
         .fetch_one(
             "SELECT generation, last_generation, drives FROM placements \
@@ -362,7 +362,7 @@ pub(crate) async fn newest_of(
         )
         .await?;
     row.map(|row| {
-        Ok(Newest {
+        Ok(NewestPlacement {
             generation: Generation(row.small(0)?),
             last_generation: row.small(1)?,
             drives: row.bytes(2)?,
@@ -434,7 +434,7 @@ pub(crate) async fn next_page(
 }
 
 /// Returns a live blob's placement of one generation in a region.
-pub(crate) async fn one(
+pub(crate) async fn of_generation(
     tx: &mut Tx<'_>,
     region: &Region,
     blob: BlobId,

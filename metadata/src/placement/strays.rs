@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_metadata_macros::query;
 use holdfast_types::{BlobId, DriveId, FragmentId, Generation, Region};
 
-use super::{listed_fragment, place_after, read_fragment};
+use super::{cursor_columns, listed_fragment, read_fragment};
 use crate::cleanup::horizon;
 use crate::error::{MetadataError, Result};
 use crate::repair::{DueStray, OldCopies, StrayPage};
@@ -158,7 +158,7 @@ pub(crate) async fn note_found(
     fragment: &FragmentId,
     not_before_ms: u64,
 ) -> Result<bool> {
-    let noted = tx
+    let inserted = tx
         .execute(
             "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
              not_before_ms, doomed) VALUES ($1, $2, $3, $4, $5, $6, 0) \
@@ -167,13 +167,13 @@ pub(crate) async fn note_found(
             &row_values(drive, fragment, not_before_ms),
         )
         .await?;
-    Ok(noted == 1)
+    Ok(inserted == 1)
 }
 
 /// Fragments on drives, each with its length if it is an old copy, and otherwise with 0.
-pub(crate) type Left = BTreeMap<(u32, FragmentId), u64>;
+pub(crate) type Leftovers = BTreeMap<(u32, FragmentId), u64>;
 
-static LEAVE_ALL: ListSql = ListSql::new(
+static RECORD_ALL: ListSql = ListSql::new(
     &[
         Column::Number("drive_number"),
         Column::Bytes("blob_id"),
@@ -196,23 +196,23 @@ static LEAVE_ALL: ListSql = ListSql::new(
 /// Records as strays the fragments that are on, or may still reach, a drive that no placement names
 /// any more. They get the grace period, because earlier readers and late writers may still access
 /// them. An old copy that already has a row gets the later of the two times.
-pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &Left) -> Result<()> {
-    if left.is_empty() {
+pub(crate) async fn record_all(tx: &mut Tx<'_>, leftovers: &Leftovers) -> Result<()> {
+    if leftovers.is_empty() {
         return Ok(());
     }
-    let left = list(left.iter().map(|((drive, fragment), len)| {
+    let leftovers = list(leftovers.iter().map(|((drive, fragment), len)| {
         let (blob, region, generation, index) = listed_fragment(fragment);
         (*drive, blob, region, generation, index, *len)
     }))?;
-    let sql = LEAVE_ALL.text(tx.dialect());
+    let sql = RECORD_ALL.text(tx.dialect());
     let not_before_ms = tx.garbage_not_before_ms();
-    tx.execute(sql, values![&left, not_before_ms])
+    tx.execute(sql, values![&leftovers, not_before_ms])
         .await
         .map(drop)
 }
 
 /// Builds the statement that records one stray that is not an old copy.
-pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> Statement<'_> {
+pub(crate) fn insertion(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> Statement<'_> {
     Statement::new(
         "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
          not_before_ms, doomed) SELECT drives.drive_number, $2, $3, $4, $5, $6, 0 FROM drives \
@@ -224,7 +224,7 @@ pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> 
 
 /// Records strays for the fragments that late writers may still store, for debts that are about to
 /// be deleted. See [`super::debts::forget_stale`].
-pub(super) fn leave_for_stale_debts<'v>(
+pub(super) fn record_for_stale_debts<'v>(
     tx: &Tx<'_>,
     blob: &'v BlobId,
     region: &'v Region,
@@ -248,7 +248,7 @@ pub(super) fn leave_for_stale_debts<'v>(
 
 /// Makes the strays of one re-encode generation due after the grace period, if they would be due
 /// later.
-pub(crate) async fn hasten(
+pub(crate) async fn expire_generation(
     tx: &mut Tx<'_>,
     blob: &BlobId,
     region: &Region,
@@ -265,8 +265,8 @@ pub(crate) async fn hasten(
     Ok(())
 }
 
-/// Like `hasten`, for all generations after `current`.
-pub(crate) fn hasten_beyond<'v>(
+/// Like `expire_generation`, for all generations after `current`.
+pub(crate) fn expire_later_generations<'v>(
     tx: &Tx<'_>,
     blob: &'v BlobId,
     region: &'v Region,
@@ -318,12 +318,12 @@ fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String> {
 
 /// The deletion horizons. Strays that are due at or before these times may be deleted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Due {
+pub(crate) struct Horizons {
     pub(crate) any_ms: u64,
     pub(crate) old_copies_ms: u64,
 }
 
-impl Due {
+impl Horizons {
     /// Reads the horizons. Old copies may be deleted `sooner_ms` before their grace period ends.
     /// Returns `None` if nothing may be deleted.
     pub(crate) async fn read(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<Option<Self>> {
@@ -355,7 +355,7 @@ pub(crate) async fn doom_all(
     tx: &mut Tx<'_>,
     drive: u32,
     fragments: &[FragmentId],
-    due: Due,
+    due: Horizons,
 ) -> Result<BTreeSet<FragmentId>> {
     let (sql, listed) = (DOOM_ALL.text(tx.dialect()), on_drive(drive, fragments)?);
     let rows = tx
@@ -416,7 +416,7 @@ pub(crate) async fn forget_placed(
 
 /// Deletes a batch of stray rows and reservations of a removed drive, and returns whether more may
 /// remain.
-pub(crate) async fn forget_some_of(tx: &mut Tx<'_>, drive: u32) -> Result<bool> {
+pub(crate) async fn delete_batch_of_drive(tx: &mut Tx<'_>, drive: u32) -> Result<bool> {
     let last = tx
         .fetch_one(
             "SELECT blob_id FROM strays WHERE drive_number = $1 \
@@ -438,7 +438,11 @@ pub(crate) async fn forget_some_of(tx: &mut Tx<'_>, drive: u32) -> Result<bool> 
 }
 
 /// Whether a fragment is recorded as a stray on a drive.
-pub(crate) async fn is_noted(tx: &mut Tx<'_>, drive: u32, fragment: &FragmentId) -> Result<bool> {
+pub(crate) async fn is_recorded_stray(
+    tx: &mut Tx<'_>,
+    drive: u32,
+    fragment: &FragmentId,
+) -> Result<bool> {
     tx.exists(
         "SELECT doomed FROM strays WHERE drive_number = $1 AND blob_id = $2 AND region = $3 \
          AND generation = $4 AND fragment_index = $5",
@@ -462,10 +466,10 @@ pub(crate) async fn due_page(
     drive: DriveId,
     number: u32,
     after: Option<&FragmentId>,
-    due: Due,
+    due: Horizons,
     limit: usize,
 ) -> Result<StrayPage> {
-    let (blob, region, generation, index) = place_after(after);
+    let (blob, region, generation, index) = cursor_columns(after);
     let rows = tx
         .fetch(
             "SELECT blob_id, region, generation, fragment_index, doomed FROM strays \
@@ -495,10 +499,10 @@ pub(crate) async fn due_page(
 }
 
 /// Counts the old copies per drive number. The drives that have strays share a limit of about
-/// `most` rows.
-pub(crate) async fn old_copies(tx: &mut Tx<'_>, most: u64) -> Result<Vec<(u32, OldCopies)>> {
+/// `limit` rows.
+pub(crate) async fn old_copies(tx: &mut Tx<'_>, limit: u64) -> Result<Vec<(u32, OldCopies)>> {
     let drives = drives(tx).await?;
-    let Some(share) = most.checked_div(drives.len() as u64) else {
+    let Some(share) = limit.checked_div(drives.len() as u64) else {
         return Ok(Vec::new());
     };
     let (mut reads, mut counts) = (Reads::new(), Vec::new());

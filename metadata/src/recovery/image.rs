@@ -13,7 +13,7 @@ pub(crate) mod load;
 mod tables;
 
 pub(crate) use cell::{Cell, Malformed, Reader as CellReader, of_sqlite, put_cell, put_value};
-pub(crate) use dump::{About, count_rows, dump, of_postgres};
+pub(crate) use dump::{HeaderInfo, count_rows, dump, of_postgres};
 pub(crate) use frames::{Frame, Header, ImageWriter};
 pub use frames::{ImageError, ImageInfo, ImageReader, Source};
 pub(crate) use load::{Target, arguments, insert_sqlite, load, load_counting, quoted_names};

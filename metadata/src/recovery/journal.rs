@@ -94,7 +94,7 @@ impl JournalConfig {
 pub fn notices_needed(size: &JournalSize, shelves: &[Arc<dyn FileStore>]) -> usize {
     let (survey, drives) = (survey::Survey::take(shelves), shelves.iter());
     let notice = survey.newest_notice().filter(|it| !it.is_end());
-    let drives = drives.map(|shelf| shelf.drive()).collect();
+    let drives = drives.map(|file_store| file_store.drive()).collect();
     size.inherited(drives, notice).notices
 }
 
@@ -116,7 +116,7 @@ pub struct Position {
 
 impl Position {
     /// Returns the position of an empty database.
-    pub(crate) const fn of_nothing() -> Self {
+    pub(crate) const fn of_empty_database() -> Self {
         Self {
             epoch: FIRST_EPOCH,
             group: 0,
@@ -134,7 +134,7 @@ impl Position {
         epoch: Option<&str>,
         last_group: Option<&str>,
     ) -> Result<Self, sqlx::Error> {
-        let bad = |what: &str| sqlx::Error::Protocol(format!("its {what} can't be read"));
+        let bad = |problem: &str| sqlx::Error::Protocol(format!("its {problem} can't be read"));
         let epoch = match epoch {
             Some(epoch) => epoch.parse().map_err(|_| bad("cluster_epoch"))?,
             None => FIRST_EPOCH,

@@ -37,7 +37,7 @@ pub use self::survey::{Plan, Survey};
 use crate::MetadataError;
 
 /// The table that is not journalled, because running processes register again.
-pub(crate) const LEFT_OUT: &str = "processes";
+pub(crate) const UNJOURNALLED_TABLE: &str = "processes";
 
 /// The queue length beyond which the triggers drop the oldest rows. That is about 3 GB, or a
 /// million PUTs.

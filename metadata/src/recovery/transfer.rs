@@ -162,7 +162,7 @@ pub fn into_postgres<'a>(
         let mut transaction = connection
             .begin_with("BEGIN ISOLATION LEVEL READ COMMITTED")
             .await?;
-        make_room(&mut transaction, ours).await?;
+        clear_older_copy(&mut transaction, ours).await?;
         let target = Target::Postgres(&mut transaction);
         let info = match load_counting(image, target, transfer.copied()).await {
             Ok(info) => info,
@@ -175,7 +175,7 @@ pub fn into_postgres<'a>(
                 .execute(&mut *transaction)
                 .await?;
         }
-        sqlx::raw_sql(NOBODY_HOLDS)
+        sqlx::raw_sql(RELEASE_LEASES)
             .execute(&mut *transaction)
             .await?;
         transaction.commit().await?;
@@ -216,7 +216,7 @@ pub fn into_sqlite<'a>(
             Ok(info) => info,
             Err(error) => return Err(chunks.reason(error).await.into()),
         };
-        change_log::number_anew(&mut transaction).await?;
+        change_log::renumber(&mut transaction).await?;
         for (name, value) in [
             ("cluster_epoch", position.epoch.to_string()),
             ("last_group", position.text()),
@@ -227,7 +227,7 @@ pub fn into_sqlite<'a>(
                 .execute(&mut *transaction)
                 .await?;
         }
-        sqlx::raw_sql(NOBODY_HOLDS)
+        sqlx::raw_sql(RELEASE_LEASES)
             .execute(&mut *transaction)
             .await?;
         transaction.commit().await?;
@@ -250,7 +250,7 @@ const SET: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
 
 /// Expires all leases and unregisters all processes, which have stopped. Lease generations are
 /// preserved.
-const NOBODY_HOLDS: &str = "UPDATE worker_leases SET until_ms = 0; DELETE FROM processes";
+const RELEASE_LEASES: &str = "UPDATE worker_leases SET until_ms = 0; DELETE FROM processes";
 
 impl Transfer {
     fn copied(&self) -> &AtomicU64 {
@@ -280,7 +280,10 @@ pub(crate) const IS_USED: &str = "SELECT EXISTS (SELECT 1 FROM settings) OR EXIS
 
 /// Empties a database that has an older copy of this store. Rejects a database with any other
 /// content.
-async fn make_room(connection: &mut PgConnection, ours: CopyOf) -> Result<(), TransferError> {
+async fn clear_older_copy(
+    connection: &mut PgConnection,
+    ours: CopyOf,
+) -> Result<(), TransferError> {
     let is_used: bool = sqlx::query_scalar(IS_USED)
         .fetch_one(&mut *connection)
         .await?;
@@ -331,7 +334,7 @@ pub fn set_aside<'a>(
             .begin_with("BEGIN ISOLATION LEVEL READ COMMITTED")
             .await?;
         refuse_users(&mut transaction).await?;
-        if !is_of(&mut transaction, left.setting).await? {
+        if !belongs_to_store(&mut transaction, left.setting).await? {
             return Ok(None);
         }
         let theirs = Position::of_postgres(&mut transaction).await?.epoch;
@@ -367,7 +370,10 @@ pub fn set_aside<'a>(
 }
 
 /// Whether a database has the metadata of the store with this setting.
-async fn is_of(connection: &mut PgConnection, setting: (&str, &str)) -> Result<bool, sqlx::Error> {
+async fn belongs_to_store(
+    connection: &mut PgConnection,
+    setting: (&str, &str),
+) -> Result<bool, sqlx::Error> {
     let has_settings: bool = sqlx::query_scalar(
         "SELECT EXISTS (SELECT 1 FROM information_schema.tables \
          WHERE table_schema = current_schema() AND table_name = 'settings')",

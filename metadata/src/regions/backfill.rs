@@ -24,13 +24,13 @@ use crate::regions::{StoredBytes, Turn, classes, copying};
 use crate::sql::{Row, Tx, values};
 
 /// Restarts the scans of all buckets.
-pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<()> {
+pub(crate) async fn restart_all(tx: &mut Tx<'_>) -> Result<()> {
     tx.execute("DELETE FROM region_searches", values![]).await?;
     Ok(())
 }
 
 /// Restarts the scan of each bucket and region that has no safe point.
-pub(crate) async fn begin_anew_without_points(tx: &mut Tx<'_>) -> Result<()> {
+pub(crate) async fn restart_without_safe_points(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "DELETE FROM region_searches WHERE NOT EXISTS (SELECT 1 FROM safe_points \
                WHERE safe_points.bucket_id = region_searches.bucket_id AND safe_points.region = region_searches.region)";
     tx.execute(sql, values![]).await.map(drop)
@@ -49,7 +49,7 @@ pub(crate) async fn begin_anew_in(tx: &mut Tx<'_>, bucket: &str) -> Result<()> {
 
 /// Creates a scan for each bucket that has none for the region. Also gives the scans from an
 /// earlier call the transaction id that they wait for.
-pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
+pub(crate) async fn register_scans(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
     // SQLite has a single writer, so no other transaction is running.
     let number = tx.dialect().pick(
         "UPDATE region_searches SET begins_after = 0 \
@@ -81,7 +81,7 @@ pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<()> {
 }
 
 /// A backfill scan that is ready to continue.
-pub(crate) struct Search {
+pub(crate) struct BackfillScan {
     pub(crate) bucket: BucketId,
     begins_after: u64,
     after: (Vec<u8>, u64),
@@ -90,7 +90,11 @@ pub(crate) struct Search {
 
 /// Returns a region's next scan whose earlier transactions have all ended. `oldest` is the oldest
 /// running transaction.
-pub(crate) async fn next(tx: &mut Tx<'_>, region: &Region, oldest: u64) -> Result<Option<Search>> {
+pub(crate) async fn next(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    oldest: u64,
+) -> Result<Option<BackfillScan>> {
     let row = tx
         .fetch_one(
             "SELECT bucket_id, begins_after, after_key, after_sequence, versions \
@@ -100,7 +104,7 @@ pub(crate) async fn next(tx: &mut Tx<'_>, region: &Region, oldest: u64) -> Resul
         )
         .await?;
     row.map(|row| {
-        Ok(Search {
+        Ok(BackfillScan {
             bucket: BucketId(row.number(0)?.cast_signed()),
             begins_after: row.number(1)?,
             after: (row.bytes(2)?, row.number(3)?),
@@ -112,24 +116,24 @@ pub(crate) async fn next(tx: &mut Tx<'_>, region: &Region, oldest: u64) -> Resul
 
 /// Scans the next `limit` versions and queues the copies that the region lacks. `bucket` is the
 /// scan's bucket, or `None` if it was deleted.
-pub(crate) async fn go_on(
+pub(crate) async fn scan_page(
     tx: &mut Tx<'_>,
     region: &Region,
-    search: &Search,
+    scan: &BackfillScan,
     bucket: Option<&Bucket>,
     limit: usize,
 ) -> Result<()> {
     let policies = Policies::fetch(tx).await?;
     // Any policy can be an object's storage class.
-    let may_be_owed = |bucket: &&Bucket| may_copy_to(policies.naming(region), bucket, region);
+    let may_need_copies = |bucket: &&Bucket| may_copy_to(policies.naming(region), bucket, region);
     let (mut page, mut found_bytes) = (Vec::new(), 0);
-    if let Some(bucket) = bucket.filter(may_be_owed) {
-        page = next_versions(tx, region, search, limit).await?;
-        found_bytes = owe(tx, region, bucket, &policies, &page).await?;
+    if let Some(bucket) = bucket.filter(may_need_copies) {
+        page = next_versions(tx, region, scan, limit).await?;
+        found_bytes = queue_copies(tx, region, bucket, &policies, &page).await?;
     }
     let (last_key, last_sequence) = match page.last() {
         Some(row) => (row.bytes(0)?, row.number(1)?),
-        None => search.after.clone(),
+        None => scan.after.clone(),
     };
     let found_ms = (found_bytes > 0).then_some(tx.now_ms());
     // If the scan was restarted in the meantime, this matches no row.
@@ -139,12 +143,12 @@ pub(crate) async fn go_on(
          WHERE region = $1 AND bucket_id = $2 AND begins_after = $3 AND versions = $4",
         values![
             region.as_str(),
-            search.bucket.0,
-            search.begins_after,
-            search.versions,
+            scan.bucket.0,
+            scan.begins_after,
+            scan.versions,
             &last_key,
             last_sequence,
-            search.versions + page.len() as u64,
+            scan.versions + page.len() as u64,
             i64::from(page.len() < limit),
             found_bytes,
             found_ms
@@ -159,10 +163,10 @@ pub(crate) async fn go_on(
 async fn next_versions(
     tx: &mut Tx<'_>,
     region: &Region,
-    search: &Search,
+    scan: &BackfillScan,
     limit: usize,
 ) -> Result<Vec<Row>> {
-    let (key, sequence) = &search.after;
+    let (key, sequence) = &scan.after;
     tx.fetch(
         concat!(
             "SELECT key, sequence, uid, size, last_modified_ms, attributes, \
@@ -173,14 +177,14 @@ async fn next_versions(
             stored_after!("$1", "$2", "$3", "$4"),
             " AS versions ORDER BY key, sequence DESC"
         ),
-        values![search.bucket.0, key, *sequence, limit, region.as_str()],
+        values![scan.bucket.0, key, *sequence, limit, region.as_str()],
     )
     .await
 }
 
 /// Queues copies of the versions in `page` that the region needs, and returns the number of missing
 /// bytes.
-async fn owe(
+async fn queue_copies(
     tx: &mut Tx<'_>,
     region: &Region,
     bucket: &Bucket,
@@ -193,18 +197,18 @@ async fn owe(
         // One corrupt row must not stop the scan. `verify` reports it.
         let attributes: Attributes = row.json(5).unwrap_or_default();
         let object = Candidate::new(&key, &attributes, row.number(3)?).written_at(row.number(4)?);
-        let mut owed = policies.owed(bucket, &object);
-        found_classes.extend(owed.class.take());
-        owed.to.retain(|to| to.region == *region);
-        if lacking_bytes > 0 && !owed.to.is_empty() {
+        let mut copy_plan = policies.owed(bucket, &object);
+        found_classes.extend(copy_plan.class.take());
+        copy_plan.to.retain(|to| to.region == *region);
+        if lacking_bytes > 0 && !copy_plan.to.is_empty() {
             found_bytes += lacking_bytes;
-            debts.push((owed, StoredBytes::Version(row.uuid(2)?)));
+            debts.push((copy_plan, StoredBytes::Version(row.uuid(2)?)));
         }
     }
     for class in &found_classes {
         tx.execute_statement(&classes::record(bucket.id, class))
             .await?;
     }
-    copying::table::owe_all(tx, &debts, Turn::Older).await?;
+    copying::table::queue_all(tx, &debts, Turn::Older).await?;
     Ok(found_bytes)
 }

@@ -47,7 +47,7 @@ impl Apply for SetReplicationRules {
             // The next write may be timestamped by a process whose clock is slightly behind.
             rule.from_ms = rule
                 .from_ms
-                .map(|ms| ms.saturating_sub(tx.dates_apart_ms()));
+                .map(|ms| ms.saturating_sub(tx.max_clock_skew_ms()));
             // A rule that is submitted again keeps its start time.
             for old in &before {
                 if old.region == rule.region && old.filter == rule.filter && old.from_ms.is_some() {

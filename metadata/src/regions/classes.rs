@@ -27,7 +27,7 @@ pub(crate) fn record(bucket: BucketId, class: &str) -> Statement<'_> {
 }
 
 /// Returns the recorded classes of one bucket.
-pub(crate) async fn of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<String>> {
+pub(crate) async fn of_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<String>> {
     let sql = "SELECT value FROM bucket_settings WHERE bucket_id = $1 AND substr(name, 1, 13) = 'copied_class:'";
     let rows = tx.fetch(sql, values![bucket.0]).await?;
     rows.iter().map(|row| row.text(0)).collect()

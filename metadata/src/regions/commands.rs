@@ -18,7 +18,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::BucketId;
 use crate::objects::locks;
 use crate::placement::{blob_list, blobs};
-use crate::regions::copying::table::Owed;
+use crate::regions::copying::table::CopyPlan;
 use crate::regions::copying::{self, attempts};
 use crate::regions::{StoredBytes, Turn, demand};
 use crate::snapshots::safe_points;
@@ -69,14 +69,14 @@ pub async fn remove_region(tx: &mut Tx<'_>, region: Region) -> Result<bool> {
 }
 
 /// Queues copies that a request is waiting for, before the bytes are committed as a version.
-pub(crate) struct QueueAwaitedCopies(pub(crate) Vec<(Owed, StoredBytes)>);
+pub(crate) struct QueueAwaitedCopies(pub(crate) Vec<(CopyPlan, StoredBytes)>);
 
 #[boxed]
 impl Apply for QueueAwaitedCopies {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        copying::table::owe_all(tx, &self.0, Turn::Awaited).await
+        copying::table::queue_all(tx, &self.0, Turn::Awaited).await
     }
 }
 
@@ -85,23 +85,23 @@ impl Apply for QueueAwaitedCopies {
 pub(crate) async fn forget_owed(tx: &mut Tx<'_>, blob: BlobId, region: Region) -> Result<()> {
     let (blob, region) = (&blob, &region);
     let listed = blob_list(&[*blob])?;
-    let mut statements = vec![locks::blob_alone(blob), blobs::locked_state(blob)];
+    let mut statements = vec![locks::exclusive_blob(blob), blobs::locked_state(blob)];
     statements.push(attempts::promote(tx, &listed, region));
     statements.extend(demand::table::cancel(blob, region));
     tx.fetch_in_turn(&statements).await?;
-    copying::table::forget_needless(tx, blob, region).await
+    copying::table::cancel_if_unneeded(tx, blob, region).await
 }
 
 /// Cancels one page of pending copies to a region that the policy no longer names. Returns the
 /// cursor for the next page.
-pub(crate) struct ForgetUnwanted {
+pub(crate) struct CancelUnwantedCopies {
     pub(crate) policy: String,
     pub(crate) region: Region,
     pub(crate) after: Option<BlobId>,
 }
 
 #[boxed]
-impl Apply for ForgetUnwanted {
+impl Apply for CancelUnwantedCopies {
     type Outcome = Option<BlobId>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>> {
@@ -116,18 +116,18 @@ const AT_ONCE: usize = 500;
 
 /// Records which buckets need a backfill scan for a region.
 pub(crate) async fn note_searches(tx: &mut Tx<'_>, region: Region) -> Result<()> {
-    search_again_after_upgrade(tx).await?;
-    backfill::note(tx, &region).await
+    restart_backfills_after_upgrade(tx).await?;
+    backfill::register_scans(tx, &region).await
 }
 
-async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
+async fn restart_backfills_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
     // Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's policy.
     if is_due_once(tx, "searched_for_classes").await? {
-        backfill::begin_anew(tx).await?;
+        backfill::restart_all(tx).await?;
     }
     // Up to 0.22.0 a bucket's storage classes were not recorded.
     if is_due_once(tx, "searched_for_copied_classes").await? {
-        backfill::begin_anew_without_points(tx).await?;
+        backfill::restart_without_safe_points(tx).await?;
     }
     Ok(())
 }
@@ -149,10 +149,10 @@ pub(crate) async fn search_on(
     limit: usize,
 ) -> Result<Option<BucketId>> {
     let oldest = duty_queries::running(tx).await?.oldest;
-    let Some(search) = backfill::next(tx, &region, oldest).await? else {
+    let Some(scan) = backfill::next(tx, &region, oldest).await? else {
         return Ok(None);
     };
-    let bucket = buckets::queries::of_id(tx, search.bucket).await?;
-    backfill::go_on(tx, &region, &search, bucket.as_ref(), limit).await?;
-    Ok(Some(search.bucket))
+    let bucket = buckets::queries::of_id(tx, scan.bucket).await?;
+    backfill::scan_page(tx, &region, &scan, bucket.as_ref(), limit).await?;
+    Ok(Some(scan.bucket))
 }

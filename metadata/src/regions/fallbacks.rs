@@ -146,7 +146,7 @@ pub(crate) fn keep(uid: &Uuid, now_ms: u64) -> Statement<'_> {
         "INSERT INTO fallbacks (uid, bucket_id, key, sequence, size, etag, last_modified_ms, parts, \
          attributes, replaced_ms, due_ms) SELECT uid, bucket_id, key, sequence, size, etag, \
          last_modified_ms, parts, attributes, $2, $3 FROM versions WHERE uid = $1",
-        values![uid, now_ms, now_ms + SOONEST_MS],
+        values![uid, now_ms, now_ms + MIN_REVIEW_INTERVAL_MS],
     )
 }
 
@@ -164,10 +164,10 @@ pub(crate) fn end(bucket: BucketId, key: &[u8]) -> Statement<'_> {
 
 /// The reason why a fallback is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum KeepReason {
     /// A copy of its key is still pending for a region, or its successor is lost.
     Backlog,
-    /// No copy is pending, but its successor is in only one region. This lasts for [`KEPT_MS`].
+    /// No copy is pending, but its successor is in only one region. This lasts for [`SINGLE_COPY_RETENTION_MS`].
     SingleCopy,
 }
 
@@ -185,8 +185,8 @@ macro_rules! is_latest_in {
 }
 
 /// Returns why a region still needs a fallback, if any does. The caller must hold the key's lock.
-pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>> {
-    let lately_ms = tx.now_ms().saturating_sub(KEPT_MS);
+pub(crate) async fn keep_reason(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<KeepReason>> {
+    let lately_ms = tx.now_ms().saturating_sub(SINGLE_COPY_RETENTION_MS);
     let row = tx
         .fetch_one(
             concat!(
@@ -224,8 +224,8 @@ pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>> {
         )
         .await?;
     Ok(match row.map(|row| row.number(0)).transpose()? {
-        Some(1) => Some(Need::Backlog),
-        Some(2) => Some(Need::SingleCopy),
+        Some(1) => Some(KeepReason::Backlog),
+        Some(2) => Some(KeepReason::SingleCopy),
         _ => None,
     })
 }
@@ -234,7 +234,7 @@ pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>> {
 pub(crate) async fn postpone(
     tx: &mut Tx<'_>,
     uid: &Uuid,
-    need: Need,
+    keep_reason: KeepReason,
     replaced_ms: u64,
 ) -> Result<()> {
     let now_ms = tx.now_ms();
@@ -243,8 +243,8 @@ pub(crate) async fn postpone(
          unowed_ms = CASE WHEN $3 = 1 THEN COALESCE(unowed_ms, $4) END WHERE uid = $1",
         values![
             uid,
-            next_look_ms(now_ms, replaced_ms),
-            u32::from(need == Need::SingleCopy),
+            next_review_ms(now_ms, replaced_ms),
+            u32::from(keep_reason == KeepReason::SingleCopy),
             now_ms
         ],
     )
@@ -263,7 +263,7 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
         return Ok(());
     }
     /// Whether the row `heir` has a pending copy to the region of `debt`.
-    macro_rules! is_owed_too {
+    macro_rules! is_pending_too {
         () => {
             "EXISTS (SELECT 1 FROM slices \
              JOIN owed_copies ON owed_copies.blob_id = slices.blob_id WHERE slices.owner = heir.uid \
@@ -278,13 +278,13 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
                 " THEN kept.uid ELSE heir.uid END FROM fallbacks AS heir \
                  WHERE heir.bucket_id = kept.bucket_id AND heir.key = kept.key \
                  AND heir.sequence > kept.sequence AND heir.ended = 0 AND (",
-                is_owed_too!(),
+                is_pending_too!(),
                 " OR ",
                 is_complete!("heir.uid", "debt.region"),
                 ") ORDER BY heir.sequence LIMIT 1), \
                  (SELECT heir.uid FROM versions AS heir WHERE heir.bucket_id = kept.bucket_id \
                  AND heir.key = kept.key AND heir.version_id = 'null' AND ",
-                is_owed_too!(),
+                is_pending_too!(),
                 ")), debt.region, kept.bucket_id, debt.since_ms, debt.due_ms FROM fallbacks AS kept \
                  JOIN (SELECT owed_copies.region, owed_copies.bucket_id, \
                  MIN(owed_copies.since_ms) AS since_ms, MIN(owed_copies.due_ms) AS due_ms FROM slices \
@@ -330,13 +330,13 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
 }
 
 /// Returns the time of a needed fallback's next review. The interval grows with the fallback's age.
-fn next_look_ms(now_ms: u64, replaced_ms: u64) -> u64 {
+fn next_review_ms(now_ms: u64, replaced_ms: u64) -> u64 {
     let kept_ms = now_ms.saturating_sub(replaced_ms);
-    now_ms + (kept_ms / 4).clamp(SOONEST_MS, LATEST_MS)
+    now_ms + (kept_ms / 4).clamp(MIN_REVIEW_INTERVAL_MS, MAX_REVIEW_INTERVAL_MS)
 }
 
-const SOONEST_MS: u64 = 5_000;
-const LATEST_MS: u64 = 24 * 3_600_000;
+const MIN_REVIEW_INTERVAL_MS: u64 = 5_000;
+const MAX_REVIEW_INTERVAL_MS: u64 = 24 * 3_600_000;
 /// How long a fallback is kept only because its successor is in a single region. A week gives the
 /// operator time to find out what is lost.
-const KEPT_MS: u64 = 7 * 24 * 3_600_000;
+const SINGLE_COPY_RETENTION_MS: u64 = 7 * 24 * 3_600_000;

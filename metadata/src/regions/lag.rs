@@ -31,22 +31,22 @@ const DAMAGE_COST: u64 = 10;
 /// timestamps.
 pub(crate) async fn as_of_ms(tx: &mut Tx<'_>) -> Result<u64> {
     let now_ms = tx.database_now_ms().await?;
-    Ok(now_ms.saturating_sub(tx.dates_apart_ms()))
+    Ok(now_ms.saturating_sub(tx.max_clock_skew_ms()))
 }
 
-/// Computes the backlog of all regions from about `most` rows. Must run in a database snapshot that
+/// Computes the backlog of all regions from about `limit` rows. Must run in a database snapshot that
 /// began after `as_of_ms`.
-pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<Lags> {
+pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, limit: u64) -> Result<Lags> {
     let mut unsearched = unsearched(tx).await?;
-    let damage = damaged::all(tx, most / DAMAGE_COST).await?;
-    let owed = backlog(pending::all(tx, most).await?, &damage, as_of_ms)?;
+    let damage = damaged::all(tx, limit / DAMAGE_COST).await?;
+    let backlog_rows = backlog(pending::all(tx, limit).await?, &damage, as_of_ms)?;
     if !damage.incomplete.is_empty() {
         unsearched.extend(every_bucket(tx, &damage.incomplete).await?);
     }
     Ok(Lags {
         as_of_ms,
-        missed: missed(tx, &owed, as_of_ms).await?,
-        owed,
+        missed: missed(tx, &backlog_rows, as_of_ms).await?,
+        owed: backlog_rows,
         damaged: damage.buckets,
         unsearched,
         lost_versions: count_lost_versions(tx).await?,
@@ -97,14 +97,14 @@ fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<La
             older: older.blobs,
             oldest_ms: earlier(waited_for.since_ms, written.since_ms),
             overdue_since_ms: due_ms.filter(|due| *due < now_ms),
-            backfill: backfill(older.bytes, &pending.search, now_ms)?,
+            backfill: backfill(older.bytes, &pending.backfill_row, now_ms)?,
             is_estimate: queues().any(|queue| queue.is_estimate),
         };
         lags.insert((pending.region, pending.bucket), lag);
     }
     for ((region, bucket, _), (len, since_ms)) in &damage.copies {
-        let place = (region.clone(), bucket.clone());
-        let lag = lags.entry(place).or_insert_with(|| Lag {
+        let region_bucket = (region.clone(), bucket.clone());
+        let lag = lags.entry(region_bucket).or_insert_with(|| Lag {
             region: region.clone(),
             bucket: bucket.clone(),
             blobs: 0,
@@ -143,14 +143,17 @@ async fn every_bucket(tx: &mut Tx<'_>, regions: &BTreeSet<Region>) -> Result<Vec
     Ok(all)
 }
 
-/// Estimates the progress of a backfill. `search` is [`Pending::search`].
-fn backfill(owed_bytes: u64, search: &Row, now_ms: u64) -> Result<Option<Backfill>> {
-    let (1.., Some(began_ms)) = (owed_bytes, search.optional_number(1)?) else {
+/// Estimates the progress of a backfill. `backfill_row` is [`Pending::backfill_row`].
+fn backfill(owed_bytes: u64, backfill_row: &Row, now_ms: u64) -> Result<Option<Backfill>> {
+    let (1.., Some(began_ms)) = (owed_bytes, backfill_row.optional_number(1)?) else {
         return Ok(None);
     };
-    let found_bytes = search.number(0)?.max(owed_bytes);
-    let (searched, versions) = (search.number(3)?, search.optional_number(4)?.unwrap_or(0));
-    let total_bytes = match search.truth(2)? {
+    let found_bytes = backfill_row.number(0)?.max(owed_bytes);
+    let (searched, versions) = (
+        backfill_row.number(3)?,
+        backfill_row.optional_number(4)?.unwrap_or(0),
+    );
+    let total_bytes = match backfill_row.truth(2)? {
         true => found_bytes,
         // Extrapolate from the scanned part to the rest of the bucket.
         false => scaled(found_bytes, versions.max(searched), searched).unwrap_or(found_bytes),
@@ -176,7 +179,11 @@ fn scaled(value: u64, numerator: u64, denominator: u64) -> Option<u64> {
 
 /// Returns the recorded minutes of missed objectives, plus those of the copies that are overdue
 /// now.
-async fn missed(tx: &mut Tx<'_>, owed: &[Lag], now_ms: u64) -> Result<Vec<MissedObjective>> {
+async fn missed(
+    tx: &mut Tx<'_>,
+    backlog_rows: &[Lag],
+    now_ms: u64,
+) -> Result<Vec<MissedObjective>> {
     let rows = tx
         .fetch(
             "SELECT missed.region, buckets.name, missed.minutes, missed.last_minute \
@@ -191,10 +198,10 @@ async fn missed(tx: &mut Tx<'_>, owed: &[Lag], now_ms: u64) -> Result<Vec<Missed
             (row.number(2)?, row.number(3)?),
         );
     }
-    for lag in owed {
+    for lag in backlog_rows {
         if let Some(due_ms) = lag.overdue_since_ms {
-            let of = (lag.region.clone(), lag.bucket.clone());
-            let (minutes, last_minute) = totals.entry(of).or_default();
+            let queue = (lag.region.clone(), lag.bucket.clone());
+            let (minutes, last_minute) = totals.entry(queue).or_default();
             *minutes += objectives::unrecorded(due_ms, *last_minute, now_ms);
         }
     }

@@ -15,9 +15,9 @@ use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::regions::commands::{
-    ForgetUnwanted, QueueAwaitedCopies, forget_owed, note_searches, search_on,
+    CancelUnwantedCopies, QueueAwaitedCopies, forget_owed, note_searches, search_on,
 };
-use crate::regions::copying::table::Owed;
+use crate::regions::copying::table::CopyPlan;
 use crate::regions::fallbacks::commands::review_fallback;
 use crate::regions::forget_region::{await_publishers, forget_region};
 use crate::regions::{
@@ -42,8 +42,13 @@ impl Metadata {
     #[boxed]
     pub async fn everywhere(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
         let packed = run_query!(self.reader, queries::everywhere(blob))?;
-        self.named(|numbers| packed.iter().map(|one| unpack_blob(numbers, one)).collect())
-            .await
+        self.named(|numbers| {
+            packed
+                .iter()
+                .map(|fallback| unpack_blob(numbers, fallback))
+                .collect()
+        })
+        .await
     }
 
     /// Returns the requirements that are not met yet.
@@ -54,27 +59,31 @@ impl Metadata {
     #[boxed]
     pub async fn unmet_requirements(
         &self,
-        promises: Vec<CommitRequirement>,
+        requirements: Vec<CommitRequirement>,
     ) -> Result<Vec<CommitRequirement>> {
-        run_query!(self.reader, queries::unmet_requirements(&promises))
+        run_query!(self.reader, queries::unmet_requirements(&requirements))
     }
 
     /// Queues copies to other regions for bytes that do not belong to a version yet.
     #[boxed]
-    pub async fn owe_early(&self, bucket: BucketId, promises: &[CommitRequirement]) -> Result<()> {
-        let debt = |promise: &CommitRequirement| {
-            let (policy, to) = (promise.policy.clone(), promise.destinations.clone());
+    pub async fn owe_early(
+        &self,
+        bucket: BucketId,
+        requirements: &[CommitRequirement],
+    ) -> Result<()> {
+        let debt = |requirement: &CommitRequirement| {
+            let (policy, to) = (requirement.policy.clone(), requirement.destinations.clone());
             (
-                Owed {
+                CopyPlan {
                     bucket,
                     policy,
                     to,
                     class: None,
                 },
-                promise.bytes,
+                requirement.bytes,
             )
         };
-        self.run(QueueAwaitedCopies(promises.iter().map(debt).collect()))
+        self.run(QueueAwaitedCopies(requirements.iter().map(debt).collect()))
             .await
     }
 
@@ -94,7 +103,7 @@ impl Metadata {
     pub async fn forget_unwanted(&self, policy: &str, region: &Region) -> Result<()> {
         let mut after = None;
         loop {
-            let forget = ForgetUnwanted {
+            let forget = CancelUnwantedCopies {
                 policy: policy.to_owned(),
                 region: region.clone(),
                 after,
@@ -113,13 +122,13 @@ impl Metadata {
         self.lags_up_to(MOST_COUNTED).await
     }
 
-    /// Like `lags`, but reads up to about `most` rows.
+    /// Like `lags`, but reads up to about `limit` rows.
     #[boxed]
-    pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
+    pub async fn lags_up_to(&self, limit: u64) -> Result<Lags> {
         // Read the time before the snapshot begins, so that the snapshot includes every write
         // acknowledged by then.
         let as_of_ms = run_query!(self.reader, lag::as_of_ms())?;
-        run_query!(self.snapshot, lag::lags(as_of_ms, most))
+        run_query!(self.snapshot, lag::lags(as_of_ms, limit))
     }
 
     /// Returns the versions after `after` of which a region lacks some bytes. Each version is
@@ -228,24 +237,24 @@ impl Metadata {
     pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
         let floor = self.time_floors().fallbacks;
         let due = run_query!(self.reader, fallbacks::commands::due(floor, limit))?;
-        let looked_at = due.len() as u64;
+        let reviewed = due.len() as u64;
         // One at a time for each key, so that a write of the key waits for one review at most.
         let mut by_key = std::collections::BTreeMap::<_, Vec<_>>::new();
-        for one in due {
+        for fallback in due {
             by_key
-                .entry((one.bucket.0, one.key.clone()))
+                .entry((fallback.bucket.0, fallback.key.clone()))
                 .or_default()
-                .push(one);
+                .push(fallback);
         }
         stream::iter(by_key.into_values().map(Ok))
-            .try_for_each_concurrent(REVIEWS_AT_ONCE, |of_key| self.review_in_turn(of_key))
+            .try_for_each_concurrent(REVIEWS_AT_ONCE, |of_key| self.review_sequentially(of_key))
             .await?;
-        Ok(looked_at)
+        Ok(reviewed)
     }
 
-    async fn review_in_turn(&self, due: Vec<fallbacks::commands::DueFallback>) -> Result<()> {
-        for one in due {
-            run_command!(self, review_fallback(one))?;
+    async fn review_sequentially(&self, due: Vec<fallbacks::commands::DueFallback>) -> Result<()> {
+        for fallback in due {
+            run_command!(self, review_fallback(fallback))?;
         }
         Ok(())
     }

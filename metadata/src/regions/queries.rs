@@ -71,32 +71,36 @@ pub(crate) async fn everywhere(tx: &mut Tx<'_>, blob: BlobId) -> Result<Vec<Pack
 /// Returns the requirements that are not met yet, in one round trip.
 pub(crate) async fn unmet_requirements(
     tx: &mut Tx<'_>,
-    promises: &[CommitRequirement],
+    requirements: &[CommitRequirement],
 ) -> Result<Vec<CommitRequirement>> {
-    let names: Vec<String> = promises
+    let names: Vec<String> = requirements
         .iter()
         .map(|it| copying::table::names(&it.regions))
         .collect();
-    if promises.is_empty() {
+    if requirements.is_empty() {
         return Ok(Vec::new());
     }
     let mut reads = Reads::new();
-    let checks: Vec<_> = promises
+    let checks: Vec<_> = requirements
         .iter()
         .zip(&names)
         .map(|(it, names)| (it, reads.add(lacking(it, names))))
         .collect();
     let mut rows = tx.fetch_batch(&reads).await?;
     let mut unkept = Vec::new();
-    for (promise, lacking) in checks {
+    for (requirement, lacking) in checks {
         for row in rows.take(lacking) {
-            if promise.unlisted_parts.binary_search(&row.small(0)?).is_ok() {
+            if requirement
+                .unlisted_parts
+                .binary_search(&row.small(0)?)
+                .is_ok()
+            {
                 continue;
             }
             if row.number(1)? > 0 {
                 return Err(MetadataError::Lost);
             }
-            unkept.push(promise.clone());
+            unkept.push(requirement.clone());
             break;
         }
     }
@@ -106,7 +110,7 @@ pub(crate) async fn unmet_requirements(
 /// Selects the parts with a blob in too few of the requirement's regions. `names` lists those
 /// regions between spaces. Each row has the part number (0 for a version) and its count of lost
 /// blobs. The limit is one more than the number of unlisted parts.
-fn lacking<'v>(promise: &'v CommitRequirement, names: &'v str) -> Statement<'v> {
+fn lacking<'v>(requirement: &'v CommitRequirement, names: &'v str) -> Statement<'v> {
     macro_rules! lacking {
         ($number:literal, $owner:literal, $from:literal) => {
             concat!(
@@ -126,7 +130,7 @@ fn lacking<'v>(promise: &'v CommitRequirement, names: &'v str) -> Statement<'v> 
             )
         };
     }
-    let (sql, id) = match &promise.bytes {
+    let (sql, id) = match &requirement.bytes {
         StoredBytes::Version(uid) => (lacking!("CAST(0 AS BIGINT)", "$1", "WHERE"), uid),
         StoredBytes::Upload(id) => (
             lacking!(
@@ -137,8 +141,8 @@ fn lacking<'v>(promise: &'v CommitRequirement, names: &'v str) -> Statement<'v> 
             id,
         ),
     };
-    let limit = promise.unlisted_parts.len() + 1;
-    Statement::new(sql, values![id, names, promise.least, limit])
+    let limit = requirement.unlisted_parts.len() + 1;
+    Statement::new(sql, values![id, names, requirement.least, limit])
 }
 
 /// The regions that are declared down, and since when.
@@ -169,7 +173,7 @@ macro_rules! is_first_slice {
 /// first missing blob.
 pub(crate) async fn pending(
     tx: &mut Tx<'_>,
-    of: &Region,
+    in_region: &Region,
     after: Option<&PendingCursor>,
     limit: usize,
 ) -> Result<Vec<PendingVersion>> {
@@ -182,7 +186,7 @@ pub(crate) async fn pending(
             )
         };
     }
-    let owed = concat!(
+    let pending_sql = concat!(
         "SELECT owed_copies.blob_id, versions.uid, buckets.name, versions.key, \
          versions.version_id, versions.size, owed_copies.since_ms, versions.is_current \
          FROM owed_copies \
@@ -212,14 +216,14 @@ pub(crate) async fn pending(
     let (blob, uid): (&[u8], &[u8]) =
         after.map_or((&[], &[]), |(blob, uid)| (blob.as_bytes(), uid.as_bytes()));
     let rows = tx
-        .fetch(owed, values![of.as_str(), blob, uid, limit])
+        .fetch(pending_sql, values![in_region.as_str(), blob, uid, limit])
         .await?;
     let mut found = rows.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
     // If the page is full, damaged blobs after its last blob can't belong on it.
     let end = found.last().filter(|_| found.len() == limit);
     let end = end.map_or(BlobId::from_bytes([0xFF; 16]), |last| last.place.0);
     for row in tx
-        .fetch(damaged, values![of.as_str(), blob, uid, limit, &end])
+        .fetch(damaged, values![in_region.as_str(), blob, uid, limit, &end])
         .await?
     {
         found.push(listed(&row)?);

@@ -21,7 +21,7 @@ use crate::cluster::drives;
 use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::placement::drive_numbers::NUMBER_LEN;
-use crate::placement::placements::{self, Locked, number_at, numbers};
+use crate::placement::placements::{self, LockedPlacements, number_at, numbers};
 use crate::placement::{BLOB, blob_list, debts, strays};
 use crate::regions::copying;
 use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settlement};
@@ -57,18 +57,19 @@ impl Apply for ReserveAll {
         let locked = placements::lock_all(tx, self.0.iter().map(|it| it.blob).collect()).await?;
         let mut requests: Vec<Option<Vec<OnDrive>>> = Vec::with_capacity(self.0.len());
         let mut allowed = BTreeSet::new();
-        for one in &self.0 {
-            let Some(drives) = locked.drives(one.blob, &one.region, one.generation) else {
-                debts::forget_stale(tx, &one.blob, &one.region).await?;
+        for request in &self.0 {
+            let Some(drives) = locked.drives(request.blob, &request.region, request.generation)
+            else {
+                debts::forget_stale(tx, &request.blob, &request.region).await?;
                 requests.push(None);
                 continue;
             };
-            let mut targets = Vec::with_capacity(one.targets.len());
-            for &(index, drive) in &one.targets {
+            let mut targets = Vec::with_capacity(request.targets.len());
+            for &(index, drive) in &request.targets {
                 let number = tx.drives().stored_number(Some(drive))?;
                 let target = (
                     number,
-                    fragment(one.blob, &one.region, one.generation, index),
+                    fragment(request.blob, &request.region, request.generation, index),
                 );
                 if numbers(drives).all(|(_, taken)| taken != number) {
                     allowed.insert(target.clone());
@@ -78,11 +79,11 @@ impl Apply for ReserveAll {
             requests.push(Some(targets));
         }
         let reserved = strays::reserve_all(tx, &allowed).await?;
-        let answer = |targets: Option<Vec<OnDrive>>| match targets {
+        let result = |targets: Option<Vec<OnDrive>>| match targets {
             Some(all) => Reservation::Made(all.iter().map(|it| reserved.contains(it)).collect()),
             None => Reservation::Gone,
         };
-        Ok(requests.into_iter().map(answer).collect())
+        Ok(requests.into_iter().map(result).collect())
     }
 }
 
@@ -91,7 +92,7 @@ struct Change {
     fragment: FragmentId,
     from: u32,
     to: u32,
-    is_made: bool,
+    is_accepted: bool,
 }
 
 /// Like `settle_debts`, for several blobs in one transaction. The results are in the same
@@ -101,43 +102,48 @@ pub async fn settle_all(tx: &mut Tx<'_>, all: Vec<SettleDebts>) -> Result<Vec<Se
     let blobs: Vec<BlobId> = all.iter().map(|it| it.blob).collect();
     let mut locked = placements::lock_all(tx, blobs.clone()).await?;
     let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(all.len()));
-    for one in &all {
+    for request in &all {
         if locked
-            .drives(one.blob, &one.region, one.generation)
+            .drives(request.blob, &request.region, request.generation)
             .is_none()
         {
-            debts::forget_stale(tx, &one.blob, &one.region).await?;
+            debts::forget_stale(tx, &request.blob, &request.region).await?;
             counts.push(None);
             continue;
         }
-        for settled in &one.settled {
+        for settled in &request.settled {
             changes.push(Change {
-                fragment: fragment(one.blob, &one.region, one.generation, settled.index),
+                fragment: fragment(
+                    request.blob,
+                    &request.region,
+                    request.generation,
+                    settled.index,
+                ),
                 from: tx.drives().stored_number(settled.from)?,
                 to: tx.drives().stored_number(Some(settled.to))?,
-                is_made: false,
+                is_accepted: false,
             });
         }
-        counts.push(Some(one.settled.len()));
+        counts.push(Some(request.settled.len()));
     }
     decide(tx, &locked, &mut changes).await?;
-    let made: Vec<&Change> = changes.iter().filter(|it| it.is_made).collect();
-    make(tx, &mut locked, &made).await?;
+    let accepted: Vec<&Change> = changes.iter().filter(|it| it.is_accepted).collect();
+    apply_changes(tx, &mut locked, &accepted).await?;
     if tx.has_regions() {
         revive(tx, &blobs).await?;
     }
-    let mut made = changes.iter().map(|it| it.is_made);
-    let answer = |count: Option<usize>| match count {
-        Some(count) => Settlement::Made(made.by_ref().take(count).collect()),
+    let mut accepted = changes.iter().map(|it| it.is_accepted);
+    let result = |count: Option<usize>| match count {
+        Some(count) => Settlement::Made(accepted.by_ref().take(count).collect()),
         None => Settlement::Gone,
     };
-    Ok(counts.into_iter().map(answer).collect())
+    Ok(counts.into_iter().map(result).collect())
 }
 
 /// Decides which changes take effect. The placement must still name `from`, and `to` must not be
 /// removed. A new drive must hold no other fragment of the placement, and needs a reservation that
 /// is not doomed. That reservation is consumed here.
-async fn decide(tx: &mut Tx<'_>, locked: &Locked, changes: &mut [Change]) -> Result<()> {
+async fn decide(tx: &mut Tx<'_>, locked: &LockedPlacements, changes: &mut [Change]) -> Result<()> {
     let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
     let removed = drives::commands::removed_of(tx, targets).await?;
     let (mut fragments, mut filled, mut moves) =
@@ -146,18 +152,18 @@ async fn decide(tx: &mut Tx<'_>, locked: &Locked, changes: &mut [Change]) -> Res
         let (id, to) = (&change.fragment, change.to);
         let drives = locked.drives(id.blob, &id.region, id.generation);
         let drives = drives.unwrap_or_default();
-        change.is_made = !removed.contains(&to)
+        change.is_accepted = !removed.contains(&to)
             && number_at(drives, id.index) == Some(change.from)
             && (to == change.from || numbers(drives).all(|(_, taken)| taken != to))
             && filled.insert((id.blob, id.region.clone(), id.generation, to))
             && fragments.insert(id.clone());
-        if change.is_made && to != change.from {
+        if change.is_accepted && to != change.from {
             moves.insert((to, id.clone()));
         }
     }
     let taken = strays::take_reservations(tx, &moves).await?;
     for change in changes.iter_mut().filter(|it| it.to != it.from) {
-        change.is_made &= taken.contains(&(change.to, change.fragment.clone()))
+        change.is_accepted &= taken.contains(&(change.to, change.fragment.clone()))
             || mutant::active(Mutant::IgnoreDoom);
     }
     Ok(())
@@ -165,27 +171,36 @@ async fn decide(tx: &mut Tx<'_>, locked: &Locked, changes: &mut [Change]) -> Res
 
 /// Puts the new drives into the placements, deletes the debts, and records possible leftover
 /// fragments as strays.
-async fn make(tx: &mut Tx<'_>, locked: &mut Locked, changes: &[&Change]) -> Result<()> {
-    let mut left = strays::Left::new();
+async fn apply_changes(
+    tx: &mut Tx<'_>,
+    locked: &mut LockedPlacements,
+    changes: &[&Change],
+) -> Result<()> {
+    let mut leftovers = strays::Leftovers::new();
     for change in changes.iter().filter(|it| it.to != it.from) {
         let at = usize::from(change.fragment.index.0) * NUMBER_LEN;
         locked.change(&change.fragment, |drives| {
             drives[at..at + NUMBER_LEN].copy_from_slice(&change.to.to_be_bytes());
         });
         let len = locked.fragment_len(&change.fragment).unwrap_or(0);
-        left.insert((change.from, change.fragment.clone()), len);
+        leftovers.insert((change.from, change.fragment.clone()), len);
     }
     locked.save(tx).await?;
     let fragments: Vec<&FragmentId> = changes.iter().map(|it| &it.fragment).collect();
-    let meant = debts::settle_all(tx, &fragments).await?;
+    let intended = debts::settle_all(tx, &fragments).await?;
     for change in changes {
         // A late write may still put the fragment on its originally intended drive.
-        if let Some(&meant) = meant.get(&change.fragment).filter(|it| **it != change.to) {
-            left.entry((meant, change.fragment.clone())).or_default();
+        if let Some(&intended) = intended
+            .get(&change.fragment)
+            .filter(|it| **it != change.to)
+        {
+            leftovers
+                .entry((intended, change.fragment.clone()))
+                .or_default();
         }
     }
-    left.retain(|(drive, _), _| *drive != 0);
-    strays::leave_all(tx, &left).await
+    leftovers.retain(|(drive, _), _| *drive != 0);
+    strays::record_all(tx, &leftovers).await
 }
 
 static LOST: ListSql = ListSql::new(

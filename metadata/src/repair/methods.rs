@@ -16,7 +16,7 @@ use crate::cleanup;
 use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_query, unpack_blob};
 use crate::model::MOST_COUNTED;
-use crate::placement::strays::deletion::JudgeStrays;
+use crate::placement::strays::deletion::CheckStrays;
 use crate::placement::{debts, strays};
 use crate::repair::commands::ReserveAll;
 use crate::repair::{
@@ -26,7 +26,7 @@ use crate::repair::{
 
 /// Minimum number of debts in a page of [`Metadata::owed_page`]. This is two placements of the
 /// widest layout, so a page always holds at least one complete blob.
-const MIN_OWED_ROWS: usize = 96;
+const MIN_DEBT_ROWS: usize = 96;
 
 /// Repair.
 impl Metadata {
@@ -34,21 +34,24 @@ impl Metadata {
     /// order. A page has at most about `limit` debts.
     #[boxed]
     pub async fn owed_page(&self, after: Option<BlobId>, limit: usize) -> Result<Vec<OwedBlob>> {
-        let limit = limit.clamp(MIN_OWED_ROWS, MAX_ROWS);
-        let numbered = run_query!(self.reader, debts::owed(&self.inner.region, after, limit))?;
+        let limit = limit.clamp(MIN_DEBT_ROWS, MAX_ROWS);
+        let numbered = run_query!(
+            self.reader,
+            debts::blobs_with_debts(&self.inner.region, after, limit)
+        )?;
         self.named(|numbers| {
             numbered
                 .iter()
-                .map(|(blob, owed)| {
-                    let owed = owed.iter().map(|(fragment, meant)| {
+                .map(|(blob, fragments)| {
+                    let fragments = fragments.iter().map(|(fragment, intended)| {
                         Ok(OwedFragment {
-                            meant: numbers.drive(*meant)?,
+                            meant: numbers.drive(*intended)?,
                             ..*fragment
                         })
                     });
                     Ok(OwedBlob {
                         blob: unpack_blob(numbers, blob)?,
-                        owed: owed.collect::<std::result::Result<_, _>>()?,
+                        owed: fragments.collect::<std::result::Result<_, _>>()?,
                     })
                 })
                 .collect()
@@ -59,8 +62,8 @@ impl Metadata {
     /// Reserves the target drives of a repair, before anything is written to them.
     #[boxed]
     pub async fn reserve_targets(&self, reserve: ReserveTargets) -> Result<Reservation> {
-        let answer = self.reserve_all(vec![reserve]).await?.pop();
-        Ok(answer.unwrap_or(Reservation::Gone))
+        let result = self.reserve_all(vec![reserve]).await?.pop();
+        Ok(result.unwrap_or(Reservation::Gone))
     }
 
     /// Like `reserve_targets`, for several blobs in one transaction. The results are in the same
@@ -78,8 +81,8 @@ impl Metadata {
     /// since the repair read it.
     #[boxed]
     pub async fn settle_debts(&self, settle: SettleDebts) -> Result<Settlement> {
-        let answer = self.settle_all(vec![settle]).await?.pop();
-        Ok(answer.unwrap_or(Settlement::Gone))
+        let result = self.settle_all(vec![settle]).await?.pop();
+        Ok(result.unwrap_or(Settlement::Gone))
     }
 
     /// The drives that have strays, due or not.
@@ -163,8 +166,8 @@ impl Metadata {
     /// Decides whether a stray may be deleted. `Doomed` is permanent.
     #[boxed]
     pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
-        let verdicts = self.judge_strays(stray.drive, None, vec![stray.fragment], 0);
-        Ok(verdicts.await?.pop().unwrap_or(StrayVerdict::Kept))
+        let decisions = self.judge_strays(stray.drive, None, vec![stray.fragment], 0);
+        Ok(decisions.await?.pop().unwrap_or(StrayVerdict::Kept))
     }
 
     /// Like `judge_stray`, for several strays of a drive whose mark was just read. The results are
@@ -180,7 +183,7 @@ impl Metadata {
         sooner_ms: i64,
     ) -> Result<Vec<StrayVerdict>> {
         self.number_drives(std::iter::once(Some(drive))).await?;
-        self.run(JudgeStrays {
+        self.run(CheckStrays {
             drive,
             mark,
             fragments,

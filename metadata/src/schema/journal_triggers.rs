@@ -5,7 +5,7 @@
 //! too.
 
 use super::own_tables::{self, DERIVED};
-use crate::recovery::row_journal::{LEFT_OUT, QUEUE_LIMIT_ROWS, TRIM_LOCK};
+use crate::recovery::row_journal::{QUEUE_LIMIT_ROWS, TRIM_LOCK, UNJOURNALLED_TABLE};
 
 const FIRST_VERSION: u64 = 19;
 
@@ -19,7 +19,7 @@ pub(crate) const WATCHED_COLUMNS: [(&str, &str); 2] = [
 /// The statements that follow a schema step, so that the journal continues across it.
 pub(super) fn after_step(version: u64, only_adds: bool) -> String {
     let mut tables = own_tables::as_of(version);
-    tables.retain(|it| !DERIVED.contains(it) && *it != LEFT_OUT);
+    tables.retain(|it| !DERIVED.contains(it) && *it != UNJOURNALLED_TABLE);
     let mut statements = Vec::new();
     if version == FIRST_VERSION {
         statements.push(function());

@@ -13,7 +13,7 @@ pub(crate) mod vacuum;
 use holdfast_types::release::{OLDEST_PEER, OURS, at_least};
 use sqlx::AssertSqlSafe;
 
-use crate::cluster::upgrade::SILENT_COUNTS_MS;
+use crate::cluster::upgrade::SILENT_PROCESS_TIMEOUT_MS;
 use crate::engine::sole_server::exclude_all;
 use crate::error::OpenError;
 use crate::recovery::image::schema_of_postgres;
@@ -274,7 +274,7 @@ async fn begin_migration(connection: &mut sqlx::PgConnection) -> Result<(), Open
         sqlx::raw_sql("BEGIN ISOLATION LEVEL READ COMMITTED")
             .execute(&mut *connection)
             .await?;
-        let is_free = vacuum::keep_out(connection, from).await;
+        let is_free = vacuum::block_vacuums(connection, from).await;
         if matches!(is_free, Ok(true)) {
             return Ok(());
         }
@@ -388,7 +388,7 @@ migrate_within!(
     sqlx::PgConnection,
     Dialect::Postgres,
     Some(ADVISORY_LOCK),
-    make_way
+    prepare_migration
 );
 
 /// SQLite needs no exclusion, because only the process that owns its folder can open it.
@@ -399,7 +399,10 @@ async fn has_no_others(_: &mut sqlx::SqliteConnection, _: bool) -> Result<(), Op
 /// Prepares for a migration so that it can't harm running processes. Additive steps lock a table
 /// only briefly. All other requests queue behind them while they wait for the lock, so that wait
 /// has a short timeout.
-async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result<(), OpenError> {
+async fn prepare_migration(
+    connection: &mut sqlx::PgConnection,
+    only_add: bool,
+) -> Result<(), OpenError> {
     if !only_add {
         return exclude_all(connection).await;
     }
@@ -418,7 +421,7 @@ async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result
 async fn is_rolling_upgrade(connection: &mut sqlx::PgConnection) -> Result<bool, sqlx::Error> {
     let sql = "SELECT COALESCE(substring(detail FROM '\"version\":\"([^\"]*)'), '') FROM processes \
                WHERE seen_ms > date_part('epoch', now()) * 1000 - $1";
-    let query = sqlx::query_scalar(sql).bind(SILENT_COUNTS_MS.cast_signed());
+    let query = sqlx::query_scalar(sql).bind(SILENT_PROCESS_TIMEOUT_MS.cast_signed());
     let releases: Vec<String> = query.fetch_all(connection).await?;
     Ok(!releases.is_empty() && releases.iter().all(|it| at_least(it, OLDEST_PEER)))
 }
@@ -477,8 +480,12 @@ fn check_rows(rows: &[(String, String)]) -> Result<u64, OpenError> {
     check(found("schema_version"), found("oldest_binary"), OURS)
 }
 
-/// Returns the schema version (0 for an empty database), if the binary version `ours` may open it.
-fn check(version: Option<&str>, oldest: Option<&str>, ours: &str) -> Result<u64, OpenError> {
+/// Returns the schema version (0 for an empty database), if the binary version `binary_version` may open it.
+fn check(
+    version: Option<&str>,
+    oldest: Option<&str>,
+    binary_version: &str,
+) -> Result<u64, OpenError> {
     let Some(version) = version else {
         return Ok(0);
     };
@@ -487,11 +494,11 @@ fn check(version: Option<&str>, oldest: Option<&str>, ours: &str) -> Result<u64,
         .map_err(|_| OpenError::Unsafe(format!("schema_version is `{version}`")))?;
     let newest = STEPS.last().map_or(0, |step| step.version);
     let needs = oldest.unwrap_or("a newer version");
-    if (found > newest || oldest.is_some()) && !at_least(ours, needs) {
+    if (found > newest || oldest.is_some()) && !at_least(binary_version, needs) {
         return Err(OpenError::TooNew {
             found,
             needs: needs.to_owned(),
-            ours: ours.to_owned(),
+            ours: binary_version.to_owned(),
         });
     }
     Ok(found)

@@ -52,7 +52,7 @@ pub(crate) async fn set_thresholds(connection: &mut PgConnection) -> Result<bool
 ///
 /// Returns false, with the transaction aborted, if a table is still in use after a few seconds.
 /// That is long enough for an ordinary autovacuum to yield.
-pub(super) async fn keep_out(
+pub(super) async fn block_vacuums(
     connection: &mut PgConnection,
     from: u64,
 ) -> Result<bool, sqlx::Error> {
@@ -72,7 +72,7 @@ pub(super) async fn keep_out(
     }
 }
 
-/// The log message after [`keep_out`] has failed.
+/// The log message after [`block_vacuums`] has failed.
 pub(super) async fn describe_wait(
     connection: &mut PgConnection,
     from: u64,
@@ -100,14 +100,14 @@ fn changed_tables(from: u64) -> BTreeSet<&'static str> {
     let steps = STEPS.iter().filter(|step| step.version > from);
     let sql: String = steps.map(|it| text(it, Dialect::Postgres) + "\n").collect();
     let lines = sql.lines().filter(|it| !it.trim_start().starts_with("--"));
-    let words = Vec::from_iter(lines.flat_map(|it| it.split([' ', '(', ';'])));
+    let tokens = Vec::from_iter(lines.flat_map(|it| it.split([' ', '(', ';'])));
     let is_named = |table: &str| {
-        let mut pairs = words.windows(2);
+        let mut pairs = tokens.windows(2);
         pairs.any(|it| ["TABLE", "ON"].contains(&it[0]) && it[1] == table)
     };
     let mut tables = own_tables::as_of(from);
-    // `make_way` locks `buckets` for every step.
-    tables.retain(|it| is_named(it) || (*it == "buckets" && !words.is_empty()));
+    // `prepare_migration` locks `buckets` for every step.
+    tables.retain(|it| is_named(it) || (*it == "buckets" && !tokens.is_empty()));
     tables
 }
 

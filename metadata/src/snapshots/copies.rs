@@ -199,17 +199,17 @@ pub(super) async fn queue(
     }
     let (policies, mut debts) = (Policies::fetch(tx).await?, Vec::new());
     for object in objects {
-        let mut owed = policies.owed(
+        let mut copy_plan = policies.owed(
             bucket,
             &Candidate::new(&object.key, &object.attributes, object.size),
         );
-        owed.to = vec![Destination {
+        copy_plan.to = vec![Destination {
             region: region.clone(),
             objective_seconds: None,
         }];
-        debts.push((owed, StoredBytes::Version(object.uid)));
+        debts.push((copy_plan, StoredBytes::Version(object.uid)));
     }
-    copying::table::owe_all(tx, &debts, Turn::Older).await
+    copying::table::queue_all(tx, &debts, Turn::Older).await
 }
 
 #[boxed]

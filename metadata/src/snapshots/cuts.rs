@@ -153,7 +153,7 @@ impl Apply for Confirm {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         // The time must not be before that of any write in the cut, by any process's clock.
-        let now_ms = tx.now_ms() + tx.dates_apart_ms();
+        let now_ms = tx.now_ms() + tx.max_clock_skew_ms();
         let mut writes = Vec::new();
         for cut in &self.0 {
             writes.push(Statement::new(

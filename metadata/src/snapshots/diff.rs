@@ -15,7 +15,7 @@ use crate::regions::copying;
 use crate::sql::{Tx, values};
 
 /// The keys that were written between two cuts, from one page of the undo log.
-pub(super) struct Written {
+pub(super) struct WrittenKeys {
     /// Includes the keys whose two objects are equivalent.
     pub(super) entries: Vec<DiffEntry>,
     pub(super) rows: u64,
@@ -30,7 +30,7 @@ pub(super) async fn written(
     prefix: &[u8],
     after: Option<&DiffCursor>,
     limit: usize,
-) -> Result<Written> {
+) -> Result<WrittenKeys> {
     let (first, until) = (from.cut().min(to), from.cut().max(to));
     let start = DiffCursor::before(first);
     let after = after.filter(|it| it.cut >= first).unwrap_or(&start);
@@ -64,7 +64,7 @@ pub(super) async fn written(
         to: after.remove(&key),
         key,
     };
-    Ok(Written {
+    Ok(WrittenKeys {
         entries: keys.into_iter().map(entry).collect(),
         rows: rows.len() as u64,
         next: next.filter(|_| rows.len() == limit),
@@ -115,7 +115,7 @@ pub(crate) async fn page(
         Some(to) => cuts::resolve(tx, bucket, to).await?,
         None => PRESENT,
     };
-    let Written { entries, next, .. } = written(tx, &from, to, prefix, after, limit).await?;
+    let WrittenKeys { entries, next, .. } = written(tx, &from, to, prefix, after, limit).await?;
     Ok(DiffPage {
         entries: differing(tx, entries).await?,
         next,

@@ -223,14 +223,14 @@ async fn copy_in(
     let origin = Origin::default();
     let new = NewVersion::copy(writing.bucket, inherited_uid(), object, &origin);
     let candidate = Candidate::new(writing.key, &object.attributes, object.size);
-    let owed = policies.owed(
+    let copy_plan = policies.owed(
         writing.bucket,
         &candidate.written_at(object.last_modified_ms),
     );
     let bytes = StoredBytes::Version(object.uid);
     let mut writes = Writes::new();
     writes.extend(slices::copy(&object.uid, &new.uid));
-    writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));
+    writes.extend(copy_plan.stored(&bytes, Turn::Older, tx.now_ms()));
     let change = KeyChange::new(tx, writing, Kind::Inherit(&new), Disposal::Now)?;
     change.run(tx, writes).await.map(drop)
 }

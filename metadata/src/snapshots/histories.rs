@@ -150,7 +150,7 @@ impl HistoryRow {
 
     pub(super) fn mode(&self) -> HistoryMode {
         match self.settings.max_bytes {
-            Some(most) if self.kept.bytes >= most => HistoryMode::Full,
+            Some(limit) if self.kept.bytes >= limit => HistoryMode::Full,
             _ => HistoryMode::On,
         }
     }

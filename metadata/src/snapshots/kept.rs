@@ -22,7 +22,7 @@ use crate::error::Result;
 use crate::model::BucketId;
 use crate::objects::versions::drop_bytes::ROWS_AT_ONCE;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
-use crate::uploads::release::{self, Place};
+use crate::uploads::release::{self, KeyOrigin};
 
 pub(super) const UID: &[Column] = &[Column::Bytes("uid")];
 
@@ -159,7 +159,7 @@ impl CheckKept {
         if uids.is_empty() {
             return Ok(());
         }
-        let upload = release::queue_empty(tx, Place::AtKey(self.0, &[])).await?;
+        let upload = release::queue_empty(tx, KeyOrigin::AtKey(self.0, &[])).await?;
         let parts = uids.iter().zip(1..);
         let parts: Vec<_> = parts
             .map(|(uid, number)| release::queued_part(&upload, number, uid, tx.now_ms()))

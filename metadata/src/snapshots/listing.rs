@@ -188,7 +188,7 @@ impl Listing {
             && objects.len() <= MAX_RANGE_KEYS.min(self.rows / 4);
         if is_sparse && view.cut() != PRESENT {
             let keys = objects.keys().map(hex::encode).collect();
-            self.note(SparseRange {
+            self.record_sparse_range(SparseRange {
                 cut: view.cut(),
                 from,
                 until: until.clone(),
@@ -198,7 +198,7 @@ impl Listing {
         Ok((objects, until))
     }
 
-    fn note(&mut self, range: SparseRange) {
+    fn record_sparse_range(&mut self, range: SparseRange) {
         match self.sparse.last_mut() {
             Some(last)
                 if last.until == range.from
@@ -216,14 +216,14 @@ impl Listing {
         let (found, before) = (objects.len(), self.entries.len());
         self.add(scan, objects, until.clone());
         let added = self.entries.len() - before;
-        let room = scan.limit + 1 - self.entries.len();
+        let remaining = scan.limit + 1 - self.entries.len();
         self.is_among_folders = self.from.as_ref().is_some_and(|from| *from > until);
         self.rows = if self.is_among_folders {
-            (added * 2).clamp(2, room + 1)
+            (added * 2).clamp(2, remaining + 1)
         } else {
             // Estimate the rows for the rest of the page from this density, but grow at most
             // fourfold.
-            (room * self.rows / found.max(1)).clamp(2, MAX_ROWS.min(self.rows * 4))
+            (remaining * self.rows / found.max(1)).clamp(2, MAX_ROWS.min(self.rows * 4))
         };
     }
 

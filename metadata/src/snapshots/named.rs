@@ -23,14 +23,14 @@ use crate::sql::{Tx, values};
 const MAX_SNAPSHOTS: u64 = 10_000;
 
 /// A snapshot to insert.
-pub(super) struct Named<'n> {
+pub(super) struct NewSnapshotRow<'n> {
     pub(super) name: &'n SnapshotName,
     pub(super) locked_until_ms: Option<u64>,
     pub(super) every_seconds: Option<u64>,
     pub(super) regions: &'n [Region],
 }
 
-impl Named<'_> {
+impl NewSnapshotRow<'_> {
     /// Inserts the snapshot. Returns `false` if the name is taken. The caller holds the bucket's
     /// [`HistoryRow`].
     pub(super) async fn insert(&self, tx: &mut Tx<'_>, cut: Cut) -> Result<bool> {

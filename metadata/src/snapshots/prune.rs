@@ -63,10 +63,10 @@ impl Apply for Prune {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let history = HistoryRow::lock(tx, self.bucket).await?;
-        let mut room = ROWS_AT_ONCE;
+        let mut remaining = ROWS_AT_ONCE;
         for cut in &self.cuts {
-            room -= self.prune(tx, *cut, room).await?;
-            if room == 0 {
+            remaining -= self.prune(tx, *cut, remaining).await?;
+            if remaining == 0 {
                 return Ok(());
             }
         }

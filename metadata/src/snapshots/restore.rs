@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cuts::{self, Cut};
 use super::histories::request_review;
-use super::named::{self, Named};
+use super::named::{self, NewSnapshotRow};
 use super::take::require_bucket;
 use super::view::View;
 use super::{
@@ -183,7 +183,7 @@ async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName> {
     let mut at_ms = tx.now_ms();
     loop {
         let name = SnapshotName::timed("undo", at_ms);
-        let named = Named {
+        let named = NewSnapshotRow {
             name: &name,
             locked_until_ms: None,
             every_seconds: None,
@@ -251,12 +251,12 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Res
             ROWS_AT_ONCE,
         )
         .await?;
-        let makes_room = |it: &DiffEntry| match (&it.from, &it.to) {
+        let frees_quota = |it: &DiffEntry| match (&it.from, &it.to) {
             (Some(old), Some(new)) => before.progress.shrinks_first && old.size < new.size,
             (_, new) => new.is_some(),
         };
         let (mut first, others): (Vec<_>, Vec<_>) =
-            written.entries.into_iter().partition(makes_room);
+            written.entries.into_iter().partition(frees_quota);
         first.retain(|it| it.from.is_some() || !restore.keep_new);
         let (rows, writes) = match before.progress.is_deleting {
             true => (first.len() as u64, first),

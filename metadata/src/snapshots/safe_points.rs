@@ -34,7 +34,7 @@ use self::advance::Progress;
 use self::recover::Losses;
 use super::cuts::{Cut, is_point};
 use super::histories::{self, HistoryRow, request_review};
-use super::named::{self, Named};
+use super::named::{self, NewSnapshotRow};
 use super::{HistoryError, Kept, SnapshotName};
 use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, BucketId};
@@ -75,7 +75,7 @@ pub struct SafePoint {
     pub dropped_ms: Option<u64>,
     /// The removed versions that only the bucket's points hold, in all regions together.
     pub kept: Kept,
-    /// Number of undo log rows since the point, up to [`SafePoint::MOST_CHANGES`].
+    /// Number of undo log rows since the point, up to [`SafePoint::MAX_CHANGES_COUNTED`].
     pub changes: u64,
     /// How many of the point's objects were lost with a region.
     pub lost: u64,
@@ -83,7 +83,7 @@ pub struct SafePoint {
 
 impl SafePoint {
     /// Upper limit on the count in `changes`.
-    pub const MOST_CHANGES: u64 = 1000;
+    pub const MAX_CHANGES_COUNTED: u64 = 1000;
 }
 
 /// Up to `$limit` rows of the undo log since the point of the row `safe_points`.
@@ -129,9 +129,12 @@ pub(crate) async fn all(tx: &mut Tx<'_>, now_ms: u64) -> Result<Vec<SafePoint>> 
         "), cut FROM safe_points JOIN buckets ON buckets.bucket_id = safe_points.bucket_id \
          JOIN histories ON histories.bucket_id = safe_points.bucket_id ORDER BY buckets.name, region"
     );
-    let apart_ms = tx.dates_apart_ms();
+    let max_skew_ms = tx.max_clock_skew_ms();
     let rows = tx
-        .fetch(sql, values![now_ms, apart_ms, SafePoint::MOST_CHANGES])
+        .fetch(
+            sql,
+            values![now_ms, max_skew_ms, SafePoint::MAX_CHANGES_COUNTED],
+        )
         .await?;
     let losses = Losses::read(tx, !rows.is_empty()).await?;
     rows.iter().map(|row| read(row, &losses)).collect()
@@ -213,7 +216,7 @@ pub async fn name_safe_point(
         bucket: bucket.id,
         number,
     };
-    if !give_name(tx, cut, &name).await? {
+    if !name_cut(tx, cut, &name).await? {
         let (bucket, name) = (bucket.name, name.to_string());
         return Err(HistoryError::SnapshotExists { bucket, name }.into());
     }
@@ -222,8 +225,8 @@ pub async fn name_safe_point(
 
 /// Makes the cut a named snapshot. Returns `false` if the name is taken. The caller holds the
 /// bucket's [`HistoryRow`].
-async fn give_name(tx: &mut Tx<'_>, cut: Cut, name: &SnapshotName) -> Result<bool> {
-    let named = Named {
+async fn name_cut(tx: &mut Tx<'_>, cut: Cut, name: &SnapshotName) -> Result<bool> {
+    let named = NewSnapshotRow {
         name,
         locked_until_ms: None,
         every_seconds: None,

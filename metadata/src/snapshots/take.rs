@@ -10,7 +10,7 @@ use holdfast_model::history::settings::check_lock_end;
 
 use super::cuts::{self, Cut};
 use super::histories::{HistoryRow, has_uncut_changes};
-use super::named::{self, Named};
+use super::named::{self, NewSnapshotRow};
 use super::{HistoryError, NewSnapshot, Schedule};
 use crate::buckets;
 use crate::engine::apply::Apply;
@@ -56,7 +56,7 @@ impl Apply for NewSnapshot {
             let cut = cuts::insert(tx, &mut history).await?;
             let (name, locked_until_ms, regions) =
                 (&self.name, self.locked_until_ms, &self.regions);
-            if !(Named {
+            if !(NewSnapshotRow {
                 name,
                 locked_until_ms,
                 every_seconds: None,
@@ -153,7 +153,7 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
     let schedules = history.settings.schedules.clone();
     for schedule in &schedules {
         if !is_taken(tx, history.bucket, schedule).await? {
-            let named = Named {
+            let named = NewSnapshotRow {
                 name: &schedule.name_at(now_ms),
                 locked_until_ms: schedule.lock_seconds.map(|it| now_ms + it * 1000),
                 every_seconds: Some(schedule.every_seconds),

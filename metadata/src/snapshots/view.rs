@@ -254,11 +254,11 @@ impl View {
                 bounds.push(reads.add(Statement::new(sql, values![layer.bucket.0, from, rows])));
             }
         }
-        let (mut found, mut least) = (tx.fetch_batch(&reads).await?, end.to_vec());
+        let (mut found, mut min) = (tx.fetch_batch(&reads).await?, end.to_vec());
         for row in bounds.into_iter().filter_map(|bound| found.row(bound)) {
-            least = least.min(row.bytes(0)?);
+            min = min.min(row.bytes(0)?);
         }
-        Ok(least)
+        Ok(min)
     }
 
     /// Returns the objects from `from` up to `until`, which must be the [`Self::bound`] for `rows`.
@@ -331,7 +331,7 @@ impl View {
                 objects.remove(&row.bytes(0)?);
             }
             for row in layer.objects.into_iter().flat_map(|it| rows.take(it)) {
-                let version = self.shown(read(&row)?);
+                let version = self.as_seen_in_view(read(&row)?);
                 objects.insert(version.key.clone(), version);
             }
         }
@@ -340,7 +340,7 @@ impl View {
 
     /// Strips the version id and the lock, which a view does not have, and the ACL of an inherited
     /// object.
-    fn shown(&self, mut version: Version) -> Version {
+    fn as_seen_in_view(&self, mut version: Version) -> Version {
         if version.bucket != self.bucket() {
             version.attributes.access = None;
         }

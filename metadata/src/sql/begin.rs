@@ -68,15 +68,15 @@ impl Tx<'_> {
             return Ok(Vec::new());
         }
         if let Connection::Sqlite(_) | Connection::Shared(_) = self.connection {
-            let mut answers = Vec::with_capacity(statements.len());
+            let mut results = Vec::with_capacity(statements.len());
             for statement in statements {
-                answers.push(if statement.is_lock {
+                results.push(if statement.is_lock {
                     Vec::new()
                 } else {
                     self.fetch_now(statement.sql, &statement.values).await?
                 });
             }
-            return Ok(answers);
+            return Ok(results);
         }
         self.flush().await?;
         let begin = match self.begin {
@@ -89,56 +89,56 @@ impl Tx<'_> {
             None => statements,
         };
         if let Connection::Member(member) = self.connection {
-            let mut answers = member.read(statements).await?;
+            let mut results = member.read(statements).await?;
             if let Some(check) = check {
-                check.decide(answers.pop().unwrap_or_default().first())?;
+                check.decide(results.pop().unwrap_or_default().first())?;
             }
-            return Ok(answers);
+            return Ok(results);
         }
         // Only the first message is known to go to a prepared connection.
         let form = begin.map_or(Form::Text, |_| Form::Prepared);
         let sql = statement::in_turn(begin, statements, form);
         // A hook recognises statements by their text.
-        let shown = match self.hook {
+        let hook_text = match self.hook {
             Some(_) => statement::in_turn(begin, statements, Form::Text),
             None => String::new(),
         };
         if begin.is_some() {
             self.begin = Begin::Unanswered;
         }
-        self.before(&shown).await?;
+        self.before(&hook_text).await?;
         let Connection::Postgres(connection) = &mut self.connection else {
             return Ok(Vec::new());
         };
-        let mut answers = Vec::new();
-        let sent = send(connection, sql, &mut answers).await;
+        let mut results = Vec::new();
+        let sent = send(connection, sql, &mut results).await;
         if !sent.as_ref().is_err_and(is_broken) {
             self.begin = Begin::Done;
         }
         sent?;
-        answers.drain(..begin.map_or(0, |sql| sql.split(';').count()));
+        results.drain(..begin.map_or(0, |sql| sql.split(';').count()));
         if let Some(check) = check {
-            check.decide(answers.pop().unwrap_or_default().first())?;
+            check.decide(results.pop().unwrap_or_default().first())?;
         }
-        let rows = answers.iter().map(|rows| rows.len() as u64).sum();
+        let rows = results.iter().map(|rows| rows.len() as u64).sum();
         self.rows_visited += rows;
-        self.after(&shown, rows).await?;
-        Ok(answers)
+        self.after(&hook_text, rows).await?;
+        Ok(results)
     }
 }
 
-/// Sends a message of several statements, and appends the rows of each that succeeds to `answers`.
+/// Sends a message of several statements, and appends the rows of each that succeeds to `results`.
 pub(super) async fn send(
     connection: &mut PgConnection,
     sql: String,
-    answers: &mut Vec<Vec<Row>>,
+    results: &mut Vec<Vec<Row>>,
 ) -> Result<(), sqlx::Error> {
     let mut rows = Vec::new();
     let mut stream = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_many(connection);
-    while let Some(answer) = stream.try_next().await? {
-        match answer {
+    while let Some(item) = stream.try_next().await? {
+        match item {
             Either::Right(row) => rows.push(row.into()),
-            Either::Left(_) => answers.push(std::mem::take(&mut rows)),
+            Either::Left(_) => results.push(std::mem::take(&mut rows)),
         }
     }
     Ok(())

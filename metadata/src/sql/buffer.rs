@@ -170,8 +170,8 @@ impl Buffered {
         let mut checks = String::from("true");
         for (number, write) in writes.iter().enumerate() {
             let is_trusted = mutant::active(Mutant::TrustAssumedCounts);
-            if let Some((least, most)) = write.expected.filter(|_| !is_trusted) {
-                values.extend([Value::from(least), Value::from(most)]);
+            if let Some((min, max)) = write.expected.filter(|_| !is_trusted) {
+                values.extend([Value::from(min), Value::from(max)]);
                 write_check(&mut checks, number, write, &mut values);
             }
         }
@@ -200,20 +200,20 @@ fn write_check(
     write: &Statement<'_>,
     values: &mut Vec<Value<'_>>,
 ) {
-    let (least, most) = (values.len() - 1, values.len());
+    let (min, max) = (values.len() - 1, values.len());
     let _ = match (write.id_column, &write.values[..]) {
         (Some(id), [Value::Array(members), ..]) => {
             values.push(Value::from(members.len()));
             write!(
                 sql,
-                " AND NOT EXISTS (SELECT 1 FROM write_{number} GROUP BY {id} HAVING COUNT(*) NOT BETWEEN ${least} AND ${most}) \
-                 AND (${least} = 0 OR (SELECT COUNT(DISTINCT {id}) FROM write_{number}) = ${})",
+                " AND NOT EXISTS (SELECT 1 FROM write_{number} GROUP BY {id} HAVING COUNT(*) NOT BETWEEN ${min} AND ${max}) \
+                 AND (${min} = 0 OR (SELECT COUNT(DISTINCT {id}) FROM write_{number}) = ${})",
                 values.len()
             )
         }
         _ => write!(
             sql,
-            " AND (SELECT COUNT(*) FROM write_{number}) BETWEEN ${least} AND ${most}"
+            " AND (SELECT COUNT(*) FROM write_{number}) BETWEEN ${min} AND ${max}"
         ),
     };
 }

@@ -142,12 +142,12 @@ fn run<'v>(
 ) -> rusqlite::Result<Rows> {
     let mut statement = connection.prepare_cached(sql)?;
     // To SQLite `$2` is a name, and names are numbered in the order in which they appear.
-    for place in 1..=statement.parameter_count() {
-        let name = statement.parameter_name(place).unwrap_or("?");
+    for position in 1..=statement.parameter_count() {
+        let name = statement.parameter_name(position).unwrap_or("?");
         let number = name[1..].parse::<usize>().ok();
         let value = number.and_then(|number| value(number.checked_sub(1)?));
         let value = value.ok_or_else(|| rusqlite::Error::InvalidParameterName(name.to_owned()))?;
-        statement.raw_bind_parameter(place, ToSqlOutput::Borrowed(value))?;
+        statement.raw_bind_parameter(position, ToSqlOutput::Borrowed(value))?;
     }
     let mut rows = Rows::new(statement.column_count());
     let mut cursor = statement.raw_query();

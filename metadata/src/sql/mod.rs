@@ -146,7 +146,7 @@ impl<'c> Tx<'c> {
             pin: AuthorizedTarget {
                 bucket: None,
                 version: None,
-                place: None,
+                write_order: None,
             },
         }
     }
@@ -241,9 +241,9 @@ impl<'c> Tx<'c> {
     }
 
     /// Returns the maximum difference between two processes' timestamps for the same moment.
-    pub(crate) const fn dates_apart_ms(&self) -> u64 {
+    pub(crate) const fn max_clock_skew_ms(&self) -> u64 {
         match self.dialect() {
-            Dialect::Postgres if !self.clock_is_set => database_clock::APART_MS,
+            Dialect::Postgres if !self.clock_is_set => database_clock::MAX_SKEW_MS,
             _ => 0,
         }
     }

@@ -54,8 +54,8 @@ pub(super) fn write_list<'v>(
     values: &[Value<'v>],
     write: impl Fn(&Value<'v>, &mut String),
 ) {
-    for (place, value) in values.iter().enumerate() {
-        sql.push_str(if place == 0 { "(" } else { ", " });
+    for (position, value) in values.iter().enumerate() {
+        sql.push_str(if position == 0 { "(" } else { ", " });
         write(value, sql);
     }
     if !values.is_empty() {

@@ -63,7 +63,7 @@ impl<'v> Statement<'v> {
 
     /// The count that a command gets while the write is buffered.
     pub(super) fn assumed_count(&self) -> u64 {
-        self.expected.map_or(0, |(least, _)| least)
+        self.expected.map_or(0, |(min, _)| min)
     }
 
     /// Copies the statement with another text and other values.

@@ -78,8 +78,8 @@ impl Value<'_> {
             Self::Text(None) => sql.push_str("CAST(NULL AS TEXT)"),
             Self::Bytes(None) => sql.push_str("CAST(NULL AS BYTEA)"),
             Self::Array(all) => {
-                for (place, element) in all.iter().enumerate() {
-                    sql.push_str(if place == 0 { "CAST(E'{" } else { "," });
+                for (position, element) in all.iter().enumerate() {
+                    sql.push_str(if position == 0 { "CAST(E'{" } else { "," });
                     element.write_element(sql);
                 }
                 let _ = write!(sql, "}}' AS {})", self.postgres_type());

@@ -24,11 +24,11 @@ use crate::objects::outcomes::{self, Owner, Publishing};
 use crate::objects::versions::dating::LifecycleSchedule;
 use crate::objects::versions::drop_bytes::Dropped;
 use crate::regions::copying;
-use crate::regions::copying::table::{Owed, Policies};
+use crate::regions::copying::table::{CopyPlan, Policies};
 use crate::regions::destinations::Candidate;
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::storage_class::{self, is_aws_class};
-use crate::uploads::release::{self, Place};
+use crate::uploads::release::{self, KeyOrigin};
 
 /// Begins an upload. The caller supplies the id, so that a retry after a lost reply creates no
 /// second upload.
@@ -133,8 +133,8 @@ impl Apply for PutPart {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Part> {
         let locks = outcomes::lock_of(self.blob.as_ref());
-        let place = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
-        let (upload, _) = open_for_part(tx, place, locks, None).await?;
+        let upload_key = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
+        let (upload, _) = open_for_part(tx, upload_key, locks, None).await?;
         let bucket = &upload.bucket;
         copying::table::check_admitted(bucket, self.blob.as_ref())?;
         let part = Part {
@@ -181,9 +181,9 @@ pub(crate) struct LockedUpload {
 impl LockedUpload {
     /// Returns the regions that get a part immediately, because they will get the object whatever
     /// its final size.
-    pub(crate) fn early_copies(&self, key: &[u8], part_size: u64) -> Owed {
+    pub(crate) fn early_copies(&self, key: &[u8], part_size: u64) -> CopyPlan {
         let object = Candidate::at_every_size_from(key, &self.attributes, part_size);
-        self.policies.owed_early(&self.bucket, &object)
+        self.policies.early_destinations(&self.bucket, &object)
     }
 }
 
@@ -220,7 +220,7 @@ pub(crate) async fn open_for_part<'p>(
     Ok((upload, read.and_then(|read| rows.row(read))))
 }
 
-/// Inserts a part, or replaces the part with the same number. `with` holds the command's other
+/// Inserts a part, or replaces the part with the same number. `other_writes` holds the command's other
 /// writes, which are sent in the same batch. Returns their row counts. `counted_bytes` of the part
 /// are already included in the bucket's totals.
 pub(crate) async fn insert_part(
@@ -229,7 +229,7 @@ pub(crate) async fn insert_part(
     upload: &Uuid,
     (part, default_checksum): (&Part, Option<&StoredChecksum>),
     counted_bytes: u64,
-    with: Writes<'_>,
+    other_writes: Writes<'_>,
 ) -> Result<Counts> {
     let checksum = part
         .checksum
@@ -243,7 +243,7 @@ pub(crate) async fn insert_part(
         part_bytes: part.size.cast_signed() - (counted_bytes + than).cast_signed(),
         ..Growth::default()
     };
-    let mut writes = with;
+    let mut writes = other_writes;
     // This waits for any other transaction that is inserting the same part number.
     let insertion = Statement::new(
         "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms, checksum, default_checksum, arrived_ms) \
@@ -313,7 +313,7 @@ pub(crate) async fn insert_part(
     writes.extend(quota::write(bucket, growth));
     let mut replacing = tx.execute_batch(&writes).await?;
     dropped
-        .queue_rest(tx, &mut replacing, Place::OfUpload(upload))
+        .queue_rest(tx, &mut replacing, KeyOrigin::OfUpload(upload))
         .await?;
     Ok(changed)
 }
@@ -329,7 +329,7 @@ pub async fn encrypt_upload(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
         "SELECT state, attributes FROM uploads WHERE upload_id = $1 FOR UPDATE",
         values![&id],
     );
-    let row = locks::fetch_under(tx, locks::upload_alone(&id), upload).await?;
+    let row = locks::fetch_under(tx, locks::exclusive_upload(&id), upload).await?;
     check_open(row.as_ref())?;
     let mut attributes: Attributes = row.ok_or(MetadataError::NoSuchUpload)?.json(1)?;
     if attributes.encryption.is_none() {
@@ -354,7 +354,7 @@ pub async fn abort_upload(tx: &mut Tx<'_>, bucket: BucketId, key: &[u8], id: Uui
          FOR UPDATE",
         values![&id, bucket.0, key],
     );
-    let row = locks::fetch_under(tx, locks::upload_alone(&id), state).await?;
+    let row = locks::fetch_under(tx, locks::exclusive_upload(&id), state).await?;
     check_open(row.as_ref())?;
     release::abort(tx, &id).await
 }

@@ -23,7 +23,7 @@ use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, 
 use crate::objects::foreign::insert::Content;
 use crate::objects::groups::GroupWrite;
 use crate::objects::groups::staging::{Staged, StagingRead};
-use crate::objects::lock_key::{BucketRead, Keys, Open, Opened};
+use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
 use crate::objects::outcomes::Recorded;
 use crate::objects::publish::published;
 use crate::objects::versions::drop_bytes::ROWS_AT_ONCE;
@@ -34,7 +34,7 @@ use crate::regions::copying::table::Policies;
 use crate::regions::destinations::Candidate;
 use crate::regions::{StoredBytes, Turn};
 use crate::sql::{Reads, Row, Statement, Tx, Writes, values};
-use crate::uploads::release::{self, Place};
+use crate::uploads::release::{self, KeyOrigin};
 
 /// A stored part's number, `uid` and size.
 type StoredPart = (u32, Uuid, u64);
@@ -71,17 +71,17 @@ impl Apply for CompleteUpload {
             tx.pin,
             &mut reads,
             &self.bucket,
-            [locks::upload_alone(&self.upload)],
+            [locks::exclusive_upload(&self.upload)],
         );
         let upload = reads.add(self.upload_row());
         let last_change =
             is_conditional.then(|| reads.add(write::last_change(&self.bucket, &self.key)));
-        let key = Open::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
+        let key = LockKey::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
         let parts = reads.add(self.stored_parts());
         let lost = tx.has_regions().then(|| reads.add(self.lost_parts()));
         let policies = Policies::all(tx).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = Opened::read(&mut rows, bucket, key)?;
+        let opened = LockedState::read(&mut rows, bucket, key)?;
         let parts = rows.take(parts);
         let upload = self.read_upload(rows.row(upload))?;
         let (created_ms, attributes) = (upload.created_ms, &upload.attributes);
@@ -96,7 +96,12 @@ impl Apply for CompleteUpload {
             let last_change_ms = last_change.map(|row| row.number(0)).transpose()?;
             let changed_ms = current.map(|version| version.last_modified_ms);
             let changed_ms = changed_ms.or(last_change_ms);
-            condition::check_unchanged(created_ms, changed_ms, tx.now_ms(), tx.dates_apart_ms())?;
+            condition::check_unchanged(
+                created_ms,
+                changed_ms,
+                tx.now_ms(),
+                tx.max_clock_skew_ms(),
+            )?;
         }
         let writing = opened.writing(&self.key)?;
         let lock = object_lock::of_new(bucket, writing.head, &upload.lock)?;
@@ -110,7 +115,7 @@ impl Apply for CompleteUpload {
             checksum: self.checksum.clone(),
             group: None,
         })?;
-        let owed = policies.owed(bucket, &Candidate::new(&self.key, attributes, size));
+        let copy_plan = policies.owed(bucket, &Candidate::new(&self.key, attributes, size));
         let new = NewVersion {
             uid,
             version_id,
@@ -121,13 +126,13 @@ impl Apply for CompleteUpload {
             parts: Some(self.parts.len() as u32),
             attributes,
             lock,
-            is_owed: !owed.to.is_empty(),
+            is_owed: !copy_plan.to.is_empty(),
             logged: self.origin.logs(ChangeEvent::Complete),
         };
         let taken = StoredBytes::Upload(self.upload);
         let mut writes = Writes::new();
         let recorded = Recorded::add(&mut writes, &self.op, tx.now_ms());
-        writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
+        writes.extend(copy_plan.stored(&taken, Turn::Written, tx.now_ms()));
         writes.extend(self.hand_over(&uid, &outcome, tx.now_ms()));
         let mut changed = write::replace(tx, writing, current, &new, writes).await?;
         recorded.check(&mut changed)?;
@@ -149,7 +154,7 @@ impl Apply for Staged<CompleteUpload> {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
         let complete = &self.write;
-        let place = (
+        let group_key = (
             complete.bucket.as_str(),
             &self.group,
             complete.key.as_slice(),
@@ -158,8 +163,8 @@ impl Apply for Staged<CompleteUpload> {
         let staging = StagingRead::add(
             tx,
             &mut reads,
-            place,
-            Some(locks::upload_alone(&complete.upload)),
+            group_key,
+            Some(locks::exclusive_upload(&complete.upload)),
         );
         let upload = reads.add(complete.upload_row());
         let parts = reads.add(complete.stored_parts());
@@ -257,14 +262,14 @@ impl CompleteUpload {
         }
         let row = row.ok_or(MetadataError::NoSuchUpload)?;
         let mut attributes: Attributes = row.json(1)?;
-        let asked: Option<LockState> = row.optional_json(2)?;
+        let requested: Option<LockState> = row.optional_json(2)?;
         attributes.checksum.clone_from(&self.checksum);
         attributes.initiator = None;
         Ok(OpenUpload {
             may_have_plain_parts: std::mem::take(&mut attributes.may_have_plain_parts),
             created_ms: row.number(3)?,
             attributes,
-            lock: asked.unwrap_or_default(),
+            lock: requested.unwrap_or_default(),
         })
     }
 
@@ -314,7 +319,7 @@ impl CompleteUpload {
 
     /// Moves ranges of part numbers into the release queue.
     async fn release_parts(&self, tx: &mut Tx<'_>, runs: &[(u32, u32)]) -> Result<()> {
-        let queued = release::queue_empty(tx, Place::OfUpload(&self.upload)).await?;
+        let queued = release::queue_empty(tx, KeyOrigin::OfUpload(&self.upload)).await?;
         for (first, last) in runs {
             tx.execute(
                 "UPDATE parts SET upload_id = $4 \

@@ -17,7 +17,7 @@ use crate::error::{MetadataError, Result};
 use crate::model::{OpId, Part};
 use crate::objects::locks;
 use crate::objects::outcomes::Recorded;
-use crate::objects::publish::count_whole;
+use crate::objects::publish::count_if_complete;
 use crate::objects::versions::slices::{overlap, overlap_len, take_references};
 use crate::placement::reencode::layout_checks::{check_slices, has_class, has_other_policy};
 use crate::regions::{StoredBytes, Turn, copying};
@@ -38,9 +38,9 @@ impl Apply for CopyPart {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Part> {
         let (source, range) = (&self.source, &self.range);
-        let place = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
+        let upload_key = (self.bucket.as_str(), self.key.as_slice(), &self.upload);
         let (lock, read) = (locks::share_blobs_of(source), live_slices(source, range));
-        let (upload, slices) = open_for_part(tx, place, Some(lock), Some(read)).await?;
+        let (upload, slices) = open_for_part(tx, upload_key, Some(lock), Some(read)).await?;
         if tx.has_regions() {
             let can_not_share = copying::table::can_not_share(source, &self.bucket);
             if !tx.fetch_statement(&can_not_share).await?.is_empty() {
@@ -55,7 +55,7 @@ impl Apply for CopyPart {
             last_modified_ms: tx.now_ms(),
             checksum: self.checksum.clone(),
         };
-        let slices = match count_whole(slices.as_ref(), part.size) {
+        let slices = match count_if_complete(slices.as_ref(), part.size) {
             Err(MetadataError::SourceChanged) if copying::table::has_lost(tx, source).await? => {
                 return Err(MetadataError::Lost);
             }
@@ -78,7 +78,7 @@ impl Apply for CopyPart {
             upload.early_copies(&self.key, part.size),
             StoredBytes::Version(part.uid),
         );
-        copying::table::owe_all(tx, &[early], Turn::Older).await?;
+        copying::table::queue_all(tx, &[early], Turn::Older).await?;
         Ok(part)
     }
 }

@@ -24,14 +24,14 @@ use crate::objects::versions::slices;
 use crate::sql::{Statement, Tx, values};
 
 /// Maximum number of uploads that one step processes.
-const LOOKED_AT: u64 = 16;
+const UPLOADS_PER_STEP: u64 = 16;
 
 /// The cost of an upload in a step, in rows, excluding its parts.
 const UPLOAD_ROWS: u64 = 8;
 
 /// The key to which the queued bytes belonged.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Place<'p> {
+pub(crate) enum KeyOrigin<'p> {
     /// The given bucket and key.
     AtKey(BucketId, &'p [u8]),
     /// The key of the given upload.
@@ -82,15 +82,19 @@ pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<()> {
     Ok(())
 }
 
-/// Removes parts of several queued uploads, up to about `room` rows. Returns the unused row budget.
-pub(crate) async fn release_each(tx: &mut Tx<'_>, uploads: &[Uuid], mut room: u64) -> Result<u64> {
+/// Removes parts of several queued uploads, up to about `row_budget` rows. Returns the unused row budget.
+pub(crate) async fn release_each(
+    tx: &mut Tx<'_>,
+    uploads: &[Uuid],
+    mut row_budget: u64,
+) -> Result<u64> {
     for upload in uploads {
-        if room == 0 {
+        if row_budget == 0 {
             break;
         }
-        room = room.saturating_sub(release(tx, upload, room).await?);
+        row_budget = row_budget.saturating_sub(release(tx, upload, row_budget).await?);
     }
-    Ok(room)
+    Ok(row_budget)
 }
 
 /// Queues the next open uploads of a deleted bucket.
@@ -107,18 +111,18 @@ async fn end_next(tx: &mut Tx<'_>, bucket: i64) -> Result<Vec<Uuid>> {
     rows.iter().map(|row| row.uuid(0)).collect()
 }
 
-/// Removes about `room` rows from the queue. Returns the number of uploads processed.
-pub(crate) async fn step(tx: &mut Tx<'_>, mut room: u64) -> Result<u64> {
+/// Removes about `row_budget` rows from the queue. Returns the number of uploads processed.
+pub(crate) async fn step(tx: &mut Tx<'_>, mut row_budget: u64) -> Result<u64> {
     let queued = tx
         .fetch(
             "SELECT upload_id, bucket_id FROM uploads WHERE state = 'aborted' AND since_ms = 0 \
              LIMIT $1 FOR UPDATE",
-            values![LOOKED_AT],
+            values![UPLOADS_PER_STEP],
         )
         .await?;
     let mut done = 0;
     for upload in &queued {
-        if room == 0 {
+        if row_budget == 0 {
             break;
         }
         let bucket = upload.signed(1)?;
@@ -129,17 +133,21 @@ pub(crate) async fn step(tx: &mut Tx<'_>, mut room: u64) -> Result<u64> {
             )
             .await?;
         if found.is_none() {
-            room = room.saturating_sub(end_next(tx, bucket).await?.len() as u64);
+            row_budget = row_budget.saturating_sub(end_next(tx, bucket).await?.len() as u64);
         }
-        room = room.saturating_sub(release(tx, &upload.uuid(0)?, room).await?);
+        row_budget = row_budget.saturating_sub(release(tx, &upload.uuid(0)?, row_budget).await?);
         done += 1;
     }
     Ok(done)
 }
 
 /// Queues an owner's remaining rows as the only part of a new upload.
-pub(crate) async fn queue_rest(tx: &mut Tx<'_>, owner: &Uuid, place: Place<'_>) -> Result<()> {
-    let upload = queue_empty(tx, place).await?;
+pub(crate) async fn queue_rest(
+    tx: &mut Tx<'_>,
+    owner: &Uuid,
+    key_origin: KeyOrigin<'_>,
+) -> Result<()> {
+    let upload = queue_empty(tx, key_origin).await?;
     let part = queued_part(&upload, 1, owner, tx.now_ms());
     tx.execute_all(&[part]).await?;
     Ok(())
@@ -161,20 +169,20 @@ pub(crate) fn queued_part<'v>(
 }
 
 /// Queues an upload without parts, to which the caller can move parts.
-pub(crate) async fn queue_empty(tx: &mut Tx<'_>, place: Place<'_>) -> Result<Uuid> {
+pub(crate) async fn queue_empty(tx: &mut Tx<'_>, key_origin: KeyOrigin<'_>) -> Result<Uuid> {
     let upload = Uuid::now_v7();
     let (now_ms, attributes) = (
         tx.now_ms(),
         crate::engine::apply::json(&Attributes::default())?,
     );
-    let insertion = match place {
-        Place::AtKey(bucket, key) => Statement::new(
+    let insertion = match key_origin {
+        KeyOrigin::AtKey(bucket, key) => Statement::new(
             "INSERT INTO uploads \
              (upload_id, bucket_id, key, created_ms, state, since_ms, attributes) \
              VALUES ($1, $4, $5, $2, 'aborted', 0, $3)",
             values![&upload, now_ms, &attributes, bucket.0, key],
         ),
-        Place::OfUpload(id) => Statement::new(
+        KeyOrigin::OfUpload(id) => Statement::new(
             "INSERT INTO uploads \
              (upload_id, bucket_id, key, created_ms, state, since_ms, attributes) \
              SELECT $1, bucket_id, key, $2, 'aborted', 0, $3 FROM uploads WHERE upload_id = $4",
@@ -203,19 +211,19 @@ impl QueuedPart {
     }
 }
 
-/// Removes the first parts of a queued upload, up to `room` rows but at least one part. If that
+/// Removes the first parts of a queued upload, up to `row_budget` rows but at least one part. If that
 /// part has too many rows, removes only its last rows. Dequeues the upload once it has no parts
 /// left. Returns the cost in rows.
-pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, room: u64) -> Result<u64> {
-    let room = room.max(1);
-    let parts = weighed(tx, upload, room).await?;
+pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, row_budget: u64) -> Result<u64> {
+    let row_budget = row_budget.max(1);
+    let parts = parts_with_row_counts(tx, upload, row_budget).await?;
     if let Some(part) = parts.first().filter(|part| part.is_long()) {
         shorten(tx, upload, part).await?;
         return Ok(ROWS_AT_ONCE);
     }
     let (mut rows, mut taken) = (0, 0);
     for part in &parts {
-        if taken > 0 && (part.is_long() || rows + part.rows() > room) {
+        if taken > 0 && (part.is_long() || rows + part.rows() > row_budget) {
             break;
         }
         rows += part.rows();
@@ -224,7 +232,7 @@ pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, room: u64) -> Result
     if taken > 0 {
         drop_parts(tx, upload, &parts[..taken]).await?;
     }
-    if taken == parts.len() && (taken as u64) < room {
+    if taken == parts.len() && (taken as u64) < row_budget {
         let now_ms = tx.now_ms();
         tx.execute(
             "UPDATE uploads SET since_ms = $2 WHERE upload_id = $1",
@@ -235,7 +243,11 @@ pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, room: u64) -> Result
     Ok(rows + UPLOAD_ROWS)
 }
 
-async fn weighed(tx: &mut Tx<'_>, upload: &Uuid, limit: u64) -> Result<Vec<QueuedPart>> {
+async fn parts_with_row_counts(
+    tx: &mut Tx<'_>,
+    upload: &Uuid,
+    limit: u64,
+) -> Result<Vec<QueuedPart>> {
     let rows = tx
         .fetch(
             "SELECT parts.part_number, parts.uid, \

@@ -17,7 +17,7 @@ use holdfast_types::{Clock as _, FragmentId, FragmentIndex, Generation};
 use sqlx::{AssertSqlSafe, Connection as _};
 
 use super::postgres_server;
-use super::world::{HOUR_MS, Place, START_MS, World, complete_of, delete_of, region};
+use super::world::{DatabaseLocation, HOUR_MS, START_MS, World, complete_of, delete_of, region};
 
 super::on_both! {
     sound_metadata_is_sound_in_pages_of_any_size,
@@ -31,7 +31,7 @@ const BOUNDS: LogBounds = LogBounds {
 
 /// Creates objects, a copy, a deleted object, versions, a delete marker, a completed and an open
 /// upload, and a bucket with locks, one of which was bypassed.
-async fn furnish(world: &World) {
+async fn populate(world: &World) {
     let plain = world.bucket("plain").await;
     world.put("plain", "one", 100, "e").await;
     let one = world.current(&plain, "one").await.unwrap();
@@ -217,7 +217,7 @@ async fn found(metadata: &Metadata, page: usize) -> BTreeSet<String> {
 }
 
 async fn sound_metadata_is_sound_in_pages_of_any_size(world: World) {
-    furnish(&world).await;
+    populate(&world).await;
     let metadata = &world.metadata;
     for page in [1, 2, 3, 7, 1000] {
         assert_eq!(found(metadata, page).await, BTreeSet::new(), "{page}");
@@ -388,11 +388,11 @@ const DAMAGE: &[(&str, &[&str])] = &[
 ];
 
 async fn each_damage_is_found_and_nothing_else(mut world: World) {
-    let Place::Postgres(sound) = &world.place else {
+    let DatabaseLocation::Postgres(sound) = &world.place else {
         return;
     };
     let sound = sound.clone();
-    furnish(&world).await;
+    populate(&world).await;
     world.metadata.clone().close().await;
     let server = postgres_server::server().unwrap();
     let mut maker = sqlx::PgConnection::connect(&server.url("postgres", "maker"))
@@ -409,7 +409,7 @@ async fn each_damage_is_found_and_nothing_else(mut world: World) {
         let damaged = damaged.unwrap_or_else(|error| panic!("{damage}: {error}"));
         assert!(damaged.rows_affected() > 0, "{damage} changes nothing");
         connection.close().await.unwrap();
-        world.place = Place::Postgres(name);
+        world.place = DatabaseLocation::Postgres(name);
         let metadata = world.handle("audit", None).await;
         let found = found(&metadata, 3).await;
         let found: Vec<_> = found.iter().map(String::as_str).collect();

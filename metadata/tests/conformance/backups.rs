@@ -23,7 +23,7 @@ use super::journal::{
 };
 use super::postgres_server;
 use super::shared_locks::monitor;
-use super::world::{HOUR_MS, Place, START_MS, World, copy_of, on_postgres, region};
+use super::world::{DatabaseLocation, HOUR_MS, START_MS, World, copy_of, on_postgres, region};
 
 super::on_both! {
     what_a_backup_knows_is_not_swept_before_it_expires,
@@ -291,7 +291,7 @@ fn a_damaged_backup_or_one_of_another_cluster_changes_nothing() {
 fn nothing_is_destroyed_before_a_restore_is_confirmed() {
     runtime().block_on(async {
         let folder = Arc::new(tempfile::tempdir().unwrap());
-        let world = World::new(Place::Sqlite(Arc::clone(&folder))).await;
+        let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
         world.bucket("b").await;
         world.put("b", "k", 5, "etag").await;
         world.delete("b", "k").await;
@@ -389,7 +389,7 @@ fn a_restore_neither_drops_nor_fills_the_table_of_another_application() {
     };
     runtime().block_on(async {
         let folder = Arc::new(tempfile::tempdir().unwrap());
-        let source = World::new(Place::Sqlite(Arc::clone(&folder))).await;
+        let source = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
         source.bucket("b").await;
         let file = format!("sqlite:{}", folder.path().join("metadata.db").display());
         let mut sqlite = sqlx::SqliteConnection::connect(&file).await.unwrap();

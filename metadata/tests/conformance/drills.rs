@@ -12,9 +12,9 @@ use holdfast_metadata::recovery::drill::{
 use holdfast_types::{DriveId, JournalStore};
 use tokio::sync::Mutex;
 
-use super::journal::{self, FolderShelf};
+use super::journal::{self, FolderStore};
 use super::row_journal::{Chain, connect, run};
-use super::world::{Place, World, on_postgres_unjournalled};
+use super::world::{DatabaseLocation, World, on_postgres_unjournalled};
 
 const ALL_BYTES: u64 = 1 << 20;
 const UNJOURNALLED: &str = "INSERT INTO settings VALUES ('added', ''); DELETE FROM settings WHERE name = 'removed'; \
@@ -47,7 +47,7 @@ struct Lab {
     world: World,
     /// `None` with SQLite.
     chain: Option<Arc<SharedChain>>,
-    shelves: Vec<Arc<FolderShelf>>,
+    shelves: Vec<Arc<FolderStore>>,
 }
 
 impl Lab {
@@ -184,7 +184,7 @@ fn on_postgres() {
 async fn on_sqlite() {
     let folder = Arc::new(tempfile::tempdir().unwrap());
     let (world, shelves) = (
-        World::new(Place::Sqlite(Arc::clone(&folder))).await,
+        World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await,
         journal::shelves(folder.path(), 2),
     );
     let mut config = journal::config(&shelves, 1);

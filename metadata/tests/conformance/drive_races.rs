@@ -38,11 +38,11 @@ const COMMAND_SEEDS: u64 = 120;
 const ACTORS: [&str; 6] = ["put", "part", "move", "mend", "find-well", "remove"];
 
 /// Number of times the remover checks whether the transactions running at the removal have ended.
-const LOOKS: u32 = 3;
+const POLLS: u32 = 3;
 
 struct Scene {
     /// The drive that is removed.
-    going: DriveId,
+    removed_drive: DriveId,
     put: PutObject,
     part: PutPart,
     upload: Upload,
@@ -68,25 +68,25 @@ struct Outcomes {
 }
 
 impl Scene {
-    async fn new(world: &World, name: &str, going: DriveId) -> Self {
+    async fn new(world: &World, name: &str, removed_drive: DriveId) -> Self {
         let upload = world.upload("b", &format!("parts-{name}")).await;
         let mut part = world.part_of("b", &upload, 1, 100);
-        part.blob.as_mut().unwrap().placement.drives[3] = Some(going);
+        part.blob.as_mut().unwrap().placement.drives[3] = Some(removed_drive);
         let mut put = world.put_of("b", &format!("put-{name}"), 100, "e");
-        put.blob.as_mut().unwrap().placement.drives[0] = Some(going);
+        put.blob.as_mut().unwrap().placement.drives[0] = Some(removed_drive);
         let scene = Self {
-            going,
+            removed_drive,
             put,
             part,
             upload,
             moving: placed(world, &format!("moving-{name}"), None).await,
             mending: placed(world, &format!("mending-{name}"), None).await,
-            found: placed(world, &format!("found-{name}"), Some((1, going))).await,
+            found: placed(world, &format!("found-{name}"), Some((1, removed_drive))).await,
             outcomes: Mutex::default(),
         };
         let debts = vec![
             missing(scene.mending, 0, 2, world.drives[2]),
-            missing(scene.found, 0, 1, going),
+            missing(scene.found, 0, 1, removed_drive),
         ];
         let report = ReportDebts { debts };
         world.metadata.report_debts(report).await.unwrap();
@@ -142,10 +142,10 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
             cue.wait().await;
             metadata.complete_upload(complete).await.unwrap();
         }
-        "move" => shift(drives, metadata, scene, cue).await,
-        "mend" => mend(drives[2], metadata, scene, cue).await,
+        "move" => reencode_blob(drives, metadata, scene, cue).await,
+        "mend" => repair_fragment(drives[2], metadata, scene, cue).await,
         "find-well" => {
-            let well = settle(scene.found, 1, scene.going, scene.going);
+            let well = settle(scene.found, 1, scene.removed_drive, scene.removed_drive);
             cue.wait().await;
             let settled = metadata.settle_debts(well).await.unwrap();
             scene.note_made(settled == Settlement::Made(vec![true]));
@@ -155,8 +155,8 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
 }
 
 /// Runs a re-encode that puts one fragment on the drive.
-async fn shift(drives: &[DriveId], metadata: &Metadata, scene: &Scene, cue: &Cue) {
-    let to = [drives[0], scene.going, drives[4]];
+async fn reencode_blob(drives: &[DriveId], metadata: &Metadata, scene: &Scene, cue: &Cue) {
+    let to = [drives[0], scene.removed_drive, drives[4]];
     let begin = BeginMove {
         blob: scene.moving,
         region: region(),
@@ -185,12 +185,12 @@ async fn shift(drives: &[DriveId], metadata: &Metadata, scene: &Scene, cue: &Cue
 }
 
 /// Runs a repair that rebuilds a fragment on the drive.
-async fn mend(from: DriveId, metadata: &Metadata, scene: &Scene, cue: &Cue) {
+async fn repair_fragment(from: DriveId, metadata: &Metadata, scene: &Scene, cue: &Cue) {
     let reserve = ReserveTargets {
         blob: scene.mending,
         region: region(),
         generation: Generation(0),
-        targets: vec![(FragmentIndex(2), scene.going)],
+        targets: vec![(FragmentIndex(2), scene.removed_drive)],
     };
     cue.wait().await;
     let reserved = metadata.reserve_targets(reserve).await.unwrap();
@@ -198,7 +198,7 @@ async fn mend(from: DriveId, metadata: &Metadata, scene: &Scene, cue: &Cue) {
         return scene.note_made(false);
     }
     cue.wait().await;
-    let settle = settle(scene.mending, 2, from, scene.going);
+    let settle = settle(scene.mending, 2, from, scene.removed_drive);
     let settled = metadata.settle_debts(settle).await.unwrap();
     scene.note_made(settled == Settlement::Made(vec![true]));
 }
@@ -219,10 +219,10 @@ fn settle(blob: BlobId, index: u8, from: DriveId, to: DriveId) -> SettleDebts {
 async fn remove(metadata: &Metadata, scene: &Scene, cue: &Cue) {
     let from = [DriveDuty::InUse];
     cue.wait().await;
-    let removed = metadata.set_drive_duty(scene.going, &from, DriveDuty::Removed);
+    let removed = metadata.set_drive_duty(scene.removed_drive, &from, DriveDuty::Removed);
     assert!(removed.await.unwrap());
     let then = metadata.running().await.unwrap();
-    for _ in 0..LOOKS {
+    for _ in 0..POLLS {
         cue.wait().await;
         if metadata.running().await.unwrap().are_later_than(then) {
             search(metadata, scene, cue).await;
@@ -245,7 +245,7 @@ async fn wanted_there(metadata: &Metadata, scene: &Scene) -> Vec<Debt> {
     let mut wanted = Vec::new();
     for placed in page {
         let named = (0..).zip(&placed.placement.drives);
-        let there = named.filter(|(_, drive)| **drive == Some(scene.going));
+        let there = named.filter(|(_, drive)| **drive == Some(scene.removed_drive));
         wanted.extend(there.map(|(index, drive)| {
             let generation = placed.placement.generation.0;
             missing(placed.blob, generation, index, drive.unwrap())
@@ -317,11 +317,11 @@ fn statements_around_a_removal_interleave_on_postgres() {
         let mut seeds = Seeds::new(SEEDS);
         while let Some(seed) = seeds.next(sums.all_happened()) {
             let mut random = StdRng::seed_from_u64(seed);
-            let going = DriveId::generate();
+            let removed_drive = DriveId::generate();
             for metadata in stage.handles() {
-                number(metadata, going).await;
+                number(metadata, removed_drive).await;
             }
-            let scene = Arc::new(Scene::new(&world, &seed.to_string(), going).await);
+            let scene = Arc::new(Scene::new(&world, &seed.to_string(), removed_drive).await);
             let act = |name, metadata: Metadata| {
                 let (world, scene) = (Arc::clone(&world), Arc::clone(&scene));
                 async move { act(name, &world.drives, &metadata, &scene, &Cue::none()).await }
@@ -341,9 +341,9 @@ async fn commands_around_a_removal_come_in_any_order(world: World) {
     let mut seeds = Seeds::new(COMMAND_SEEDS);
     while let Some(seed) = seeds.next(sums.all_happened()) {
         let mut random = StdRng::seed_from_u64(seed);
-        let going = DriveId::generate();
-        number(&world.metadata, going).await;
-        let scene = Arc::new(Scene::new(&world, &seed.to_string(), going).await);
+        let removed_drive = DriveId::generate();
+        number(&world.metadata, removed_drive).await;
+        let scene = Arc::new(Scene::new(&world, &seed.to_string(), removed_drive).await);
         let act = |name, cue: Cue| {
             let (world, scene) = (Arc::clone(&world), Arc::clone(&scene));
             async move { act(name, &world.drives, &world.metadata, &scene, &cue).await }

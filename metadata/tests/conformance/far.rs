@@ -14,13 +14,13 @@ use super::hooks::{Loss, LostCommit, Watch};
 use super::object_lock::sql;
 use super::rename::rename_of;
 use super::shared_locks::monitor;
-use super::world::{Place, World, complete_of, on_postgres, query, region};
+use super::world::{DatabaseLocation, World, complete_of, on_postgres, query, region};
 use super::{invariants, seals, snapshots};
 
 /// Reopens the database as if its server were in another region. It simulates a takeover, so that
 /// no standby is needed.
 async fn open_far(mut world: World, hook: Arc<dyn StatementHook>) -> World {
-    let Place::Postgres(database) = &world.place else {
+    let DatabaseLocation::Postgres(database) = &world.place else {
         panic!("only PostgreSQL can be far");
     };
     let takeover = format!("ALTER DATABASE {database} SET holdfast.single_site = 'leader'");

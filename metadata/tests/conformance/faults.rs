@@ -16,7 +16,7 @@ use sqlx::{AssertSqlSafe, Connection as _};
 use super::hooks::{Gate, Loss, LostCommit, Panic};
 use super::invariants;
 use super::postgres_server;
-use super::world::{Place, World, delete_of, if_none_match, on_postgres, query, region};
+use super::world::{DatabaseLocation, World, delete_of, if_none_match, on_postgres, query, region};
 
 super::on_both! {
     a_commit_that_never_arrived_did_not_happen,
@@ -210,7 +210,7 @@ async fn what_was_committed_is_there_after_a_restart(world: World) {
 async fn set_meta(world: &World, name: &str, value: &str) {
     let sql = format!("UPDATE meta SET value = '{value}' WHERE name = '{name}'");
     match &world.place {
-        Place::Sqlite(folder) => {
+        DatabaseLocation::Sqlite(folder) => {
             let path = folder.path().join("metadata.db");
             let options = sqlx::sqlite::SqliteConnectOptions::new().filename(path);
             let mut connection = sqlx::SqliteConnection::connect_with(&options)
@@ -221,7 +221,7 @@ async fn set_meta(world: &World, name: &str, value: &str) {
                 .await
                 .unwrap();
         }
-        Place::Postgres(database) => {
+        DatabaseLocation::Postgres(database) => {
             let url = postgres_server::server().unwrap().url(database, "meta");
             let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
             sqlx::raw_sql(AssertSqlSafe(sql))
@@ -356,7 +356,7 @@ fn postgres_is_made_new_by_one_of_many() {
         return;
     };
     super::world::on_postgres(|world: World| async move {
-        let place = Place::Postgres(server.database().await);
+        let place = DatabaseLocation::Postgres(server.database().await);
         let opens = (0..8).map(|_| {
             let (config, clock) = (place.config("opener"), world.clock.clone());
             tokio::spawn(async move { Metadata::open(&config, region(), clock).await })
@@ -372,7 +372,7 @@ fn postgres_is_made_new_by_one_of_many() {
 #[test]
 fn postgres_that_can_lose_commits_is_refused() {
     super::world::on_postgres_unjournalled(|world: World| async move {
-        let Place::Postgres(database) = &world.place else {
+        let DatabaseLocation::Postgres(database) = &world.place else {
             return;
         };
         let url = postgres_server::server().unwrap().url(database, "settings");
@@ -397,7 +397,7 @@ fn postgres_that_can_lose_commits_is_refused() {
 fn postgres_tries_another_connection_after_the_server_dropped_them() {
     super::world::on_postgres(|world: World| async move {
         world.bucket("b").await;
-        let Place::Postgres(database) = &world.place else {
+        let DatabaseLocation::Postgres(database) = &world.place else {
             return;
         };
         let url = postgres_server::server().unwrap().url(database, "killer");

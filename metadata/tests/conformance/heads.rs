@@ -12,7 +12,9 @@ use sqlx::Connection as _;
 
 use super::hooks::Gate;
 use super::object_lock::sql;
-use super::world::{HOUR_MS, Place, World, complete_of, delete_of, if_none_match, on_postgres};
+use super::world::{
+    DatabaseLocation, HOUR_MS, World, complete_of, delete_of, if_none_match, on_postgres,
+};
 use super::{invariants, postgres_server};
 
 super::on_both! {
@@ -178,7 +180,7 @@ fn a_writer_that_waits_for_a_head_that_is_deleted_begins_above_it() {
 }
 
 async fn until_a_lock_is_awaited(world: &World) {
-    let Place::Postgres(database) = &world.place else {
+    let DatabaseLocation::Postgres(database) = &world.place else {
         unreachable!()
     };
     let url = postgres_server::server().unwrap().url(database, "watcher");

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use super::postgres_server;
-use super::world::{Place, World};
+use super::world::{DatabaseLocation, World};
 
 /// The planner settings that the engine uses on its PostgreSQL connections.
 const PLANNER: &str = "SET enable_seqscan = off; SET enable_hashjoin = off; \
@@ -63,7 +63,7 @@ pub(crate) async fn explain_slices(world: &World, watch: &Watch, uid: Uuid) -> S
     let uid = uid.as_bytes().as_slice();
     let (first, end) = (35_000_i64, 35_001_i64);
     match &world.place {
-        Place::Sqlite(folder) => {
+        DatabaseLocation::Sqlite(folder) => {
             let options = sqlx::sqlite::SqliteConnectOptions::new()
                 .filename(folder.path().join("metadata.db"));
             let mut connection = sqlx::SqliteConnection::connect_with(&options)
@@ -80,7 +80,7 @@ pub(crate) async fn explain_slices(world: &World, watch: &Watch, uid: Uuid) -> S
                     .unwrap();
             rows.into_iter().map(|row| row.3 + "\n").collect()
         }
-        Place::Postgres(database) => {
+        DatabaseLocation::Postgres(database) => {
             let url = postgres_server::server().unwrap().url(database, "explain");
             let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
             sqlx::raw_sql(PLANNER)
@@ -113,7 +113,7 @@ pub(crate) async fn explain_listing(world: &World, watch: &Watch, bucket: i64) -
         .unwrap();
     let (from, limit): (&[u8], i64) = (b"", 11);
     match &world.place {
-        Place::Sqlite(folder) => {
+        DatabaseLocation::Sqlite(folder) => {
             let options = sqlx::sqlite::SqliteConnectOptions::new()
                 .filename(folder.path().join("metadata.db"));
             let mut connection = sqlx::SqliteConnection::connect_with(&options)
@@ -129,7 +129,7 @@ pub(crate) async fn explain_listing(world: &World, watch: &Watch, bucket: i64) -
                     .unwrap();
             rows.into_iter().map(|row| row.3 + "\n").collect()
         }
-        Place::Postgres(database) => {
+        DatabaseLocation::Postgres(database) => {
             let url = postgres_server::server().unwrap().url(database, "explain");
             let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
             sqlx::raw_sql(PLANNER)
@@ -151,7 +151,7 @@ pub(crate) async fn explain_listing(world: &World, watch: &Watch, bucket: i64) -
 /// Returns how many pages PostgreSQL reads for the last listing query when it starts at the key
 /// `from`.
 pub(crate) async fn pages_read(world: &World, watch: &Watch, bucket: i64, from: &str) -> u64 {
-    let Place::Postgres(database) = &world.place else {
+    let DatabaseLocation::Postgres(database) = &world.place else {
         return 0;
     };
     let statements = watch.statements();

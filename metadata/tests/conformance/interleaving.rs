@@ -19,7 +19,9 @@ use super::hooks::Watch;
 use super::invariants;
 use super::postgres_server;
 use super::stage::{Seeds, Stage, is_ahead, permutations};
-use super::world::{HOUR_MS, Place, START_MS, World, complete_of, copy_of, delete_of, region};
+use super::world::{
+    DatabaseLocation, HOUR_MS, START_MS, World, complete_of, copy_of, delete_of, region,
+};
 
 /// Number of seeds in a normal run. A soak test can use more.
 const SEEDS: u64 = 150;
@@ -193,7 +195,7 @@ fn statements_of_a_shared_blob_interleave_on_postgres() {
 fn the_default_isolation_of_a_database_changes_nothing() {
     for level in ["repeatable read", "serializable"] {
         super::world::on_postgres(|world: World| async move {
-            let Place::Postgres(database) = &world.place else {
+            let DatabaseLocation::Postgres(database) = &world.place else {
                 return;
             };
             let sql =

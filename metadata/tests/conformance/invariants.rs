@@ -4,7 +4,7 @@ use sqlx::Connection as _;
 
 use super::forbidden::FORBIDDEN;
 use super::postgres_server;
-use super::world::{Place, World};
+use super::world::{DatabaseLocation, World};
 
 /// Panics with the name of a violated invariant.
 pub(crate) async fn check(world: &World) {
@@ -14,7 +14,7 @@ pub(crate) async fn check(world: &World) {
 /// Each of the named statements must count no rows.
 pub(crate) async fn check_none(world: &World, counts: &[(&str, &'static str)]) {
     match &world.place {
-        Place::Sqlite(folder) => {
+        DatabaseLocation::Sqlite(folder) => {
             let path = folder.path().join("metadata.db");
             let options = sqlx::sqlite::SqliteConnectOptions::new().filename(path);
             let mut connection = sqlx::SqliteConnection::connect_with(&options)
@@ -26,7 +26,7 @@ pub(crate) async fn check_none(world: &World, counts: &[(&str, &'static str)]) {
                 assert_eq!(found, 0, "{name}");
             }
         }
-        Place::Postgres(database) => {
+        DatabaseLocation::Postgres(database) => {
             let url = postgres_server::server()
                 .unwrap()
                 .url(database, "invariants");

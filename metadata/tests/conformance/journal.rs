@@ -22,13 +22,13 @@ use uuid::Uuid;
 
 use super::hooks::{Loss, LostCommit};
 use super::row_checks;
-use super::world::{Place, World, region};
+use super::world::{DatabaseLocation, World, region};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0xC1; 16]);
 
 /// A folder that simulates a drive. It does not sync, because these tests don't simulate power
 /// loss.
-pub(crate) struct FolderShelf {
+pub(crate) struct FolderStore {
     pub(crate) drive: DriveId,
     folder: PathBuf,
     /// Whether all writes fail.
@@ -40,14 +40,14 @@ pub(crate) struct FolderShelf {
 }
 
 struct FolderFile {
-    shelf: Arc<FolderShelf>,
+    shelf: Arc<FolderStore>,
     path: PathBuf,
     file: File,
 }
 
 struct FolderRead(File);
 
-impl FolderShelf {
+impl FolderStore {
     pub(crate) fn new(folder: &Path, number: u8) -> Arc<Self> {
         let folder = folder.join(format!("drive-{number}"));
         fs::create_dir_all(&folder).unwrap();
@@ -112,7 +112,7 @@ impl FolderShelf {
 
 /// The trait is implemented on this handle, because open files keep a reference to their file
 /// store.
-pub(crate) struct Handle(pub(crate) Arc<FolderShelf>);
+pub(crate) struct Handle(pub(crate) Arc<FolderStore>);
 
 impl FileStore for Handle {
     fn drive(&self) -> DriveId {
@@ -192,14 +192,14 @@ impl FileWriter for FolderFile {
 }
 
 /// Creates `count` simulated drives in a test's folder.
-pub(crate) fn shelves(folder: &Path, count: u8) -> Vec<Arc<FolderShelf>> {
+pub(crate) fn shelves(folder: &Path, count: u8) -> Vec<Arc<FolderStore>> {
     (1..=count)
-        .map(|number| FolderShelf::new(folder, number))
+        .map(|number| FolderStore::new(folder, number))
         .collect()
 }
 
-pub(crate) fn config(shelves: &[Arc<FolderShelf>], may_lose: usize) -> JournalConfig {
-    let shelves: Vec<Arc<FolderShelf>> = shelves.to_vec();
+pub(crate) fn config(shelves: &[Arc<FolderStore>], may_lose: usize) -> JournalConfig {
+    let shelves: Vec<Arc<FolderStore>> = shelves.to_vec();
     JournalConfig {
         cluster: CLUSTER,
         size: JournalSize::of(["copies:1", "copies:2", "2+2"][may_lose].parse().unwrap()),
@@ -210,7 +210,7 @@ pub(crate) fn config(shelves: &[Arc<FolderShelf>], may_lose: usize) -> JournalCo
     }
 }
 
-pub(crate) fn handles(shelves: &[Arc<FolderShelf>]) -> Vec<Arc<dyn FileStore>> {
+pub(crate) fn handles(shelves: &[Arc<FolderStore>]) -> Vec<Arc<dyn FileStore>> {
     shelves
         .iter()
         .map(|shelf| Arc::new(Handle(Arc::clone(shelf))) as Arc<dyn FileStore>)
@@ -219,7 +219,7 @@ pub(crate) fn handles(shelves: &[Arc<FolderShelf>]) -> Vec<Arc<dyn FileStore>> {
 
 pub(crate) async fn restore(
     database: &Path,
-    shelves: &[Arc<FolderShelf>],
+    shelves: &[Arc<FolderStore>],
     permission: Permission,
 ) -> Result<Recovered, RecoverError> {
     recover(Recovery {
@@ -280,7 +280,7 @@ pub(crate) async fn info(metadata: &Metadata) -> ImageInfo {
 
 /// Checks after a test that the journal on the drives matches the database, row by row. Skips tests
 /// that reopened the database without a journal, or changed rows directly.
-pub(crate) async fn check_restorable(folder: &Path, shelves: &[Arc<FolderShelf>]) {
+pub(crate) async fn check_restorable(folder: &Path, shelves: &[Arc<FolderStore>]) {
     let path = database(folder);
     if !path.exists() || folder.join("behind-its-back").exists() {
         return;
@@ -316,7 +316,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 /// A database with a journal on `count` drives, of which `may_lose` may be lost.
 pub(crate) struct Journaled {
     folder: Arc<tempfile::TempDir>,
-    pub(crate) shelves: Vec<Arc<FolderShelf>>,
+    pub(crate) shelves: Vec<Arc<FolderStore>>,
     pub(crate) may_lose: usize,
     pub(crate) world: World,
 }
@@ -324,7 +324,7 @@ pub(crate) struct Journaled {
 impl Journaled {
     pub(crate) async fn new(count: u8, may_lose: usize) -> Self {
         let folder = Arc::new(tempfile::tempdir().unwrap());
-        let world = World::new(Place::Sqlite(Arc::clone(&folder))).await;
+        let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
         let shelves = shelves(folder.path(), count);
         let config = config(&shelves, may_lose);
         world.metadata.keep_journal(config).await.unwrap();
@@ -384,7 +384,7 @@ impl Journaled {
     }
 
     /// Returns the drives that currently hold the journal.
-    pub(crate) fn holders(&self) -> Vec<Arc<FolderShelf>> {
+    pub(crate) fn holders(&self) -> Vec<Arc<FolderStore>> {
         let holders = self.world.metadata.journal_status().unwrap().holders;
         let shelves = self.shelves.iter();
         let of = shelves.filter(|shelf| holders.contains(&shelf.drive));
@@ -631,7 +631,7 @@ fn images_replace_the_records_before_them() {
         }
         let limit = std::time::Instant::now() + Duration::from_secs(60);
         let images = || {
-            let of = |shelf: &FolderShelf| {
+            let of = |shelf: &FolderStore| {
                 let names = shelf.names();
                 names.into_iter().filter(|name| name.starts_with("image"))
             };

@@ -8,14 +8,14 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::recovery::journal::{JournalSize, JournalState, Permission, RecoverError};
 use holdfast_types::DriveId;
 
-use super::journal::{FolderShelf, Journaled, runtime};
+use super::journal::{FolderStore, Journaled, runtime};
 
 impl Journaled {
     fn id(&self, number: usize) -> DriveId {
         self.shelves[number].drive
     }
 
-    fn set_away(&self, numbers: &[usize], is_away: bool) {
+    fn set_offline(&self, numbers: &[usize], is_away: bool) {
         for number in numbers {
             self.shelves[*number].away.store(is_away, Ordering::SeqCst);
         }
@@ -26,7 +26,7 @@ impl Journaled {
         self.stop().await;
         let number = u8::try_from(self.shelves.len()).unwrap() + 1;
         let folder = self.database().with_file_name("");
-        self.shelves.push(FolderShelf::new(&folder, number));
+        self.shelves.push(FolderStore::new(&folder, number));
         self.start().await.unwrap();
     }
 
@@ -60,7 +60,7 @@ async fn stopped_without(count: u8, may_lose: usize, away: &[usize]) -> Journale
     let store = Journaled::new(count, may_lose).await;
     store.put(1).await;
     store.stop().await;
-    store.set_away(away, true);
+    store.set_offline(away, true);
     store
 }
 
@@ -78,7 +78,7 @@ fn a_start_with_half_of_the_drives_writes_nothing_until_the_others_return() {
             metadata.resize_journal(size, Duration::MAX).await;
             store.assert_read_only("can write to").await;
             assert_eq!(files(&store), before);
-            store.set_away(away, false);
+            store.set_offline(away, false);
             store.state(JournalState::Whole).await;
             store.put(2).await;
         }
@@ -97,10 +97,10 @@ fn a_replaced_half_restores_nothing_and_does_no_harm_when_it_returns() {
         let content = store.content().await;
         store.stop().await;
         store.lose_database();
-        store.set_away(&[0, 1], false);
-        store.set_away(&[2, 3, 4], true);
+        store.set_offline(&[0, 1], false);
+        store.set_offline(&[2, 3, 4], true);
         store.assert_proves_nothing().await;
-        store.set_away(&[2, 3, 4], false);
+        store.set_offline(&[2, 3, 4], false);
         store.start().await.unwrap();
         let mut restored = store.content().await;
         // The returned drive has joined the quorum.
@@ -121,8 +121,8 @@ fn a_majority_that_may_have_been_declared_dead_restores_nothing() {
         store.put(2).await;
         store.stop().await;
         store.lose_database();
-        store.set_away(&[0, 1], false);
-        store.set_away(&[2, 3, 4], true);
+        store.set_offline(&[0, 1], false);
+        store.set_offline(&[2, 3, 4], true);
         store.assert_proves_nothing().await;
     });
 }
@@ -140,10 +140,10 @@ fn the_group_of_a_crash_is_replayed_when_its_holders_return() {
         for (file, bytes) in files.iter().zip(before_commit) {
             std::fs::write(file, bytes).unwrap();
         }
-        store.set_away(&[0, 1, 2], true);
+        store.set_offline(&[0, 1, 2], true);
         store.start().await.unwrap();
         store.assert_read_only("can write to 3").await;
-        store.set_away(&[0, 1, 2], false);
+        store.set_offline(&[0, 1, 2], false);
         store.state(JournalState::Whole).await;
         let bucket = store.world.metadata.bucket("b").await.unwrap();
         store.world.current(&bucket, "key 2").await.unwrap();
@@ -198,12 +198,12 @@ fn a_state_restored_from_a_stale_half_yields_to_the_drives_that_return() {
         store.put(2).await;
         store.stop().await;
         store.lose_database();
-        store.set_away(&[1], false);
-        store.set_away(&[0, 2], true);
+        store.set_offline(&[1], false);
+        store.set_offline(&[0, 2], true);
         store.assert_proves_nothing().await;
         let permission = Permission::RestoreFromDrives;
         store.start_with(permission).await.unwrap();
-        store.set_away(&[0, 2], false);
+        store.set_offline(&[0, 2], false);
         let size = JournalSize::of("copies:2".parse().unwrap());
         let metadata = &store.world.metadata;
         metadata.resize_journal(size, Duration::MAX).await;
@@ -221,7 +221,7 @@ fn an_old_copy_of_the_database_is_refused_by_a_drive_that_has_only_a_notice() {
         store.put(2).await;
         store.stop().await;
         std::fs::write(store.database(), old).unwrap();
-        store.set_away(&[0, 1], true);
+        store.set_offline(&[0, 1], true);
         let refused = store.start().await.unwrap_err();
         assert!(matches!(refused, RecoverError::OldCopy { .. }), "{refused}");
     });
@@ -241,13 +241,13 @@ fn the_journal_grows_and_shrinks_with_the_layout() {
             let content = store.content().await;
             store.stop().await;
             store.lose_database();
-            store.set_away(&[0], true);
+            store.set_offline(&[0], true);
             store.start().await.unwrap();
             assert_eq!(store.content().await, content);
-            store.set_away(&[0], false);
+            store.set_offline(&[0], false);
         }
         store.state(JournalState::Whole).await;
-        store.set_away(&[0, 1], true);
+        store.set_offline(&[0, 1], true);
         store.put(2).await;
     });
 }
@@ -260,15 +260,15 @@ fn an_old_copy_of_the_database_commits_nothing_on_the_drives_that_were_missing()
         // Save the files, as a snapshot of the system disk would.
         let files = ["db", "db-wal"].map(|it| store.database().with_extension(it));
         let old = files.clone().map(|it| std::fs::read(it).unwrap());
-        store.set_away(&[0, 1], true);
+        store.set_offline(&[0, 1], true);
         store.put(2).await;
         store.stop().await;
         store.lose_database();
         for (file, bytes) in files.iter().zip(old) {
             std::fs::write(file, bytes).unwrap();
         }
-        store.set_away(&[0, 1], false);
-        store.set_away(&[2, 3], true);
+        store.set_offline(&[0, 1], false);
+        store.set_offline(&[2, 3], true);
         store.start().await.unwrap();
         store.assert_read_only("needs 3 of its 4 drives").await;
     });
@@ -280,17 +280,17 @@ fn a_running_store_commits_on_half_of_its_drives_but_not_on_fewer() {
         let mut store = Journaled::new(6, 1).await;
         store.put(1).await;
         // Drives 0 and 1 hold the journal, and stay online.
-        store.set_away(&[3, 4, 5], true);
+        store.set_offline(&[3, 4, 5], true);
         store.state(JournalState::Degraded).await;
         store.put(2).await;
         let status = store.world.metadata.journal_status().unwrap();
         assert!(status.reason.contains("after a restart"), "{status:?}");
         assert_eq!(status.indispensable, [0, 1, 2].map(|it| store.id(it)));
-        store.set_away(&[2], true);
+        store.set_offline(&[2], true);
         store.state(JournalState::Stopped).await;
         store.assert_read_only("needs 3 of its 6 drives").await;
         store.stop().await;
-        store.set_away(&[2], false);
+        store.set_offline(&[2], false);
         store.start().await.unwrap();
         store.assert_read_only("needs 4 of its 6 drives").await;
         store.continue_without(3).await.unwrap();
@@ -305,7 +305,7 @@ fn a_start_needs_a_holder_even_with_a_majority() {
         let mut store = stopped_without(5, 1, &[0, 1]).await;
         store.start().await.unwrap();
         store.assert_read_only("only offline drives").await;
-        store.set_away(&[1], false);
+        store.set_offline(&[1], false);
         store.state(JournalState::Whole).await;
         store.put(2).await;
     });
@@ -320,10 +320,10 @@ fn a_database_from_before_a_growth_commits_nothing_on_the_first_drives() {
         for _ in 0..3 {
             store.start_with_new_drive().await;
         }
-        store.set_away(&[0, 1], true);
+        store.set_offline(&[0, 1], true);
         store.put(2).await;
         store.state(JournalState::Whole).await;
-        store.set_away(&[0, 1], false);
+        store.set_offline(&[0, 1], false);
         store.stop().await;
         store.start().await.unwrap();
         store.stop().await;

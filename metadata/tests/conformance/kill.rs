@@ -13,7 +13,7 @@ use holdfast_metadata::Metadata;
 use holdfast_types::SystemClock;
 
 use super::invariants;
-use super::world::{Place, World, region};
+use super::world::{DatabaseLocation, World, region};
 
 const ROUNDS: u64 = 8;
 const CHILD: &str = "HOLDFAST_KILL_CHILD";
@@ -23,7 +23,7 @@ fn what_was_acknowledged_survives_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().to_owned();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut world = runtime.block_on(World::new(Place::Sqlite(Arc::new(folder))));
+    let mut world = runtime.block_on(World::new(DatabaseLocation::Sqlite(Arc::new(folder))));
     let bucket = runtime.block_on(world.bucket("b"));
     let mut acknowledged = Vec::new();
     // A slow machine needs more rounds.

@@ -252,7 +252,7 @@ async fn a_change_under_way_is_waited_for_and_none_comes_after(world: World) {
 /// Returns when a transaction of this database waits for another.
 async fn waiting_for_a_lock(world: &World) {
     use sqlx::Connection as _;
-    let super::world::Place::Postgres(database) = &world.place else {
+    let super::world::DatabaseLocation::Postgres(database) = &world.place else {
         return;
     };
     let url = super::postgres_server::server()

@@ -18,7 +18,7 @@ use sqlx::{AssertSqlSafe, Connection as _};
 use super::hooks::Watch;
 use super::object_lock::sql;
 use super::postgres_server;
-use super::world::{HOUR_MS, Place, START_MS, World, complete_of, query};
+use super::world::{DatabaseLocation, HOUR_MS, START_MS, World, complete_of, query};
 
 super::on_both! {
     an_object_goes_at_midnight_after_its_days_and_not_before,
@@ -593,7 +593,7 @@ async fn what_is_due_costs_what_is_due(world: World) {
     turn(&world.metadata).await;
     let (id, far) = (bucket.id.0, START_MS + 1000 * DAY_MS);
     match &world.place {
-        Place::Sqlite(folder) => {
+        DatabaseLocation::Sqlite(folder) => {
             let options = sqlx::sqlite::SqliteConnectOptions::new()
                 .filename(folder.path().join("metadata.db"));
             let mut connection = sqlx::SqliteConnection::connect_with(&options)
@@ -611,7 +611,7 @@ async fn what_is_due_costs_what_is_due(world: World) {
                 .await
                 .unwrap();
         }
-        Place::Postgres(database) => {
+        DatabaseLocation::Postgres(database) => {
             let url = postgres_server::server().unwrap().url(database, "fill");
             let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
             let sql = format!(

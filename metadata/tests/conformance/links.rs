@@ -18,7 +18,7 @@ use sqlx::Connection as _;
 
 use super::lifecycle::{DAY_MS, done, drops, set_rules};
 use super::secrets::rotate;
-use super::world::{HOUR_MS, Place, World, query, region};
+use super::world::{DatabaseLocation, HOUR_MS, World, query, region};
 use super::{invariants, postgres_server};
 
 super::on_both! {
@@ -221,7 +221,7 @@ async fn change(world: &World, count: usize) {
 
 /// A transaction of another database that is just ending can hide, for one query, a change that was visible before.
 async fn has_unread_changes(world: &World) -> bool {
-    let Place::Postgres(database) = &world.place else {
+    let DatabaseLocation::Postgres(database) = &world.place else {
         return false;
     };
     let url = postgres_server::server().unwrap().url(database, "unread");

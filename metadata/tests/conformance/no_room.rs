@@ -17,7 +17,7 @@ use holdfast_metadata::recovery::journal::{FileStore as _, JournalState, Permiss
 use holdfast_metadata::{Metadata, MetadataError, OpenError};
 use holdfast_types::ManualClock;
 
-use super::world::{Place, START_MS, World, delete_of, policy, region};
+use super::world::{DatabaseLocation, START_MS, World, delete_of, policy, region};
 use super::{invariants, journal};
 
 /// A file system of 16 MiB.
@@ -100,7 +100,7 @@ fn a_full_disk_stops_writes_and_no_reads() {
 async fn full_and_back(disk: SmallDisk, has_journal: bool) {
     let drives = tempfile::tempdir().unwrap();
     let shelves = journal::shelves(drives.path(), 3);
-    let world = World::new(Place::Sqlite(Arc::clone(&disk.folder))).await;
+    let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&disk.folder))).await;
     if has_journal {
         let config = journal::config(&shelves, 1);
         world.metadata.keep_journal(config).await.unwrap();
@@ -162,7 +162,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
     journal::runtime().block_on(async {
         let drives = tempfile::tempdir().unwrap();
         let shelves = journal::shelves(drives.path(), 4);
-        let world = World::new(Place::Sqlite(Arc::clone(&disk.folder))).await;
+        let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&disk.folder))).await;
         let config = journal::config(&shelves, 1);
         world.metadata.keep_journal(config).await.unwrap();
         world.bucket("b").await;
@@ -171,7 +171,7 @@ fn a_holder_that_fails_while_a_group_waits_for_room_is_replaced_by_a_whole_one()
         assert!(matches!(error, MetadataError::OutcomeUnknown(_)), "{error}");
         let status = || world.metadata.journal_status().unwrap();
         let holders = status().holders;
-        let is_holder = |shelf: &&Arc<journal::FolderShelf>| {
+        let is_holder = |shelf: &&Arc<journal::FolderStore>| {
             holders.contains(&journal::Handle(Arc::clone(shelf)).drive())
         };
         let holders: Vec<_> = shelves.iter().filter(is_holder).collect();
@@ -210,7 +210,7 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
         let drives = tempfile::tempdir().unwrap();
         let shelves = journal::shelves(drives.path(), 3);
         let elsewhere = Arc::new(tempfile::tempdir().unwrap());
-        let mut world = World::new(Place::Sqlite(Arc::clone(&elsewhere))).await;
+        let mut world = World::new(DatabaseLocation::Sqlite(Arc::clone(&elsewhere))).await;
         let config = journal::config(&shelves, 1);
         world.metadata.keep_journal(config).await.unwrap();
         let bucket = world.bucket("b").await;
@@ -224,7 +224,7 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
         let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
         assert_eq!(is_busy.ok(), Some(false));
         fs::copy(original, &database).unwrap();
-        world.place = Place::Sqlite(Arc::clone(&disk.folder));
+        world.place = DatabaseLocation::Sqlite(Arc::clone(&disk.folder));
         disk.fill();
         let recovered = journal::restore(&database, &shelves, Permission::Careful).await;
         let error = recovered.unwrap_err().to_string();
@@ -262,7 +262,7 @@ fn deletes_go_on_for_as_long_as_there_is_a_reserve() {
 async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
     let drives = tempfile::tempdir().unwrap();
     let shelves = journal::shelves(drives.path(), 3);
-    let place = Place::Sqlite(Arc::clone(&disk.folder));
+    let place = DatabaseLocation::Sqlite(Arc::clone(&disk.folder));
     let mut config = place.config("reserve");
     // Less than the 4 MB of log at which SQLite checkpoints by itself.
     config.reserve_bytes = 3 << 20;

@@ -15,7 +15,7 @@ use sqlx::{AssertSqlSafe, Connection as _};
 
 use super::hooks::Gate;
 use super::postgres_server;
-use super::world::{HOUR_MS, Place, START_MS, World, complete_of, copy_of, delete_of};
+use super::world::{DatabaseLocation, HOUR_MS, START_MS, World, complete_of, copy_of, delete_of};
 
 super::on_both! {
     a_lockable_bucket_has_versions_and_keeps_them,
@@ -121,7 +121,7 @@ fn is_locked<T: std::fmt::Debug>(outcome: Result<T, MetadataError>) {
 pub(crate) async fn sql(world: &World, statement: &str) {
     let statement = AssertSqlSafe(statement.to_owned());
     match &world.place {
-        Place::Sqlite(folder) => {
+        DatabaseLocation::Sqlite(folder) => {
             let options = sqlx::sqlite::SqliteConnectOptions::new()
                 .filename(folder.path().join("metadata.db"))
                 .busy_timeout(std::time::Duration::from_secs(30));
@@ -132,7 +132,7 @@ pub(crate) async fn sql(world: &World, statement: &str) {
             assert!(done.unwrap().rows_affected() > 0);
             std::fs::write(folder.path().join("behind-its-back"), "").unwrap();
         }
-        Place::Postgres(database) => {
+        DatabaseLocation::Postgres(database) => {
             let url = postgres_server::server().unwrap().url(database, "behind");
             let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
             let done = sqlx::raw_sql(statement).execute(&mut connection).await;

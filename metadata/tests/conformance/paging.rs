@@ -17,7 +17,7 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use super::destinations::copy_west;
 use super::lifecycle::{drops, rule, set_rules};
 use super::postgres_server;
-use super::world::{Place, World, alone_on_postgres, region};
+use super::world::{DatabaseLocation, World, alone_on_postgres, region};
 
 const ROWS: usize = 2000;
 /// At this page size, a query that scans from the table's start or to its end reads 40 rows per
@@ -85,7 +85,7 @@ struct Meter {
 
 impl Meter {
     async fn new(world: World) -> Self {
-        let Place::Postgres(database) = &world.place else {
+        let DatabaseLocation::Postgres(database) = &world.place else {
             unreachable!()
         };
         let url = postgres_server::server().unwrap().url(database, "meter");

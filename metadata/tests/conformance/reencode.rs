@@ -198,7 +198,7 @@ fn stray(blob: BlobId, generation: u32, index: u8, drive: DriveId) -> Stray {
     }
 }
 
-async fn judge(world: &World, stray: &Stray) -> StrayVerdict {
+async fn check_one_stray(world: &World, stray: &Stray) -> StrayVerdict {
     world.metadata.judge_stray(stray.clone()).await.unwrap()
 }
 
@@ -232,12 +232,12 @@ async fn a_new_generation_takes_the_old_ones_place(world: World) {
     // The old fragments are kept for readers that may still use them.
     assert_eq!(world.metadata.stray_count().await.unwrap(), 6);
     let old = stray(blob, 0, 5, world.drives[5]);
-    assert_eq!(judge(&world, &old).await, StrayVerdict::Kept);
+    assert_eq!(check_one_stray(&world, &old).await, StrayVerdict::Kept);
     world.clock.advance_ms(GRACE_MS);
     for (index, drive) in (0..).zip(world.drives.clone()) {
         let due = world.metadata.due_strays(drive, None, 10).await.unwrap();
         assert_eq!(due, [stray(blob, 0, index, drive)]);
-        assert_eq!(judge(&world, &due[0]).await, StrayVerdict::Doomed);
+        assert_eq!(check_one_stray(&world, &due[0]).await, StrayVerdict::Doomed);
         let gone = vec![due[0].fragment.clone()];
         world.metadata.forget_strays(drive, gone).await.unwrap();
     }
@@ -304,7 +304,7 @@ async fn a_doomed_fragment_is_never_switched_to(world: World) {
     // The move takes so long that its reservations expire.
     world.clock.advance_ms(GRACE_MS);
     let one = stray(blob, 1, 1, to[1]);
-    assert_eq!(judge(&world, &one).await, StrayVerdict::Doomed);
+    assert_eq!(check_one_stray(&world, &one).await, StrayVerdict::Doomed);
     let late = switch(&world, switch_of(blob, 0, 1, "copies:3", &to)).await;
     assert_eq!(late, SwitchOutcome::Not);
     assert_eq!(placement(&world, blob).await.generation, Generation(0));
@@ -346,9 +346,9 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     world.clock.advance_ms(2 * GRACE_MS);
     let late = stray(id, 0, 4, world.drives[4]);
     let owed = stray(id, 1, 1, to[1]);
-    assert_eq!(judge(&world, &owed).await, StrayVerdict::Kept);
+    assert_eq!(check_one_stray(&world, &owed).await, StrayVerdict::Kept);
     assert_eq!(
-        judge(&world, &late).await,
+        check_one_stray(&world, &late).await,
         StrayVerdict::Kept,
         "the old generation stays until the new one is whole"
     );
@@ -372,7 +372,7 @@ async fn what_is_owed_goes_over_to_the_new_generation(world: World) {
     };
     let settled = world.metadata.settle_debts(settle).await.unwrap();
     assert_eq!(settled, Settlement::Made(vec![true]));
-    assert_eq!(judge(&world, &late).await, StrayVerdict::Doomed);
+    assert_eq!(check_one_stray(&world, &late).await, StrayVerdict::Doomed);
 }
 
 /// A restored backup has no record of the generations that came after it.
@@ -430,7 +430,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
     };
     let report = ReportDebts { debts: vec![debt] };
     world.metadata.report_debts(report).await.unwrap();
-    assert_eq!(judge(&world, &lost).await, StrayVerdict::Kept);
+    assert_eq!(check_one_stray(&world, &lost).await, StrayVerdict::Kept);
     let settle = SettleDebts {
         blob,
         region: region(),
@@ -442,7 +442,7 @@ async fn a_fragment_of_a_past_generation_is_noted_and_so_is_one_of_a_lost_future
         }],
     };
     world.metadata.settle_debts(settle).await.unwrap();
-    assert_eq!(judge(&world, &lost).await, StrayVerdict::Doomed);
+    assert_eq!(check_one_stray(&world, &lost).await, StrayVerdict::Doomed);
     let next = begin(&world, blob, 1, &world.drives[3..6]).await;
     assert_eq!(next, Begun::Generation(Generation(8)));
 }

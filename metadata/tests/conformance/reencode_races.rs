@@ -145,11 +145,13 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
     match actor {
         "move-to-copies" => {
             let to = [drives[0], drives[4], scene.seventh];
-            shift(metadata, scene, cue, "copies:3", &to, None).await;
+            reencode_blob(metadata, scene, cue, "copies:3", &to, None).await;
         }
         // The last fragment is late, but arrives eventually.
-        "move-narrower" => shift(metadata, scene, cue, "2+1/4096", &drives[3..], Some(2)).await,
-        "repair" => mend(drives[2], metadata, scene, cue).await,
+        "move-narrower" => {
+            reencode_blob(metadata, scene, cue, "2+1/4096", &drives[3..], Some(2)).await
+        }
+        "repair" => repair_fragment(drives[2], metadata, scene, cue).await,
         "copy" => {
             cue.wait().await;
             let copy = copy_of(&scene.source, "b", &format!("copy-{}", scene.key));
@@ -173,7 +175,7 @@ async fn act(actor: &str, drives: &[DriveId], metadata: &Metadata, scene: &Scene
 }
 
 /// Runs a re-encode: begin, write, and then switch or abandon.
-async fn shift(
+async fn reencode_blob(
     metadata: &Metadata,
     scene: &Scene,
     cue: &Cue,
@@ -233,7 +235,7 @@ async fn shift(
 
 /// Repairs the fragment that the first generation has lost, by moving it from `drive` to the
 /// seventh drive.
-async fn mend(drive: DriveId, metadata: &Metadata, scene: &Scene, cue: &Cue) {
+async fn repair_fragment(drive: DriveId, metadata: &Metadata, scene: &Scene, cue: &Cue) {
     let index = FragmentIndex(2);
     let reserve = ReserveTargets {
         blob: scene.blob,

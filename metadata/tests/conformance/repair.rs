@@ -89,7 +89,7 @@ async fn strays(world: &World, drive: DriveId) -> Vec<Stray> {
     world.metadata.due_strays(drive, None, 10).await.unwrap()
 }
 
-async fn judge(world: &World, stray: &Stray) -> StrayVerdict {
+async fn check_one_stray(world: &World, stray: &Stray) -> StrayVerdict {
     world.metadata.judge_stray(stray.clone()).await.unwrap()
 }
 
@@ -161,14 +161,17 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
     assert_eq!(reserve(&world, blob, 2, new).await, made);
     assert_eq!(reserve(&world, blob, 2, new).await, made, "after a crash");
     assert!(strays(&world, new).await.is_empty(), "not due yet");
-    assert_eq!(judge(&world, &stray(blob, new)).await, StrayVerdict::Kept);
+    assert_eq!(
+        check_one_stray(&world, &stray(blob, new)).await,
+        StrayVerdict::Kept
+    );
 
     let settled = settle(&world, blob, Some(old), new).await;
     assert_eq!(settled, Settlement::Made(vec![true]));
     assert_eq!(drives_of(&world, blob).await[2], Some(new));
     assert!(owed(&world).await.is_empty());
     assert_eq!(
-        judge(&world, &stray(blob, old)).await,
+        check_one_stray(&world, &stray(blob, old)).await,
         StrayVerdict::Kept,
         "a slow reader may still be on its way to it"
     );
@@ -176,8 +179,12 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
     assert!(strays(&world, new).await.is_empty(), "it is no stray now");
     let left = stray(blob, old);
     assert_eq!(strays(&world, old).await, std::slice::from_ref(&left));
-    assert_eq!(judge(&world, &left).await, StrayVerdict::Doomed);
-    assert_eq!(judge(&world, &left).await, StrayVerdict::Doomed, "again");
+    assert_eq!(check_one_stray(&world, &left).await, StrayVerdict::Doomed);
+    assert_eq!(
+        check_one_stray(&world, &left).await,
+        StrayVerdict::Doomed,
+        "again"
+    );
     forget(&world, left).await;
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
     invariants::check(&world).await;
@@ -318,7 +325,7 @@ async fn a_late_writer_leaves_a_stray(world: World) {
     expected.sort_by_key(|stray| stray.fragment.blob);
     assert_eq!(strays(&world, late).await, expected);
     for stray in expected {
-        assert_eq!(judge(&world, &stray).await, StrayVerdict::Doomed);
+        assert_eq!(check_one_stray(&world, &stray).await, StrayVerdict::Doomed);
     }
 }
 
@@ -329,7 +336,10 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
     reserve(&world, blob, 2, new).await;
     settle(&world, blob, Some(old), new).await;
     world.clock.advance_ms(GRACE_MS);
-    assert_eq!(judge(&world, &stray(blob, old)).await, StrayVerdict::Doomed);
+    assert_eq!(
+        check_one_stray(&world, &stray(blob, old)).await,
+        StrayVerdict::Doomed
+    );
     // The fragment is lost again, and repair picks its original drive.
     let debt = Debt {
         fragment: FragmentId {
@@ -360,7 +370,7 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
     );
     world.clock.advance_ms(GRACE_MS);
     assert_eq!(
-        judge(&world, &stray(blob, old)).await,
+        check_one_stray(&world, &stray(blob, old)).await,
         StrayVerdict::Kept,
         "while the fragment is owed it may be the only one"
     );
@@ -425,7 +435,7 @@ async fn repair_delete_and_sweep_come_in_any_order(world: World) {
                 }
                 (_, 0) => {
                     world.clock.advance_ms(GRACE_MS);
-                    verdict = Some(judge(&world, &stray(blob, new)).await);
+                    verdict = Some(check_one_stray(&world, &stray(blob, new)).await);
                 }
                 _ => {
                     if verdict == Some(StrayVerdict::Doomed) {
@@ -476,7 +486,7 @@ async fn clear(
     for drive in drives {
         for stray in strays(world, drive).await {
             assert_eq!(stray.fragment.blob, blob);
-            assert_eq!(judge(world, &stray).await, StrayVerdict::Doomed);
+            assert_eq!(check_one_stray(world, &stray).await, StrayVerdict::Doomed);
             on_disk.remove(&drive);
             forget(world, stray).await;
         }

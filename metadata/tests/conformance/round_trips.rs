@@ -9,7 +9,7 @@ use holdfast_metadata::model::{VersionId, VersionSelector};
 
 use super::hooks::Watch;
 use super::shared_locks;
-use super::world::{Place, World, complete_of, on_postgres, query};
+use super::world::{DatabaseLocation, World, complete_of, on_postgres, query};
 
 super::on_both! {
     hot_operations_send_few_messages,
@@ -144,7 +144,7 @@ fn a_database_that_writes_bytes_in_another_way_is_read_all_the_same() {
     on_postgres(|world| async move {
         let bucket = world.bucket("b").await;
         world.put("b", "k", 10, "e").await;
-        let Place::Postgres(database) = &world.place else {
+        let DatabaseLocation::Postgres(database) = &world.place else {
             return;
         };
         let sql = format!("ALTER DATABASE {database} SET bytea_output = 'escape'");

@@ -23,7 +23,9 @@ use super::hooks::Gate;
 use super::invariants;
 use super::postgres_server;
 use super::seals::{OLD, admit, seal, sealed_put};
-use super::world::{HOUR_MS, Place, World, complete_of, copy_of, on_postgres, policy, region};
+use super::world::{
+    DatabaseLocation, HOUR_MS, World, complete_of, copy_of, on_postgres, policy, region,
+};
 
 /// Two processes. The second starts while the first is paused before its COMMIT.
 pub(super) struct PausedPair {
@@ -90,7 +92,7 @@ pub(super) async fn waits(monitor: &mut PgConnection, application: &str) -> bool
 
 /// Opens a connection to the test's database that bypasses all hooks.
 pub(super) async fn monitor(world: &World) -> PgConnection {
-    let Place::Postgres(database) = &world.place else {
+    let DatabaseLocation::Postgres(database) = &world.place else {
         panic!("only PostgreSQL has more than one writer");
     };
     let url = postgres_server::server().unwrap().url(database, "monitor");

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::postgres_server;
-use super::world::{HOUR_MS, Place, START_MS, World, region};
+use super::world::{DatabaseLocation, HOUR_MS, START_MS, World, region};
 
 /// Number of times per seed that a command is preempted.
 const CHANGES: usize = 2;
@@ -146,7 +146,7 @@ pub(crate) struct Stage {
 impl Stage {
     /// Creates actors that each have a handle on the test's PostgreSQL database.
     pub(crate) async fn new(world: &World, names: &[&'static str]) -> Self {
-        let Place::Postgres(database) = &world.place else {
+        let DatabaseLocation::Postgres(database) = &world.place else {
             panic!("only PostgreSQL's statements interleave");
         };
         let url = postgres_server::server().unwrap().url(database, "monitor");

@@ -14,7 +14,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::journal::runtime;
-use super::world::{Place, START_MS, World, delete_of, region};
+use super::world::{DatabaseLocation, START_MS, World, delete_of, region};
 
 super::on_both! {
     garbage_waits_for_its_grace,
@@ -342,7 +342,7 @@ async fn placements_are_paged_in_the_order_of_blobs(world: World) {
 fn a_walk_passes_placements_that_cannot_be_read_and_says_so() {
     runtime().block_on(async {
         let folder = Arc::new(tempfile::tempdir().unwrap());
-        let world = World::new(Place::Sqlite(Arc::clone(&folder))).await;
+        let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
         world.bucket("b").await;
         for number in 0..6 {
             world.put("b", &format!("k{number}"), 100, "e").await;

@@ -9,7 +9,7 @@ use holdfast_types::{Clock, SystemClock};
 use sqlx::Connection as _;
 
 use super::postgres_server;
-use super::world::{HOUR_MS, Place, World, on_postgres_unjournalled, region};
+use super::world::{DatabaseLocation, HOUR_MS, World, on_postgres_unjournalled, region};
 
 #[test]
 fn a_cluster_shares_its_metadata_with_itself_alone() {
@@ -36,7 +36,7 @@ fn a_cluster_shares_its_metadata_with_itself_alone() {
 #[test]
 fn who_was_overtaken_is_told_and_does_nothing_more() {
     on_postgres_unjournalled(|world: World| async move {
-        let Place::Postgres(database) = &world.place else {
+        let DatabaseLocation::Postgres(database) = &world.place else {
             return;
         };
         let url = postgres_server::server().unwrap().url(database, "other");
@@ -114,7 +114,7 @@ fn until_awaited(table: &str) -> String {
 /// Migrates from schema 11 while other transactions are open. Each runs its first statements before
 /// the migration, and the rest during it.
 async fn migrate_beside(world: World, transactions: Vec<(&str, String)>) {
-    let Place::Postgres(database) = &world.place else {
+    let DatabaseLocation::Postgres(database) = &world.place else {
         return;
     };
     let url = postgres_server::server().unwrap().url(database, "older");
@@ -166,7 +166,7 @@ fn a_migration_starts_again_after_a_deadlock() {
 #[test]
 fn a_schema_is_not_made_newer_below_those_who_would_not_survive_it() {
     on_postgres_unjournalled(|world: World| async move {
-        let Place::Postgres(database) = &world.place else {
+        let DatabaseLocation::Postgres(database) = &world.place else {
             return;
         };
         let url = postgres_server::server().unwrap().url(database, "older");

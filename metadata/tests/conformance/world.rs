@@ -32,7 +32,7 @@ pub(crate) const START_MS: u64 = 1_800_000_000_000;
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 
 /// The location of a test's database.
-pub(crate) enum Place {
+pub(crate) enum DatabaseLocation {
     Sqlite(Arc<tempfile::TempDir>),
     Postgres(String),
 }
@@ -42,7 +42,7 @@ pub(crate) struct World {
     pub(crate) metadata: Metadata,
     pub(crate) clock: Arc<ManualClock>,
     pub(crate) drives: Vec<DriveId>,
-    pub(crate) place: Place,
+    pub(crate) place: DatabaseLocation,
 }
 
 pub(crate) fn region() -> Region {
@@ -61,7 +61,7 @@ fn runtime() -> tokio::runtime::Runtime {
 pub(crate) fn on_sqlite<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
     runtime().block_on(async {
         let folder = Arc::new(tempfile::tempdir().unwrap());
-        let world = World::new(Place::Sqlite(Arc::clone(&folder))).await;
+        let world = World::new(DatabaseLocation::Sqlite(Arc::clone(&folder))).await;
         let shelves = journal::shelves(folder.path(), 3);
         let config = journal::config(&shelves, 1);
         world.metadata.keep_journal(config).await.unwrap();
@@ -90,7 +90,7 @@ pub(crate) fn on_postgres_unjournalled<F: Future<Output = ()>>(story: impl FnOnc
     };
     let template = postgres_template(server);
     runtime().block_on(async {
-        let place = Place::Postgres(server.copy_database(template).await);
+        let place = DatabaseLocation::Postgres(server.copy_database(template).await);
         story(World::new(place).await).await;
     });
 }
@@ -102,7 +102,7 @@ fn postgres_template(server: &postgres_server::Server) -> &'static str {
     TEMPLATE.get_or_init(|| {
         runtime().block_on(async {
             let name = server.database().await;
-            let config = Place::Postgres(name.clone()).config("template");
+            let config = DatabaseLocation::Postgres(name.clone()).config("template");
             let clock = Arc::new(ManualClock::new(START_MS));
             Metadata::open(&config, region(), clock)
                 .await
@@ -117,7 +117,7 @@ fn postgres_template(server: &postgres_server::Server) -> &'static str {
 /// Runs a test on a PostgreSQL server that no other test uses. Only one test may call this.
 pub(crate) fn alone_on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
     if postgres_server::server().is_some() {
-        let place = Place::Postgres(postgres_server::ALONE.to_owned());
+        let place = DatabaseLocation::Postgres(postgres_server::ALONE.to_owned());
         runtime().block_on(async { story(World::new(place).await).await });
     }
 }
@@ -157,7 +157,7 @@ async fn oldest_transactions() -> Vec<String> {
     about.fetch_all(&mut connection).await.unwrap()
 }
 
-impl Place {
+impl DatabaseLocation {
     pub(crate) fn config(&self, application: &str) -> MetadataConfig {
         match self {
             Self::Sqlite(folder) => {
@@ -176,7 +176,7 @@ impl Place {
 }
 
 impl World {
-    pub(crate) async fn new(place: Place) -> Self {
+    pub(crate) async fn new(place: DatabaseLocation) -> Self {
         let clock = Arc::new(ManualClock::new(START_MS));
         let metadata = Metadata::open(&place.config("story"), region(), clock.clone())
             .await
@@ -205,7 +205,7 @@ impl World {
             metadata,
             clock: Arc::new(ManualClock::new(START_MS)),
             drives: (0..6).map(|_| DriveId::generate()).collect(),
-            place: Place::Sqlite(Arc::new(tempfile::tempdir().unwrap())),
+            place: DatabaseLocation::Sqlite(Arc::new(tempfile::tempdir().unwrap())),
         }
     }
 
@@ -293,7 +293,7 @@ impl World {
     }
 
     pub(crate) fn is_postgres(&self) -> bool {
-        matches!(self.place, Place::Postgres(_))
+        matches!(self.place, DatabaseLocation::Postgres(_))
     }
 
     pub(crate) async fn bucket(&self, name: &str) -> Bucket {

@@ -39,7 +39,7 @@ fn process(number: u128, keys: &[&str]) -> ClusterProcess {
     }
 }
 
-async fn say(world: &World, number: u128, keys: &[&str]) -> MasterKeysInUse {
+async fn announce_keys(world: &World, number: u128, keys: &[&str]) -> MasterKeysInUse {
     world
         .metadata
         .announce(process(number, keys))
@@ -49,7 +49,7 @@ async fn say(world: &World, number: u128, keys: &[&str]) -> MasterKeysInUse {
 
 /// Reports the keys of a process, and returns the key that it is told to wrap with.
 async fn wraps(world: &World, number: u128, keys: &[&str]) -> Option<String> {
-    say(world, number, keys).await.wraps
+    announce_keys(world, number, keys).await.wraps
 }
 
 fn some(key: &str) -> Option<String> {
@@ -79,7 +79,7 @@ async fn a_new_key_wraps_when_the_last_process_has_it(world: World) {
 async fn a_process_without_the_key_changes_nothing(world: World) {
     world.bucket("b").await;
     assert_eq!(wraps(&world, 1, &[NEW, OLD]).await, some(NEW));
-    let unneeded = say(&world, 2, &[OLD]).await;
+    let unneeded = announce_keys(&world, 2, &[OLD]).await;
     assert_eq!(unneeded.wraps, some(NEW));
     assert_eq!(
         unneeded.missing,
@@ -88,11 +88,11 @@ async fn a_process_without_the_key_changes_nothing(world: World) {
     );
     let put = sealed_put(&world, "k", seal(Some(NEW), 10));
     world.metadata.put_object(put).await.unwrap();
-    assert_eq!(say(&world, 2, &[OLD]).await.missing, [NEW]);
+    assert_eq!(announce_keys(&world, 2, &[OLD]).await.missing, [NEW]);
     assert_eq!(wraps(&world, 1, &[NEW, OLD]).await, some(NEW));
     // The wrapping key stays even when the process without it is the only one left.
     world.metadata.leave(Uuid::from_u128(1)).await.unwrap();
-    let alone = say(&world, 2, &[OLD]).await;
+    let alone = announce_keys(&world, 2, &[OLD]).await;
     assert_eq!(
         (alone.wraps, alone.missing),
         (some(NEW), vec![NEW.to_owned()])
@@ -134,13 +134,13 @@ async fn a_key_that_wraps_is_retired_only_when_it_is_lost(world: World) {
     metadata.put_object(put).await.unwrap();
     metadata.leave(Uuid::from_u128(1)).await.unwrap();
 
-    let without = say(&world, 2, &[NEW]).await;
+    let without = announce_keys(&world, 2, &[NEW]).await;
     assert_eq!(
         (without.wraps, without.missing),
         (some(OLD), vec![OLD.to_owned()])
     );
     assert!(metadata.give_up_master_key(OLD).await.unwrap());
-    let after = say(&world, 2, &[NEW]).await;
+    let after = announce_keys(&world, 2, &[NEW]).await;
     assert_eq!((after.wraps, after.missing), (some(NEW), vec![]));
 }
 

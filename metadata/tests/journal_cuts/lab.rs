@@ -69,13 +69,13 @@ pub(crate) struct Moment {
 
 /// The state of a key according to the responses that callers received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum Acknowledged {
     There,
     Gone,
     Unknown,
 }
 
-pub(crate) type Ledger = BTreeMap<String, Told>;
+pub(crate) type Ledger = BTreeMap<String, Acknowledged>;
 
 /// Blocks images just before they are published, so that a scenario can continue in the meantime.
 #[derive(Default)]
@@ -328,10 +328,10 @@ impl Lab {
             assert_eq!(ahead, Some(1), "{story}: {to:?} after {:?}", live.position);
         }
         self.check_rows(story).await;
-        process.assert_told(told, story).await;
+        process.assert_acknowledged(told, story).await;
         let mut told = Ledger::new();
         process.put(&mut told, "written after the cut").await;
-        assert_eq!(told.values().next(), Some(&Told::There), "{story}");
+        assert_eq!(told.values().next(), Some(&Acknowledged::There), "{story}");
         process
     }
 
@@ -351,7 +351,7 @@ impl Lab {
 
 impl Process {
     /// Asserts that the state of each key matches the response that its caller received.
-    pub(crate) async fn assert_told(&self, told: &Ledger, story: &str) {
+    pub(crate) async fn assert_acknowledged(&self, told: &Ledger, story: &str) {
         let bucket = self.metadata.bucket(BUCKET).await;
         let bucket = bucket.unwrap_or_else(|why| panic!("{story}: {why}"));
         for (key, told) in told {
@@ -364,9 +364,9 @@ impl Process {
             };
             let whole = Some((format!("etag of {key}"), key.len() as u64));
             let holds = match told {
-                Told::There => found == whole,
-                Told::Gone => found.is_none(),
-                Told::Unknown => found.is_none() || found == whole,
+                Acknowledged::There => found == whole,
+                Acknowledged::Gone => found.is_none(),
+                Acknowledged::Unknown => found.is_none() || found == whole,
             };
             assert!(holds, "{story}: {key} is {told:?} and is {found:?}");
         }
@@ -426,8 +426,8 @@ impl Process {
             origin: Origin::default(),
         };
         let told = match self.metadata.put_object(put).await {
-            Ok(_) => Told::There,
-            Err(_) => Told::Unknown,
+            Ok(_) => Acknowledged::There,
+            Err(_) => Acknowledged::Unknown,
         };
         ledger.insert(key.to_owned(), told);
     }
@@ -443,8 +443,8 @@ impl Process {
             origin: Origin::default(),
         };
         let told = match self.metadata.delete_object(delete).await {
-            Ok(_) => Told::Gone,
-            Err(_) => Told::Unknown,
+            Ok(_) => Acknowledged::Gone,
+            Err(_) => Acknowledged::Unknown,
         };
         ledger.insert(key.to_owned(), told);
     }

@@ -20,7 +20,9 @@ use futures::future::{BoxFuture, FutureExt as _, join_all};
 use futures::{StreamExt as _, stream};
 use holdfast_storage_node::disk::{Hang, Survival};
 
-use lab::{DRIVES, HOLDERS, JOINING, Lab, Ledger, MAY_LOSE, Moment, Process, Told, runtime};
+use lab::{
+    Acknowledged, DRIVES, HOLDERS, JOINING, Lab, Ledger, MAY_LOSE, Moment, Process, runtime,
+};
 
 /// Number of simulations that run concurrently. They spend most of their time waiting.
 const AT_ONCE: u64 = 32;
@@ -342,7 +344,7 @@ fn a_group_that_only_a_future_holder_has_is_no_doubt() {
             process.until(&lab, "an image is made", reached).await;
             let live = process.moment().await;
             let mut after = told.clone();
-            after.insert("not answered".to_owned(), Told::Unknown);
+            after.insert("not answered".to_owned(), Acknowledged::Unknown);
 
             let others = &HOLDERS[1..];
             let hanging = hangs.then(|| others.iter().map(|n| lab.disks[*n].hang(Hang::Changes)));

@@ -12,7 +12,7 @@ use futures::{StreamExt as _, stream};
 use holdfast_metadata::recovery::journal::{JournalSize, JournalState};
 use holdfast_storage_node::disk::Survival;
 
-use super::lab::{Lab, Ledger, Process, Told, id, runtime};
+use super::lab::{Acknowledged, Lab, Ledger, Process, id, runtime};
 use super::{MOST_CUTS, more, setting};
 
 /// Number of concurrent simulations. Each starts the store several times.
@@ -77,7 +77,7 @@ async fn play(base: &Lab, mut told: Ledger, change: &Change, cut: u64) -> bool {
     process.put(&mut told, "after").await;
     let has_ended = !lab.is_cut();
     assert!(
-        !has_ended || told["after"] == Told::There,
+        !has_ended || told["after"] == Acknowledged::There,
         "{}",
         change.name
     );
@@ -96,13 +96,13 @@ async fn play(base: &Lab, mut told: Ledger, change: &Change, cut: u64) -> bool {
     // With a dead drive, half of the drives may be all that is left.
     lab.restore(change.dead.is_some()).await.expect(&story);
     let process = lab.begin(lab.open_drives().await).await.unwrap();
-    process.assert_told(&told, &story).await;
+    process.assert_acknowledged(&told, &story).await;
     if let Some(dead) = change.dead {
         let word = process.metadata.continue_journal_without(id(dead));
         word.await.expect(&story);
     }
     process.put(&mut told, "at last").await;
-    assert_eq!(told["at last"], Told::There, "{story}");
+    assert_eq!(told["at last"], Acknowledged::There, "{story}");
     process.end().await;
     has_ended
 }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::queries;
 use crate::buckets;
-use crate::buckets::lifecycle::commands::examine::{ExamineUpload, ExamineVersion};
+use crate::buckets::lifecycle::commands::apply_rules::{ApplyToUpload, ApplyToVersion};
 use crate::buckets::lifecycle::commands::rules::{SETTING, SetLifecycle};
 use crate::buckets::lifecycle::commands::walk::WalkLifecycle;
 use crate::buckets::lifecycle::{
@@ -75,7 +75,7 @@ impl Metadata {
     pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleOutcome> {
         match due.subject {
             LifecycleSubject::Version => {
-                self.run(ExamineVersion {
+                self.run(ApplyToVersion {
                     bucket: due.bucket,
                     key: due.key,
                     uid: due.id,
@@ -83,7 +83,7 @@ impl Metadata {
                 .await
             }
             LifecycleSubject::Upload => {
-                self.run(ExamineUpload {
+                self.run(ApplyToUpload {
                     bucket: due.bucket,
                     key: due.key,
                     id: due.id,

@@ -96,13 +96,13 @@ fn read(row: &Row, subject: LifecycleSubject) -> Result<DueLifecycle> {
 /// Counts the pending lifecycle work, up to a limit.
 #[query(snapshot)]
 pub async fn lifecycle_backlog(tx: &mut Tx<'_>) -> Result<LifecycleBacklog> {
-    let most = MAX_ROWS;
+    let max = MAX_ROWS;
     let now_ms = tx.trusted_ms();
     let row = tx
         .fetch_one(
             "SELECT COUNT(*), MIN(due_ms) FROM (SELECT lifecycle_due_ms AS due_ms FROM versions \
              WHERE lifecycle_due_ms <= $1 ORDER BY lifecycle_due_ms, uid LIMIT $2) AS due",
-            values![now_ms, most],
+            values![now_ms, max],
         )
         .await?;
     let versions = row.ok_or_else(no_row)?;
@@ -111,7 +111,7 @@ pub async fn lifecycle_backlog(tx: &mut Tx<'_>) -> Result<LifecycleBacklog> {
             "SELECT COUNT(*), MIN(due_ms) FROM (SELECT lifecycle_due_ms AS due_ms FROM uploads \
              WHERE state = 'open' AND lifecycle_due_ms <= $1 \
              ORDER BY lifecycle_due_ms, upload_id LIMIT $2) AS due",
-            values![now_ms, most],
+            values![now_ms, max],
         )
         .await?;
     let uploads = row.ok_or_else(no_row)?;

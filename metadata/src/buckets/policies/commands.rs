@@ -25,18 +25,18 @@ use crate::sql::{Statement, Tx, values};
 #[command]
 pub async fn create_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
     let detail = crate::engine::apply::json(&policy)?;
-    let made = tx
+    let inserted = tx
         .execute(
             "INSERT INTO policies (name, detail) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
             values![&policy.name, &detail],
         )
         .await?;
-    if made == 0 {
+    if inserted == 0 {
         return Err(MetadataError::Exists("policy"));
     }
     // Existing objects may already have the policy's name as their storage class.
     if !policy.regions.is_empty() {
-        backfill::begin_anew(tx).await?;
+        backfill::restart_all(tx).await?;
     }
     Ok(())
 }
@@ -64,7 +64,7 @@ pub async fn update_policy(tx: &mut Tx<'_>, policy: Policy) -> Result<()> {
         regions.map(|named| named.region.clone()).collect()
     };
     if names(&now) != names(&policy) || now.filters != policy.filters {
-        backfill::begin_anew(tx).await?;
+        backfill::restart_all(tx).await?;
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ pub async fn delete_policy(tx: &mut Tx<'_>, name: &str) -> Result<PolicyUse> {
     tx.execute("DELETE FROM policies WHERE name = $1", values![name])
         .await?;
     // Objects with this name as their storage class now follow their bucket's policy.
-    backfill::begin_anew(tx).await?;
+    backfill::restart_all(tx).await?;
     Ok(PolicyUse::None)
 }
 

@@ -70,13 +70,13 @@ pub(crate) use room_columns;
 
 /// Reads [`room_columns!`], which start at `first`.
 pub(crate) fn read_room(row: &Row, first: usize) -> Result<AccountRoom> {
-    let room = |column| {
-        let room = row.optional_signed(column)?;
-        Ok::<_, MetadataError>(room.map(|room| room.max(0).unsigned_abs()))
+    let remaining = |column| {
+        let remaining = row.optional_signed(column)?;
+        Ok::<_, MetadataError>(remaining.map(|remaining| remaining.max(0).unsigned_abs()))
     };
     Ok(AccountRoom {
-        bytes: room(first)?,
-        objects: room(first + 1)?,
+        bytes: remaining(first)?,
+        objects: remaining(first + 1)?,
     })
 }
 

@@ -15,13 +15,17 @@ use crate::sql::{Tx, values};
 /// `NoSuchBucket`, `NotFound` (no such key or account).
 #[command]
 pub async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()> {
-    let NamedRateLimit { of, name, limit } = &limit;
-    if *of == RateLimited::Account {
+    let NamedRateLimit {
+        of: subject,
+        name,
+        limit,
+    } = &limit;
+    if *subject == RateLimited::Account {
         return set_for_account(tx, name, *limit).await;
     }
-    lock(tx, *of, name).await?;
+    lock(tx, *subject, name).await?;
     if limit.is_none() {
-        return remove(tx, *of, name).await;
+        return remove(tx, *subject, name).await;
     }
     tx.execute(
         "INSERT INTO rate_limits (kind, name, requests_per_second, bytes_per_second) \
@@ -29,7 +33,7 @@ pub async fn set_rate_limit(tx: &mut Tx<'_>, limit: NamedRateLimit) -> Result<()
          SET requests_per_second = excluded.requests_per_second, \
          bytes_per_second = excluded.bytes_per_second",
         values![
-            of.as_str(),
+            subject.as_str(),
             name,
             limit.requests_per_second,
             limit.bytes_per_second
@@ -51,8 +55,8 @@ async fn set_for_account(tx: &mut Tx<'_>, id: &str, limit: RateLimit) -> Result<
 }
 
 /// Locks the bucket or access key against deletion, which would leave the limit behind.
-async fn lock(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
-    if of == RateLimited::Bucket {
+async fn lock(tx: &mut Tx<'_>, subject: RateLimited, name: &str) -> Result<()> {
+    if subject == RateLimited::Bucket {
         return lock_for_publish(tx, name).await.map(drop);
     }
     let key = tx
@@ -65,10 +69,10 @@ async fn lock(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
 }
 
 /// Removes the limit, if there is one.
-pub(crate) async fn remove(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<()> {
+pub(crate) async fn remove(tx: &mut Tx<'_>, subject: RateLimited, name: &str) -> Result<()> {
     tx.execute(
         "DELETE FROM rate_limits WHERE kind = $1 AND name = $2",
-        values![of.as_str(), name],
+        values![subject.as_str(), name],
     )
     .await?;
     Ok(())

@@ -28,7 +28,7 @@ macro_rules! select_limits {
 /// Returns the limit of an account, a bucket or an access key. The limit is empty if none is set,
 /// or if its subject does not exist.
 #[query]
-pub async fn rate_limit(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<RateLimit> {
+pub async fn rate_limit(tx: &mut Tx<'_>, subject: RateLimited, name: &str) -> Result<RateLimit> {
     let row = tx
         .fetch_one(
             select_limits!(
@@ -36,7 +36,7 @@ pub async fn rate_limit(tx: &mut Tx<'_>, of: RateLimited, name: &str) -> Result<
                 "$1 = 'account' AND account_id = $2",
                 ""
             ),
-            values![of.as_str(), name],
+            values![subject.as_str(), name],
         )
         .await?;
     match row {
@@ -58,7 +58,7 @@ pub async fn rate_limits(
 ) -> Result<Vec<NamedRateLimit>> {
     let limit = limit.min(MAX_ROWS);
     // No kind is empty, so `''` sorts before all rows.
-    let (kind, name) = after.map_or(("", ""), |(of, name)| (of.as_str(), name));
+    let (kind, name) = after.map_or(("", ""), |(subject, name)| (subject.as_str(), name));
     let rows = tx
         .fetch(
             select_limits!(
@@ -72,10 +72,10 @@ pub async fn rate_limits(
     rows.iter()
         .map(|row| {
             let kind = row.text(0)?;
-            let of = RateLimited::parse(&kind)
+            let subject = RateLimited::parse(&kind)
                 .ok_or_else(|| MetadataError::Corrupt(format!("a rate limit of a {kind}")))?;
             Ok(NamedRateLimit {
-                of,
+                of: subject,
                 name: row.text(1)?,
                 limit: RateLimit {
                     requests_per_second: row.optional_number(2)?,

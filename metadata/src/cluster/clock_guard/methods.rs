@@ -17,7 +17,7 @@ const SETTING: &str = "clock";
 
 /// Timeout for the system's report on whether its clock is synchronised. The check is repeated
 /// later.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SYNC_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the clock is trusted: see [`crate::cluster::clock_guard`].
 impl Metadata {
@@ -45,9 +45,9 @@ impl Metadata {
     #[boxed]
     pub async fn maintain_clock(&self) -> Result<ClockStatus> {
         let guard = &self.inner.guard;
-        if let Some(clock) = guard.to_ask() {
-            let asked = tokio::task::spawn_blocking(move || clock.is_synchronised());
-            if let Ok(Ok(true)) = tokio::time::timeout(PATIENCE, asked).await {
+        if let Some(clock) = guard.clock_to_query() {
+            let query = tokio::task::spawn_blocking(move || clock.is_synchronised());
+            if let Ok(Ok(true)) = tokio::time::timeout(SYNC_QUERY_TIMEOUT, query).await {
                 guard.note_synchronised();
             }
         }
@@ -85,8 +85,8 @@ impl Metadata {
         Ok(())
     }
 
-    async fn record_clock(&self, what: Recorded) -> Result<()> {
-        let value = serde_json::to_string(&what)
+    async fn record_clock(&self, record: Recorded) -> Result<()> {
+        let value = serde_json::to_string(&record)
             .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
         let name = SETTING;
         run_command!(self, put_setting(name, value))

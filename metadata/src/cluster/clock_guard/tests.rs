@@ -31,9 +31,9 @@ fn doubt(guard: &ClockGuard) -> Option<ClockDoubt> {
 }
 
 fn record(guard: &ClockGuard) -> Recorded {
-    let what = guard.to_record().unwrap();
-    guard.note_recorded(what);
-    what
+    let record = guard.to_record().unwrap();
+    guard.note_recorded(record);
+    record
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub(crate) async fn set_duty(
 /// drive, because it checks [`removed_of`].
 pub(crate) async fn forget_strays_of(tx: &mut Tx<'_>, drive: DriveId) -> Result<bool> {
     let number = tx.drives().stored_number(Some(drive))?;
-    strays::forget_some_of(tx, number).await
+    strays::delete_batch_of_drive(tx, number).await
 }
 
 /// Returns those of the given drive numbers, which may be in any order, whose drives were

@@ -24,10 +24,10 @@ impl Metadata {
     ) -> Result<bool> {
         if self.inner.drives.number(drive).is_none() {
             // The drive was recorded by another process, such as a worker of another region.
-            self.learn_drives().await?;
+            self.reload_drive_numbers().await?;
         }
-        let had = run_command!(self, set_duty(drive, from, to))?;
-        if had
+        let was_changed = run_command!(self, set_duty(drive, from, to))?;
+        if was_changed
             && to == DriveDuty::Removed
             && let Err(error) = self.forget_strays_of(drive).await
         {
@@ -35,7 +35,7 @@ impl Metadata {
             // records.
             tracing::warn!(%error, %drive, "can't clear the records of orphans on a removed drive yet");
         }
-        Ok(had)
+        Ok(was_changed)
     }
 
     /// Deletes the records of strays and reservations on a removed drive, whose files can no longer

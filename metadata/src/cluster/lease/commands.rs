@@ -31,7 +31,7 @@ impl Apply for TakeLease {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<LeaseAnswer> {
         // Read without a lock, so that a process waiting for the lease does not block the holder's
         // commands.
-        if let Some(seen) = look(tx, &self.name).await? {
+        if let Some(seen) = read_row(tx, &self.name).await? {
             let now_ms = tx.database_now_ms().await?;
             if self.kept == Some(seen.generation) && self.keep(tx, now_ms).await? {
                 return Ok(LeaseAnswer::Ours {
@@ -39,8 +39,8 @@ impl Apply for TakeLease {
                     since_ms: seen.since_ms,
                 });
             }
-            if !self.may_have(&seen, now_ms) {
-                return Ok(seen.theirs(now_ms));
+            if !self.may_take(&seen, now_ms) {
+                return Ok(seen.refusal(now_ms));
             }
         }
         tx.execute(
@@ -57,8 +57,8 @@ impl Apply for TakeLease {
         let locked = read_lease(&row.ok_or(MetadataError::NotFound("lease"))?, 0)?;
         // Read the time after locking, because the lock may have taken a while.
         let now_ms = tx.database_now_ms().await?;
-        if !self.may_have(&locked, now_ms) {
-            return Ok(locked.theirs(now_ms));
+        if !self.may_take(&locked, now_ms) {
+            return Ok(locked.refusal(now_ms));
         }
         let generation = locked.generation + 1;
         tx.execute(
@@ -87,13 +87,13 @@ impl TakeLease {
     /// No lease lasts longer than one term. A longer lease was renewed before the database's clock
     /// went back, and its holder may be dead, so it counts as expired. The bound is two terms
     /// because a new leader's clock may be slightly behind.
-    fn may_have(&self, lease: &LeaseRow, now_ms: u64) -> bool {
+    fn may_take(&self, lease: &LeaseRow, now_ms: u64) -> bool {
         let longest_ms = now_ms.saturating_add(self.term_ms.saturating_mul(2));
         !(now_ms + 1..=longest_ms).contains(&lease.until_ms) || lease.holder == self.holder
     }
 
     async fn keep(&self, tx: &mut Tx<'_>, now_ms: u64) -> Result<bool> {
-        let kept = tx
+        let renewed = tx
             .execute(
                 "UPDATE worker_leases SET until_ms = $4 \
                  WHERE name = $1 AND holder = $2 AND generation = $3 AND until_ms > 0",
@@ -105,11 +105,11 @@ impl TakeLease {
                 ],
             )
             .await?;
-        Ok(kept > 0)
+        Ok(renewed > 0)
     }
 }
 
-async fn look(tx: &mut Tx<'_>, name: &str) -> Result<Option<LeaseRow>> {
+async fn read_row(tx: &mut Tx<'_>, name: &str) -> Result<Option<LeaseRow>> {
     let row = tx.fetch_one(lease_row!(), values![name]).await?;
     row.map(|row| read_lease(&row, 0)).transpose()
 }

@@ -67,14 +67,14 @@ impl Metadata {
     /// that is long enough for a killed process to disappear.
     pub fn serve_alone(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
         Box::pin(async {
-            let alone = self.inner.engine.serve(Sharing::Alone).await?;
-            if alone.is_some()
+            let guard = self.inner.engine.serve(Sharing::Exclusive).await?;
+            if guard.is_some()
                 && let Err(error) = self.end_leases_of(None).await
             {
                 tracing::warn!(%error, "can't release the previous server's leases: background work starts when \
                      they expire");
             }
-            Ok(alone)
+            Ok(guard)
         })
     }
 
@@ -84,7 +84,7 @@ impl Metadata {
     /// # Errors
     /// `InUse` if a standalone server is running.
     pub fn serve_together(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
-        Box::pin(self.inner.engine.serve(Sharing::Together))
+        Box::pin(self.inner.engine.serve(Sharing::Shared))
     }
 
     /// Runs a command that does not depend on this handle's lease or cached context.

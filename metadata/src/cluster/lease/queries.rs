@@ -18,7 +18,7 @@ pub(crate) struct LeaseRow {
 
 impl LeaseRow {
     /// Builds the response for a process that is refused the lease.
-    pub(crate) fn theirs(self, now_ms: u64) -> LeaseAnswer {
+    pub(crate) fn refusal(self, now_ms: u64) -> LeaseAnswer {
         LeaseAnswer::Theirs {
             holder_name: self.holder_name,
             since_ms: self.since_ms,

@@ -29,22 +29,22 @@ impl Metadata {
     }
 
     /// Begins a new epoch with this number. Returns false, without a change, if the claim has
-    /// changed since `seen`.
+    /// changed since `expected`.
     #[boxed]
-    pub async fn grant_claim(&self, seen: &MarkRecords, number: u64) -> Result<bool> {
-        self.decide_claim(seen, Some(number)).await
+    pub async fn grant_claim(&self, expected: &MarkRecords, number: u64) -> Result<bool> {
+        self.decide_claim(expected, Some(number)).await
     }
 
     /// Records that the drives belong to another database. Returns false, without a change, if the
-    /// claim has changed since `seen`.
+    /// claim has changed since `expected`.
     #[boxed]
-    pub async fn refuse_claim(&self, seen: &MarkRecords) -> Result<bool> {
-        self.decide_claim(seen, None).await
+    pub async fn refuse_claim(&self, expected: &MarkRecords) -> Result<bool> {
+        self.decide_claim(expected, None).await
     }
 
-    async fn decide_claim(&self, seen: &MarkRecords, granted: Option<u64>) -> Result<bool> {
-        let epoch = seen.epoch;
-        let claim = seen.claim;
+    async fn decide_claim(&self, expected: &MarkRecords, granted: Option<u64>) -> Result<bool> {
+        let epoch = expected.epoch;
+        let claim = expected.claim;
         run_command!(self, decide_claim(epoch, claim, granted))
     }
 }

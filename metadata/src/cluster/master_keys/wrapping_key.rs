@@ -31,7 +31,7 @@ pub(crate) async fn was_unshared(tx: &mut Tx<'_>) -> Result<bool> {
 /// nothing while a running process lacks it.
 pub(crate) async fn confirm_shared(tx: &mut Tx<'_>) -> Result<()> {
     tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
-    if !Facts::read(tx).await?.is_unshared() {
+    if !KeyFacts::read(tx).await?.is_unshared() {
         tx.execute("DELETE FROM settings WHERE name = $1", values![UNSHARED])
             .await?;
     }
@@ -47,8 +47,8 @@ pub(crate) async fn decided(tx: &mut Tx<'_>) -> Result<Option<String>> {
 pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
     // Under this lock, a joining process is either seen here or sees the new choice.
     tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
-    let facts = Facts::read(tx).await?;
-    if let Some(key) = facts.better() {
+    let facts = KeyFacts::read(tx).await?;
+    if let Some(key) = facts.replacement() {
         admit_master_keys(tx, vec![key.clone()]).await?;
         let (name, value) = (SETTING, key);
         let name = name.to_owned();
@@ -58,7 +58,7 @@ pub(crate) async fn decide_wrapping_key(tx: &mut Tx<'_>) -> Result<()> {
 }
 
 /// The inputs of the choice. They are read under the lock, shared or exclusive.
-pub(crate) struct Facts {
+pub(crate) struct KeyFacts {
     known: Vec<KnownKey>,
     /// The key that wraps, unless it was retired.
     decided: Option<String>,
@@ -66,7 +66,7 @@ pub(crate) struct Facts {
     held: Vec<Vec<String>>,
 }
 
-impl Facts {
+impl KeyFacts {
     pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self> {
         let mut reads = Reads::new();
         let known = reads.add(Statement::new(KNOWN_KEYS, &[]));
@@ -94,7 +94,7 @@ impl Facts {
     }
 
     /// Returns the key that should replace the current wrapping key, if any.
-    pub(crate) fn better(&self) -> Option<String> {
+    pub(crate) fn replacement(&self) -> Option<String> {
         let decided = self.decided.as_deref();
         let key = choose(decided, &self.held);
         key.filter(|_| key != decided).map(str::to_owned)

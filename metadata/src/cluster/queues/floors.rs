@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::time_floors::{Sighting, TimeFloorTracker};
+use super::time_floors::{TimeFloorTracker, TimeObservation};
 use crate::error::Result;
 use crate::sql::Row;
 
@@ -69,7 +69,7 @@ pub(crate) struct Observation {
     first: Floors,
     oldest_running: u64,
     drawn: SequenceValues,
-    times: Sighting,
+    times: TimeObservation,
 }
 
 /// The floors of one process.
@@ -100,15 +100,15 @@ impl Observation {
                 usage_deltas: row.number(6)?,
                 next_transaction: row.number(7)?,
             },
-            times: Sighting::read(&row.without(9))?,
+            times: TimeObservation::read(&row.without(9))?,
         })
     }
 }
 
 impl FloorTracker {
-    pub(crate) fn advance(&mut self, seen: &Observation) {
-        let (now, before) = (seen.drawn, self.unsettled);
-        let history = seen.first.history;
+    pub(crate) fn advance(&mut self, observation: &Observation) {
+        let (now, before) = (observation.drawn, self.unsettled);
+        let history = observation.first.history;
         if history != self.floors.history
             || self.since.get_or_insert_with(Instant::now).elapsed() > LIFETIME
         {
@@ -116,15 +116,24 @@ impl FloorTracker {
             self.floors.history = history;
             return;
         }
-        self.times.advance(&seen.times, now.next_transaction);
-        if before.next_transaction <= seen.oldest_running {
+        self.times.advance(&observation.times, now.next_transaction);
+        if before.next_transaction <= observation.oldest_running {
             (self.settled, self.unsettled) = (before, now);
         }
         self.floors = Floors {
-            changes: seen.first.changes.min(seen.oldest_running),
-            journal_queue: seen.first.journal_queue.min(seen.oldest_running),
-            changed_blobs: seen.first.changed_blobs.min(self.settled.changed_blobs),
-            usage_deltas: seen.first.usage_deltas.min(self.settled.usage_deltas),
+            changes: observation.first.changes.min(observation.oldest_running),
+            journal_queue: observation
+                .first
+                .journal_queue
+                .min(observation.oldest_running),
+            changed_blobs: observation
+                .first
+                .changed_blobs
+                .min(self.settled.changed_blobs),
+            usage_deltas: observation
+                .first
+                .usage_deltas
+                .min(self.settled.usage_deltas),
             history,
         };
     }

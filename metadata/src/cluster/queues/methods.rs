@@ -19,9 +19,10 @@ impl Metadata {
     #[boxed]
     pub async fn pending_queues(&self) -> Result<BTreeSet<Queue>> {
         let (region, floors, times) = (&self.inner.region, self.queue_floors(), self.time_floors());
-        let (pending, seen) = run_query!(self.reader, queues::pending(region, floors, times))?;
-        if let Some(seen) = seen {
-            self.inner.floors.lock().advance(&seen);
+        let (pending, observation) =
+            run_query!(self.reader, queues::pending(region, floors, times))?;
+        if let Some(observation) = observation {
+            self.inner.floors.lock().advance(&observation);
         }
         Ok(pending)
     }

@@ -14,7 +14,7 @@ const OLD_TRANSACTIONS: u64 = 100;
 /// Safety margin, because a write timestamps its pending copy before it commits.
 const COMMIT_MS: u64 = 5000;
 
-/// The columns of a [`Sighting`].
+/// The columns of a [`TimeObservation`].
 pub(super) const COLUMNS: &str = "\
     (SELECT MIN(not_before_ms) FROM garbage WHERE not_before_ms >= garbage_floor), \
     (SELECT MIN(due_ms) FROM samples WHERE due_ms >= samples_floor), \
@@ -34,7 +34,7 @@ pub(crate) struct TimeFloors {
 }
 
 /// The result of one poll.
-pub(super) struct Sighting {
+pub(super) struct TimeObservation {
     /// The times of the first rows, or the present if that is earlier.
     first: TimeFloors,
     /// Number of transactions that have begun after the oldest snapshot.
@@ -51,7 +51,7 @@ pub(crate) struct TimeFloorTracker {
     since_ms: Option<u64>,
 }
 
-impl Sighting {
+impl TimeObservation {
     pub(super) fn read(row: &Row) -> Result<Self> {
         let now_ms = row.number(4)?;
         let first = |column| {
@@ -72,15 +72,15 @@ impl Sighting {
 }
 
 impl TimeFloorTracker {
-    pub(super) fn advance(&mut self, seen: &Sighting, next_transaction: u64) {
-        let oldest = next_transaction.saturating_sub(seen.snapshot_age);
+    pub(super) fn advance(&mut self, observation: &TimeObservation, next_transaction: u64) {
+        let oldest = next_transaction.saturating_sub(observation.snapshot_age);
         let is_old = std::mem::replace(&mut self.oldest_snapshot, oldest) == oldest
-            && seen.snapshot_age >= OLD_TRANSACTIONS;
-        let since_ms = *self.since_ms.get_or_insert(seen.now_ms);
-        if is_old && seen.now_ms.abs_diff(since_ms) < LIFETIME_MS {
+            && observation.snapshot_age >= OLD_TRANSACTIONS;
+        let since_ms = *self.since_ms.get_or_insert(observation.now_ms);
+        if is_old && observation.now_ms.abs_diff(since_ms) < LIFETIME_MS {
             self.floors = TimeFloors {
                 owed_copies: self.floors.owed_copies,
-                ..seen.first
+                ..observation.first
             };
         } else {
             (self.floors, self.since_ms) = (TimeFloors::default(), None);

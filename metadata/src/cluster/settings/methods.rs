@@ -65,7 +65,7 @@ impl Metadata {
     /// use `request_context`.
     #[boxed]
     pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
-        let row = run_query!(self.reader(Lookup), keys::one(access_key))?;
+        let row = run_query!(self.reader(Lookup), keys::find_row(access_key))?;
         Ok(row.map(|row| row.key))
     }
 
@@ -90,11 +90,11 @@ impl Metadata {
     #[boxed]
     pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
         run_command!(self, upsert_drives(drives))?;
-        self.learn_drives().await
+        self.reload_drive_numbers().await
     }
 
     /// Loads all committed drive numbers into the cache.
-    pub(crate) async fn learn_drives(&self) -> Result<()> {
+    pub(crate) async fn reload_drive_numbers(&self) -> Result<()> {
         let numbers = run_query!(self.reader, queries::drive_numbers())?;
         self.queried_drives().remember(numbers);
         Ok(())
@@ -113,7 +113,7 @@ impl Metadata {
         }
         let ids: Vec<_> = new.into_iter().collect();
         run_command!(self, number_drives(ids))?;
-        self.learn_drives().await
+        self.reload_drive_numbers().await
     }
 
     /// Converts drive numbers to drive ids. Reloads the numbers if one is not cached yet.
@@ -124,7 +124,7 @@ impl Metadata {
         if let Ok(done) = unpack(self.queried_drives()) {
             return Ok(done);
         }
-        self.learn_drives().await?;
+        self.reload_drive_numbers().await?;
         unpack(self.queried_drives()).map_err(|UnknownNumber(number)| {
             MetadataError::Corrupt(format!("there is no drive number {number}"))
         })

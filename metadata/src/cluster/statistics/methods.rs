@@ -14,18 +14,18 @@ const PAGE_ROWS: u64 = 10_000;
 const STATEMENT_ROWS: u64 = 1000;
 
 impl Metadata {
-    /// The noncurrent versions of these buckets, taken in their order. Stops after about `most` versions of any kind.
+    /// The noncurrent versions of these buckets, taken in their order. Stops after about `limit` versions of any kind.
     #[boxed]
     pub async fn noncurrent_bytes(
         &self,
         buckets: &[BucketSpace],
-        most: u64,
+        limit: u64,
     ) -> Result<CountedBytes> {
         let (mut counted, mut rows) = (CountedBytes::default(), 0);
         let may_have_some = |it: &&BucketSpace| it.has_versioning && it.version_bytes > 0;
         for bucket in buckets.iter().filter(may_have_some) {
             let (mut next, mut bytes) = (Some(Position::default()), 0);
-            while let Some(after) = next.as_ref().filter(|_| rows < most) {
+            while let Some(after) = next.as_ref().filter(|_| rows < limit) {
                 let page = run_query!(
                     self.reader,
                     space::version_page(bucket.id, after, PAGE_ROWS)

@@ -63,20 +63,20 @@ pub(crate) async fn version_page(
     }))
 }
 
-/// The overwritten versions that wait for a region. Stops after `most`.
+/// The overwritten versions that wait for a region. Stops after `limit`.
 #[query]
-pub async fn fallback_bytes(tx: &mut Tx<'_>, most: u64) -> Result<CountedBytes> {
+pub async fn fallback_bytes(tx: &mut Tx<'_>, limit: u64) -> Result<CountedBytes> {
     let sql = "SELECT COALESCE(name, ''), CAST(SUM(size) AS BIGINT), COUNT(*) \
                FROM (SELECT bucket_id, size FROM fallbacks ORDER BY uid LIMIT $1) AS front \
                LEFT JOIN buckets ON buckets.bucket_id = front.bucket_id GROUP BY name";
     let (mut by_bucket, mut rows) = (Vec::new(), 0);
-    for row in tx.fetch(sql, values![most + 1]).await? {
+    for row in tx.fetch(sql, values![limit + 1]).await? {
         by_bucket.push((row.text(0)?, row.number(1)?));
         rows += row.number(2)?;
     }
     Ok(CountedBytes {
         by_bucket,
-        is_partial: rows > most,
+        is_partial: rows > limit,
     })
 }
 

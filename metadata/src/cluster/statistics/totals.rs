@@ -6,13 +6,13 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Accuracy, Totals, Usage};
 use crate::sql::{Tx, values};
 
-/// Like `totals`, with each queue counted up to `most`. One statement reads all counts, so they are
+/// Like `totals`, with each queue counted up to `limit`. One statement reads all counts, so they are
 /// consistent.
 ///
-/// Reads at most `most + 1` entries of each queue. A blob that a copy still uses can be in the
+/// Reads at most `limit + 1` entries of each queue. A blob that a copy still uses can be in the
 /// garbage queue. It adds no bytes, because the sweep will keep it.
 #[query]
-pub async fn totals_up_to(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
+pub async fn totals_up_to(tx: &mut Tx<'_>, limit: u64) -> Result<Totals> {
     // With `state = 'open'` and no statistics, PostgreSQL would read and sort all open uploads.
     let row = tx
         .fetch_one(
@@ -28,11 +28,11 @@ pub async fn totals_up_to(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
              WHERE blobs.blob_id = front.blob_id \
              AND (SELECT 1 FROM slices WHERE slices.blob_id = front.blob_id LIMIT 1) IS NULL)), 0) AS BIGINT) AS bytes \
              FROM (SELECT DISTINCT blob_id FROM garbage ORDER BY blob_id LIMIT $1) AS front) AS deleted",
-            values![most + 1],
+            values![limit + 1],
         )
         .await?;
     let row = row.ok_or_else(|| MetadataError::Corrupt("no totals".to_owned()))?;
-    let accuracy = |column| match row.number(column)? > most {
+    let accuracy = |column| match row.number(column)? > limit {
         true => Ok::<_, MetadataError>(Accuracy::AtLeast),
         false => Ok(Accuracy::Exact),
     };
@@ -54,23 +54,23 @@ pub async fn totals_up_to(tx: &mut Tx<'_>, most: u64) -> Result<Totals> {
         uploads_accuracy: accuracy(7)?,
     };
     if totals.debts_accuracy == Accuracy::AtLeast {
-        add_indexed_debts(tx, most, &mut totals).await?;
+        add_indexed_debts(tx, limit, &mut totals).await?;
     }
     Ok(totals)
 }
 
 /// Uses the placement index's number of debts if that is at least as high. The index lags slightly.
-async fn add_indexed_debts(tx: &mut Tx<'_>, most: u64, totals: &mut Totals) -> Result<()> {
+async fn add_indexed_debts(tx: &mut Tx<'_>, limit: u64, totals: &mut Totals) -> Result<()> {
     let sql = "SELECT CAST(COALESCE(SUM(blobs), 0) AS BIGINT), CAST(COALESCE(SUM(blobs * debts), 0) AS BIGINT), \
                COUNT(*), (SELECT COUNT(*) FROM placement_index WHERE backfill_after IS NULL) \
                FROM (SELECT blobs, debts FROM placement_sets WHERE urgency IS NOT NULL \
                ORDER BY region, urgency, set_id LIMIT $1) AS front";
-    if let Some(row) = tx.fetch_one(sql, values![most + 1]).await?
+    if let Some(row) = tx.fetch_one(sql, values![limit + 1]).await?
         && row.number(1)? >= totals.debts
     {
         totals.blobs_at_risk = totals.blobs_at_risk.max(row.number(0)?);
         totals.debts = row.number(1)?;
-        if row.number(2)? <= most && row.truth(3)? {
+        if row.number(2)? <= limit && row.truth(3)? {
             totals.debts_accuracy = Accuracy::Estimate;
         }
     }

@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::checks::commit_times::{CommitTimes, SLOW_COMMIT, SLOW_COMMIT_IN_REGIONS};
 use super::checks::standby_rule::StandbyRule;
-use super::checks::warnings::Checked;
+use super::checks::warnings::SettingsReport;
 use super::late;
 use super::pool::loans::Silence;
 use super::pool::{Pool, Pooled};
@@ -47,7 +47,7 @@ use crate::engine::requester::Requester;
 use crate::engine::servers::address_of;
 use crate::error::{MetadataError, Result};
 use crate::sql::{Tx, prepared};
-use hosts::PATIENCE;
+use hosts::RESPONSE_TIMEOUT;
 use isolation::CUT_OFF;
 
 /// Connections that were idle for longer are pinged before use.
@@ -57,12 +57,12 @@ const TRUSTED_IDLE_IN_REGIONS: Duration = Duration::from_secs(60);
 
 /// How long a failover may take. It takes 20 to 25 s when the old leader's machine dies. Requests
 /// wait during this time, and are refused at once after it.
-const CHOOSING: Duration = Duration::from_secs(40);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Maximum number of requests that may wait for a leader at once.
-const WAITING: usize = 4096;
+const MAX_WAITING: usize = 4096;
 
-pub(super) const AWAY: &str = "PostgreSQL can't be reached";
+pub(super) const OFFLINE: &str = "PostgreSQL can't be reached";
 const UNCONFIRMED: &str =
     "waiting for a synchronous standby to catch up with the newly started PostgreSQL leader";
 const UNLEASED: &str =
@@ -85,41 +85,41 @@ pub(crate) struct Leader {
     writes: Arc<ClientQueue>,
     standby_rule: Option<StandbyRule>,
     /// Cancelled when another server leads. All work running on this server is then abandoned.
-    over: CancellationToken,
+    replaced: CancellationToken,
     /// Also abandons the running work, but this server may be used again.
     cut_off: Notify,
 }
 
 /// What a request needs the leader for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum Access {
     Reads,
     Writes,
 }
 
 /// Why work on a leader was abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lapse {
+pub(crate) enum AbortCause {
     /// The deadline passed.
     Late,
     /// Another server leads, or none does.
-    Over,
+    Replaced,
     /// The connection stopped responding.
     Silent,
 }
 
-impl From<Lapse> for MetadataError {
-    fn from(lapse: Lapse) -> Self {
-        match lapse {
-            Lapse::Late => late(),
-            Lapse::Silent => Self::Unavailable(SILENT.to_owned()),
-            Lapse::Over => Self::Unavailable(AWAY.to_owned()),
+impl From<AbortCause> for MetadataError {
+    fn from(abort_cause: AbortCause) -> Self {
+        match abort_cause {
+            AbortCause::Late => late(),
+            AbortCause::Silent => Self::Unavailable(SILENT.to_owned()),
+            AbortCause::Replaced => Self::Unavailable(OFFLINE.to_owned()),
         }
     }
 }
 
 /// The latest observations of the leader watch.
-struct View {
+struct LeaderView {
     leader: Option<Arc<Leader>>,
     /// Whether a standby has all the data that the leader had when it was found.
     is_confirmed: bool,
@@ -129,10 +129,10 @@ struct View {
     trouble: Option<String>,
     /// Warnings for the operator.
     warnings: Vec<String>,
-    /// See [`Checked::lacks_standby`]. Only reported: requests still wait for the standby.
+    /// See [`SettingsReport::lacks_standby`]. Only reported: requests still wait for the standby.
     lacks_standby: bool,
     /// Number of commits so far that may not have reached any standby.
-    doubts: u64,
+    doubtful_commits: u64,
     /// Whether one of those commits is visible to other transactions.
     is_exposed: bool,
     /// Whether one of those commits is still waiting for a standby.
@@ -141,10 +141,10 @@ struct View {
     lease_until: Option<Instant>,
     /// See `isolation.rs`.
     is_majority_silent: bool,
-    looks: u64,
+    check_count: u64,
 }
 
-impl View {
+impl LeaderView {
     fn misses_leader(&self) -> bool {
         let is_overdue = |end| end < Instant::now() + read_lease::OVERDUE;
         self.absence.is_some() || self.lease_until.is_some_and(is_overdue)
@@ -169,14 +169,14 @@ enum Absence {
     /// A problem that waiting does not fix, with its reason.
     Unusable(String),
     /// No reachable server leads. Holds the reason that clients are given.
-    Away(&'static str),
+    Offline(&'static str),
     /// No standby has confirmed the leader's data.
     Unconfirmed,
 }
 
 /// The leader's state, which the watch writes and requests read.
-pub(super) struct Seen {
-    view: Sender<View>,
+pub(super) struct LeaderState {
+    view: Sender<LeaderView>,
     wake: Notify,
     suspicion: AtomicBool,
     /// See [`super::PostgresEngine::found_promoted`].
@@ -187,8 +187,8 @@ pub(super) struct Seen {
 }
 
 /// Whether a request proceeds, waits or is refused.
-enum Advice {
-    Go(Arc<Leader>),
+enum Admission {
+    Proceed(Arc<Leader>),
     Wait(&'static str),
     Refuse(String),
 }
@@ -199,13 +199,13 @@ impl Leader {
         &self,
         deadline: Instant,
         work: F,
-    ) -> Result<F::Output, Lapse> {
+    ) -> Result<F::Output, AbortCause> {
         tokio::select! {
             biased;
             output = work => Ok(output),
-            () = self.over.cancelled() => Err(Lapse::Over),
-            () = self.cut_off.notified() => Err(Lapse::Over),
-            () = sleep_until(deadline) => Err(Lapse::Late),
+            () = self.replaced.cancelled() => Err(AbortCause::Replaced),
+            () = self.cut_off.notified() => Err(AbortCause::Replaced),
+            () = sleep_until(deadline) => Err(AbortCause::Late),
         }
     }
 
@@ -215,11 +215,11 @@ impl Leader {
         silent: &Silence,
         deadline: Instant,
         work: F,
-    ) -> Result<F::Output, Lapse> {
+    ) -> Result<F::Output, AbortCause> {
         tokio::select! {
             biased;
             output = work => Ok(output),
-            lapse = self.during(deadline, silent.found()) => lapse.and(Err(Lapse::Silent)),
+            abort_cause = self.during(deadline, silent.found()) => abort_cause.and(Err(AbortCause::Silent)),
         }
     }
 
@@ -238,10 +238,10 @@ impl Leader {
         self.commit_times.lock()
     }
 
-    pub(super) const fn queue(&self, need: Need) -> &Arc<ClientQueue> {
-        match need {
-            Need::Reads => &self.reads,
-            Need::Writes => &self.writes,
+    pub(super) const fn queue(&self, access: Access) -> &Arc<ClientQueue> {
+        match access {
+            Access::Reads => &self.reads,
+            Access::Writes => &self.writes,
         }
     }
 
@@ -251,21 +251,21 @@ impl Leader {
 }
 
 /// The methods that requests use.
-impl Seen {
+impl LeaderState {
     pub(super) fn new(failover: Option<Failover>, max_connections: u32) -> Self {
-        let view = View {
+        let view = LeaderView {
             leader: None,
             is_confirmed: false,
             absence: None,
             trouble: None,
             warnings: Vec::new(),
             lacks_standby: false,
-            doubts: 0,
+            doubtful_commits: 0,
             is_exposed: false,
             is_stalled: false,
             lease_until: None,
             is_majority_silent: false,
-            looks: 0,
+            check_count: 0,
         };
         Self {
             view: Sender::new(view),
@@ -274,7 +274,7 @@ impl Seen {
             found_promoted: AtomicBool::new(false),
             failover,
             max_connections,
-            waiting: Semaphore::new(WAITING),
+            waiting: Semaphore::new(MAX_WAITING),
         }
     }
 
@@ -297,38 +297,38 @@ impl Seen {
         self.view.borrow().warnings.clone()
     }
 
-    fn advise(&self, need: Need) -> Advice {
+    fn admission(&self, access: Access) -> Admission {
         let view = self.view.borrow();
         if view.is_cut_off() {
-            return Advice::Refuse(CUT_OFF.to_owned());
+            return Admission::Refuse(CUT_OFF.to_owned());
         }
         if let Some((absence, since)) = &view.absence {
-            let (why, may_end) = match absence {
-                Absence::Unusable(why) => return Advice::Refuse(why.clone()),
-                Absence::Away(why) => (*why, self.waits_for_leader()),
+            let (reason, may_end) = match absence {
+                Absence::Unusable(reason) => return Admission::Refuse(reason.clone()),
+                Absence::Offline(reason) => (*reason, self.waits_for_leader()),
                 Absence::Unconfirmed => (UNCONFIRMED, true),
             };
-            return if may_end && since.elapsed() < CHOOSING {
-                Advice::Wait(why)
+            return if may_end && since.elapsed() < FAILOVER_TIMEOUT {
+                Admission::Wait(reason)
             } else {
-                Advice::Refuse(why.to_owned())
+                Admission::Refuse(reason.to_owned())
             };
         }
-        if need == Need::Writes {
+        if access == Access::Writes {
             if let Some(trouble) = &view.trouble {
-                return Advice::Refuse(trouble.clone());
+                return Admission::Refuse(trouble.clone());
             }
             if view.is_stalled {
-                return Advice::Refuse(TIMED_OUT.to_owned());
+                return Admission::Refuse(TIMED_OUT.to_owned());
             }
         }
         match view
             .lease_until
             .and_then(|end| Instant::now().checked_duration_since(end))
         {
-            Some(since) if since < CHOOSING => return Advice::Wait(UNLEASED),
+            Some(since) if since < FAILOVER_TIMEOUT => return Admission::Wait(UNLEASED),
             Some(_) => {
-                return Advice::Refuse(match &view.trouble {
+                return Admission::Refuse(match &view.trouble {
                     Some(trouble) => format!("{UNLEASED}: {trouble}"),
                     None => UNLEASED.to_owned(),
                 });
@@ -336,14 +336,14 @@ impl Seen {
             None => {}
         }
         match &view.leader {
-            Some(leader) if !view.is_exposed => Advice::Go(Arc::clone(leader)),
-            _ => Advice::Wait(STALLED),
+            Some(leader) if !view.is_exposed => Admission::Proceed(Arc::clone(leader)),
+            _ => Admission::Wait(STALLED),
         }
     }
 
     /// The leader's region, if there is a leader and the servers are known to be in several regions.
     pub(super) fn leader_region(&self) -> Option<Region> {
-        let Advice::Go(leader) = self.advise(Need::Reads) else {
+        let Admission::Proceed(leader) = self.admission(Access::Reads) else {
             return None;
         };
         Some(leader.standby_rule.as_ref()?.leader_region().clone())
@@ -351,7 +351,7 @@ impl Seen {
 
     /// Whether a query would be sent to a leader without waiting for one.
     pub(super) fn is_ready(&self) -> bool {
-        matches!(self.advise(Need::Reads), Advice::Go(_))
+        matches!(self.admission(Access::Reads), Admission::Proceed(_))
     }
 
     /// Whether there is no leader, or no standby has confirmed it for some seconds.
@@ -365,33 +365,33 @@ impl Seen {
 
     /// Returns the reason why a request would be refused now. A request that would wait is not
     /// refused.
-    pub(super) fn refusal(&self, need: Need) -> Result<(), String> {
-        match self.advise(need) {
-            Advice::Go(_) | Advice::Wait(_) => Ok(()),
-            Advice::Refuse(why) => Err(why),
+    pub(super) fn refusal(&self, access: Access) -> Result<(), String> {
+        match self.admission(access) {
+            Admission::Proceed(_) | Admission::Wait(_) => Ok(()),
+            Admission::Refuse(reason) => Err(reason),
         }
     }
 
     /// Why a write would wait or be refused now.
     pub(super) fn can_commit(&self) -> Result<(), String> {
-        match self.advise(Need::Writes) {
-            Advice::Go(_) if self.view.borrow().lacks_standby => Err(STALLED.to_owned()),
-            Advice::Go(_) => Ok(()),
-            Advice::Wait(why) => Err(why.to_owned()),
-            Advice::Refuse(why) => Err(why),
+        match self.admission(Access::Writes) {
+            Admission::Proceed(_) if self.view.borrow().lacks_standby => Err(STALLED.to_owned()),
+            Admission::Proceed(_) => Ok(()),
+            Admission::Wait(reason) => Err(reason.to_owned()),
+            Admission::Refuse(reason) => Err(reason),
         }
     }
 
     /// See [`ClientQueue::admits`]. Without a leader, requests wait for one instead.
-    pub(super) fn admits(&self, need: Need, in_sets: u32) -> bool {
-        match self.advise(need) {
-            Advice::Go(leader) => leader.queue(need).admits(in_sets),
-            Advice::Wait(_) | Advice::Refuse(_) => true,
+    pub(super) fn admits(&self, access: Access, in_sets: u32) -> bool {
+        match self.admission(access) {
+            Admission::Proceed(leader) => leader.queue(access).admits(in_sets),
+            Admission::Wait(_) | Admission::Refuse(_) => true,
         }
     }
 
     pub(super) fn slow_database(&self) -> Option<SlowDatabase> {
-        let Advice::Go(leader) = self.advise(Need::Writes) else {
+        let Admission::Proceed(leader) = self.admission(Access::Writes) else {
             return None;
         };
         let median = leader.commit_times().slow_median()?;
@@ -403,19 +403,21 @@ impl Seen {
 
     /// Fails if the watch reaches the leader and requests do not.
     pub(super) fn pool_health(&self) -> Result<(), String> {
-        match self.advise(Need::Reads) {
-            Advice::Go(leader) if leader.pool.is_unresponsive() => Err(UNRESPONSIVE.to_owned()),
+        match self.admission(Access::Reads) {
+            Admission::Proceed(leader) if leader.pool.is_unresponsive() => {
+                Err(UNRESPONSIVE.to_owned())
+            }
             _ => Ok(()),
         }
     }
 
     /// Returns the leader, waiting until there is one whose data can be trusted.
-    pub(super) async fn leader(&self, need: Need, deadline: Instant) -> Result<Arc<Leader>> {
-        let refused = |why: String| Err(MetadataError::Unavailable(why));
-        match self.advise(need) {
-            Advice::Go(leader) => return Ok(leader),
-            Advice::Refuse(why) => return refused(why),
-            Advice::Wait(_) => {}
+    pub(super) async fn leader(&self, access: Access, deadline: Instant) -> Result<Arc<Leader>> {
+        let refused = |reason: String| Err(MetadataError::Unavailable(reason));
+        match self.admission(access) {
+            Admission::Proceed(leader) => return Ok(leader),
+            Admission::Refuse(reason) => return refused(reason),
+            Admission::Wait(_) => {}
         }
         let Ok(_place) = self.waiting.try_acquire() else {
             return refused("too many requests are waiting for a PostgreSQL leader".to_owned());
@@ -423,12 +425,12 @@ impl Seen {
         let mut view = self.view.subscribe();
         loop {
             view.mark_unchanged();
-            match self.advise(need) {
-                Advice::Go(leader) => return Ok(leader),
-                Advice::Refuse(why) => return refused(why),
-                Advice::Wait(why) => {
+            match self.admission(access) {
+                Admission::Proceed(leader) => return Ok(leader),
+                Admission::Refuse(reason) => return refused(reason),
+                Admission::Wait(reason) => {
                     if !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(()))) {
-                        return refused(why.to_owned());
+                        return refused(reason.to_owned());
                     }
                 }
             }
@@ -439,14 +441,14 @@ impl Seen {
     pub(super) async fn connection(
         &self,
         leader: &Leader,
-        need: Need,
+        access: Access,
         requester: &Requester,
         deadline: Instant,
     ) -> Result<Pooled> {
         let mut view = self.view.subscribe();
         let trusted_idle = view.borrow().trusted_idle();
         let connection = async {
-            let place = leader.queue(need).enter(requester).await;
+            let place = leader.queue(access).enter(requester).await;
             let connection = leader.pool.acquire(trusted_idle).await;
             connection.map(|it| it.holding(place))
         };
@@ -454,36 +456,36 @@ impl Seen {
             tokio::select! {
                 biased;
                 connection = connection => Ok(connection?),
-                _ = view.wait_for(|view| view.absence.is_some()) => Err(Lapse::Over.into()),
+                _ = view.wait_for(|view| view.absence.is_some()) => Err(AbortCause::Replaced.into()),
             }
         });
         acquired.await?
     }
 
     /// Makes the watch check the leader after a failure, and waits for that check.
-    pub(super) async fn look_again(&self, deadline: Instant) {
+    pub(super) async fn recheck(&self, deadline: Instant) {
         let mut view = self.view.subscribe();
-        let looks = view.borrow().looks;
+        let check_count = view.borrow().check_count;
         self.wake.notify_one();
-        let looked = view.wait_for(|view| view.looks != looks || view.is_cut_off());
+        let checked = view.wait_for(|view| view.check_count != check_count || view.is_cut_off());
         // The caller checks the deadline itself.
-        let _ = timeout_at(deadline, looked).await;
+        let _ = timeout_at(deadline, checked).await;
     }
 
     /// Records a commit that is visible to other transactions and may not have reached any standby.
     pub(super) fn expose(&self) {
-        self.doubt(|view| view.is_exposed = true);
+        self.record_doubtful_commit(|view| view.is_exposed = true);
     }
 
     /// Records a commit that timed out while it waited for a standby.
     pub(super) fn stall(&self) {
-        self.doubt(|view| view.is_stalled = true);
+        self.record_doubtful_commit(|view| view.is_stalled = true);
     }
 
-    fn doubt(&self, what: impl FnOnce(&mut View)) {
+    fn record_doubtful_commit(&self, change: impl FnOnce(&mut LeaderView)) {
         self.view.send_modify(|view| {
-            view.doubts += 1;
-            what(view);
+            view.doubtful_commits += 1;
+            change(view);
         });
         self.wake.notify_one();
     }
@@ -518,7 +520,7 @@ pub(super) async fn pin(
 }
 
 /// The methods that the watch uses.
-impl Seen {
+impl LeaderState {
     /// Returns the marker of the most recent leader, or 0 if there has been none.
     pub(super) fn marker(&self) -> i64 {
         let view = self.view.borrow();
@@ -544,7 +546,7 @@ impl Seen {
     }
 
     /// Records that the same server is still the leader.
-    pub(super) fn goes_on(&self) {
+    pub(super) fn mark_still_leading(&self) {
         self.view.send_modify(|view| {
             if let Some(leader) = &view.leader {
                 leader.pool.discard_idle();
@@ -561,7 +563,7 @@ impl Seen {
         marker: i64,
         standby_rule: Option<StandbyRule>,
     ) {
-        let over = CancellationToken::new();
+        let replaced = CancellationToken::new();
         let leader = Leader {
             marker,
             address: address_of(options),
@@ -569,11 +571,11 @@ impl Seen {
                 Some(_) => SLOW_COMMIT_IN_REGIONS,
                 None => SLOW_COMMIT,
             })),
-            pool: self.pool(options, marker, &over),
+            pool: self.pool(options, marker, &replaced),
             reads: ClientQueue::for_reads(self.max_connections),
             writes: ClientQueue::new(self.max_connections),
             standby_rule,
-            over,
+            replaced,
             cut_off: Notify::new(),
         };
         let mut former = None;
@@ -586,7 +588,7 @@ impl Seen {
         });
         if let Some(former) = former {
             tracing::warn!("PostgreSQL restarted or has a new leader");
-            former.over.cancel();
+            former.replaced.cancel();
             tokio::spawn(async move { former.pool.close().await });
         }
     }
@@ -595,18 +597,18 @@ impl Seen {
         self: &Arc<Self>,
         options: &PgConnectOptions,
         marker: i64,
-        over: &CancellationToken,
+        replaced: &CancellationToken,
     ) -> Arc<Pool> {
         // Weak, because the view owns the pool.
-        let (seen, over) = (Arc::downgrade(self), over.clone());
+        let (leader_state, replaced) = (Arc::downgrade(self), replaced.clone());
         Pool::new(
             options,
             self.max_connections,
             Box::new(move |connection| {
-                let (seen, over) = (seen.upgrade(), over.clone());
+                let (leader_state, replaced) = (leader_state.upgrade(), replaced.clone());
                 Box::pin(async move {
-                    let seen = seen.ok_or(sqlx::Error::PoolClosed)?;
-                    seen.admit(connection, marker, &over).await
+                    let leader_state = leader_state.ok_or(sqlx::Error::PoolClosed)?;
+                    leader_state.admit(connection, marker, &replaced).await
                 })
             }),
         )
@@ -625,14 +627,14 @@ impl Seen {
         &self,
         connection: &mut PgConnection,
         marker: i64,
-        over: &CancellationToken,
+        replaced: &CancellationToken,
     ) -> Result<(), sqlx::Error> {
         let share = sqlx::query_scalar(SHARE).bind(marker);
         let is_marked: bool = share.fetch_one(&mut *connection).await?;
         if !is_marked && !mutant::active(Mutant::ListFromReplica) {
             self.wake.notify_one();
             // The waiting request gives up as soon as the new leader is known.
-            let _ = timeout(PATIENCE, over.cancelled()).await;
+            let _ = timeout(RESPONSE_TIMEOUT, replaced.cancelled()).await;
             return Err(sqlx::Error::PoolClosed);
         }
         let synchronous = pin(connection, self.needs_standby()).await?;
@@ -644,12 +646,12 @@ impl Seen {
     }
 
     /// Records that the standbys have all the data that the leader had when its count of doubtful
-    /// commits was `doubts`.
-    pub(super) fn believe(&self, doubts: u64) {
+    /// commits was `doubtful_commits`.
+    pub(super) fn mark_confirmed(&self, doubtful_commits: u64) {
         self.view.send_modify(|view| {
             (view.is_confirmed, view.absence) = (true, None);
             view.lacks_standby = false;
-            if view.doubts == doubts {
+            if view.doubtful_commits == doubtful_commits {
                 (view.is_exposed, view.is_stalled) = (false, false);
             }
         });
@@ -657,7 +659,7 @@ impl Seen {
 
     /// Records a check of the leader. `trouble` is the reason why its commits could be lost, if
     /// there is one.
-    pub(super) fn looked(&self, trouble: Option<String>) {
+    pub(super) fn record_check(&self, trouble: Option<String>) {
         self.view.send_modify(|view| {
             if view.trouble != trouble {
                 match &trouble {
@@ -670,20 +672,20 @@ impl Seen {
                 }
                 view.trouble = trouble;
             }
-            view.looks += 1;
+            view.check_count += 1;
         });
     }
 
-    /// Records that no server leads. `why` is for the log, `shown` for clients.
-    pub(super) fn away(&self, why: &str, shown: &'static str) {
+    /// Records that no server leads. `reason` is for the log, `client_message` for clients.
+    pub(super) fn mark_offline(&self, reason: &str, client_message: &'static str) {
         self.view.send_modify(|view| {
-            if let Some((Absence::Away(known), _)) = &mut view.absence {
-                *known = shown;
+            if let Some((Absence::Offline(known), _)) = &mut view.absence {
+                *known = client_message;
             } else {
-                tracing::warn!("PostgreSQL is unavailable: {why}");
-                view.absence = Some((Absence::Away(shown), Instant::now()));
+                tracing::warn!("PostgreSQL is unavailable: {reason}");
+                view.absence = Some((Absence::Offline(client_message), Instant::now()));
             }
-            view.looks += 1;
+            view.check_count += 1;
         });
     }
 
@@ -703,30 +705,30 @@ impl Seen {
         });
     }
 
-    /// Refuses requests at once until a leader is found. `why` is for the log, `shown` for clients.
-    pub(super) fn unusable(&self, why: &str, shown: &str) {
-        let absence = Absence::Unusable(shown.to_owned());
+    /// Refuses requests at once until a leader is found. `reason` is for the log, `client_message` for clients.
+    pub(super) fn mark_unusable(&self, reason: &str, client_message: &str) {
+        let absence = Absence::Unusable(client_message.to_owned());
         self.view.send_modify(|view| {
             if view
                 .absence
                 .as_ref()
                 .is_none_or(|(known, _)| *known != absence)
             {
-                tracing::error!("PostgreSQL can't be used: {why}");
+                tracing::error!("PostgreSQL can't be used: {reason}");
                 view.absence = Some((absence, Instant::now()));
             }
-            view.looks += 1;
+            view.check_count += 1;
         });
     }
 
-    /// Like `unusable`, for a handle that never searches for a leader. Logs no error.
-    pub(super) fn refuse_all(&self, shown: &str) {
-        let absence = (Absence::Unusable(shown.to_owned()), Instant::now());
+    /// Like `mark_unusable`, for a handle that never searches for a leader. Logs no error.
+    pub(super) fn refuse_all(&self, client_message: &str) {
+        let absence = (Absence::Unusable(client_message.to_owned()), Instant::now());
         self.view.send_modify(|view| view.absence = Some(absence));
     }
 
     /// Replaces the warnings, logs those that are new, and sets the pool's share.
-    pub(super) fn warn(&self, checked: Checked) {
+    pub(super) fn warn(&self, checked: SettingsReport) {
         let warnings = checked.warnings;
         self.view.send_modify(|view| {
             for warning in warnings.iter().filter(|it| !view.warnings.contains(it)) {
@@ -741,8 +743,8 @@ impl Seen {
     }
 
     /// Returns the number of commits so far that may not have reached any standby.
-    pub(super) fn doubts(&self) -> u64 {
-        self.view.borrow().doubts
+    pub(super) fn doubtful_commits(&self) -> u64 {
+        self.view.borrow().doubtful_commits
     }
 
     /// Returns and clears the flag that a new connection had an unsafe `synchronous_commit`.
@@ -751,7 +753,7 @@ impl Seen {
     }
 
     /// Waits until a request needs the leader to be checked.
-    pub(super) async fn woken(&self) {
+    pub(super) async fn check_requested(&self) {
         self.wake.notified().await;
     }
 

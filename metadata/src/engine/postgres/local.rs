@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Shared;
-use super::leader::hosts::PATIENCE;
+use super::leader::hosts::RESPONSE_TIMEOUT;
 use super::leader::progress::Progress;
 use super::replica::{Replica, ReplicaState};
 use crate::config::postgres_url;
@@ -34,11 +34,11 @@ pub(crate) struct LocalReads {
     shared: Arc<Shared>,
     /// The position saved by the previous run. Set only in a process that started without a leader.
     saved: Option<LogPosition>,
-    known: Mutex<Known>,
+    observations: Mutex<Observations>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Observations {
     /// Positions of the leader, oldest first.
     samples: VecDeque<(Instant, LogPosition)>,
     replica: Option<Arc<Replica>>,
@@ -50,30 +50,34 @@ struct Known {
 impl LocalReads {
     /// Returns the local server, if it responds and belongs to the leader's cluster.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
-        let known = self.known.lock();
-        let replica = known.replica.clone()?;
+        let observations = self.observations.lock();
+        let replica = observations.replica.clone()?;
         let position = replica.state().progress.position;
         let is_usable = match self.saved {
             Some(saved) => position.includes(saved),
-            None => position.system == known.samples.back()?.1.system,
+            None => position.system == observations.samples.back()?.1.system,
         };
         is_usable.then_some(replica)
     }
 
     /// See [`crate::Metadata::position_to_save`].
     pub(crate) fn position_to_save(&self) -> Option<LogPosition> {
-        let known = self.known.lock();
-        let (last_seen, newest) = *known.samples.back()?;
-        let recent = known.samples.iter().rev().take_while(|(at, sample)| {
-            (sample.system, sample.timeline) == (newest.system, newest.timeline)
-                && last_seen.duration_since(*at) <= SAVED_POSITION_AGE
-        });
+        let observations = self.observations.lock();
+        let (last_seen, newest) = *observations.samples.back()?;
+        let recent = observations
+            .samples
+            .iter()
+            .rev()
+            .take_while(|(at, sample)| {
+                (sample.system, sample.timeline) == (newest.system, newest.timeline)
+                    && last_seen.duration_since(*at) <= SAVED_POSITION_AGE
+            });
         recent.last().map(|(_, sample)| *sample)
     }
 
     /// A bucket's default mode, as the local server had it about a second ago.
     pub(crate) fn default_mode(&self, bucket: &str) -> ReadMode {
-        self.known
+        self.observations
             .lock()
             .defaults
             .get(bucket)
@@ -98,7 +102,7 @@ impl LocalReads {
         };
         let replica = self.replica()?;
         let mut state = *replica.state();
-        let leader_seen = self.known.lock().samples.back().map(|(at, _)| *at);
+        let leader_seen = self.observations.lock().samples.back().map(|(at, _)| *at);
         let mut pauses = CATCH_UP_PAUSES_MS.into_iter();
         loop {
             let staleness = state.complete_until.map(|moment| moment.elapsed());
@@ -111,7 +115,9 @@ impl LocalReads {
             let prefers_leader = !is_standby || !is_within(MAX_STALENESS_WITH_LEADER);
             // The log position of a server that is not a standby includes commits that are not
             // visible yet.
-            if (prefers_leader && self.shared.seen.is_ready()) || (!is_standby && floor.is_some()) {
+            if (prefers_leader && self.shared.leader_state.is_ready())
+                || (!is_standby && floor.is_some())
+            {
                 return None;
             }
             // A failover must not bring back a standby that was too stale before it.
@@ -132,15 +138,17 @@ impl LocalReads {
     }
 
     fn record(&self, replica: &Replica, progress: Progress) -> ReplicaState {
-        let known = self.known.lock();
+        let observations = self.observations.lock();
         let at = progress.position;
         // A sample from an earlier timeline may be from a leader that had been replaced already.
-        let mut samples = known.samples.iter().rev();
+        let mut samples = observations.samples.iter().rev();
         let replayed =
             samples.find(|(_, sample)| sample.timeline == at.timeline && at.includes(*sample));
         let mut state = replica.state();
         state.progress = progress;
-        state.complete_until = state.complete_until.max(replayed.map(|(asked, _)| *asked));
+        state.complete_until = state
+            .complete_until
+            .max(replayed.map(|(sent_at, _)| *sent_at));
         *state
     }
 }
@@ -157,7 +165,7 @@ impl LocalReads {
         let local = Arc::new(Self {
             shared,
             saved,
-            known: Mutex::default(),
+            observations: Mutex::default(),
         });
         let this = Arc::clone(&local);
         tokio::spawn(async move {
@@ -170,15 +178,15 @@ impl LocalReads {
 
     async fn sample_leader(&self) {
         loop {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             if let Ok(Ok(position)) =
-                timeout(PATIENCE, self.shared.position(&Requester::Process)).await
+                timeout(RESPONSE_TIMEOUT, self.shared.position(&Requester::Process)).await
             {
-                let samples = &mut self.known.lock().samples;
+                let samples = &mut self.observations.lock().samples;
                 if samples.len() == MAX_SAMPLES {
                     samples.pop_front();
                 }
-                samples.push_back((asked, position));
+                samples.push_back((sent_at, position));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -202,17 +210,17 @@ impl LocalReads {
         let opening = Replica::open(
             &mut monitor,
             options,
-            self.shared.seen.pool_size(),
+            self.shared.leader_state.pool_size(),
             &self.shared.engine_context,
         );
         let replica = Arc::new(in_time(opening).await?);
-        self.known.lock().replica = Some(Arc::clone(&replica));
+        self.observations.lock().replica = Some(Arc::clone(&replica));
         tracing::info!("the PostgreSQL server {name} serves local reads");
         loop {
             in_time(self.check_schema(&mut monitor)).await?;
             let defaults = in_time(default_modes(&mut monitor)).await?;
-            self.known.lock().defaults = defaults;
-            let checked = timeout(PATIENCE, replica.check_pool(&mut monitor)).await;
+            self.observations.lock().defaults = defaults;
+            let checked = timeout(RESPONSE_TIMEOUT, replica.check_pool(&mut monitor)).await;
             checked.map_err(std::io::Error::from)?;
             for _ in 0..POLLS_PER_DEFAULTS {
                 self.record(&replica, in_time(Progress::of(&mut monitor)).await?);
@@ -233,13 +241,13 @@ impl LocalReads {
 
     /// Retires the current replica. Returns whether there was one.
     fn retire_replica(&self) -> bool {
-        let replica = self.known.lock().replica.take();
+        let replica = self.observations.lock().replica.take();
         replica.inspect(|replica| replica.retire()).is_some()
     }
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, sqlx::Error> {
-    timeout(PATIENCE, work)
+    timeout(RESPONSE_TIMEOUT, work)
         .await
         .map_err(std::io::Error::from)?
 }

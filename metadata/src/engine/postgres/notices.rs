@@ -20,7 +20,7 @@ const TARGET: &str = "sqlx::postgres::notice";
 
 /// One shared dispatcher, because creating a dispatcher rebuilds the interest cache of every log
 /// call site.
-static EAR: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(WarningSubscriber));
+static DISPATCHER: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(WarningSubscriber));
 
 thread_local! {
     /// The warning captured while a future was polled on this thread.
@@ -29,18 +29,18 @@ thread_local! {
 
 /// Awaits a statement, and returns its result and the last warning that came with it. The kind of
 /// warning is unknown, because sqlx drops its code and its text is in the server's language.
-pub(super) async fn hearing<F: Future>(statement: F) -> (F::Output, Option<String>) {
+pub(super) async fn with_warning<F: Future>(statement: F) -> (F::Output, Option<String>) {
     let mut statement = pin!(statement);
-    let mut heard = None;
-    let answer = poll_fn(|context| {
-        let polled = dispatcher::with_default(&EAR, || statement.as_mut().poll(context));
+    let mut last_warning = None;
+    let response = poll_fn(|context| {
+        let polled = dispatcher::with_default(&DISPATCHER, || statement.as_mut().poll(context));
         if let Some(warning) = HEARD.take() {
-            heard = Some(warning);
+            last_warning = Some(warning);
         }
         polled
     })
     .await;
-    (answer, heard)
+    (response, last_warning)
 }
 
 /// A subscriber that receives only PostgreSQL's warnings.
@@ -99,8 +99,8 @@ mod tests {
                 tracing::warn!("of somebody else");
                 7
             };
-            assert_eq!(hearing(statement).await, (7, Some("first".to_owned())));
-            assert_eq!(hearing(async { 8 }).await, (8, None));
+            assert_eq!(with_warning(statement).await, (7, Some("first".to_owned())));
+            assert_eq!(with_warning(async { 8 }).await, (8, None));
         }
     }
 }

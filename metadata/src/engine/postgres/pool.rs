@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::BEGIN_SNAPSHOT;
-use super::leader::hosts::PATIENCE;
+use super::leader::hosts::RESPONSE_TIMEOUT;
 use super::queues::QueuePlace;
 use crate::config::postgres_url;
 use crate::engine::DEADLINE;
@@ -316,7 +316,7 @@ impl Open {
     }
 
     async fn close(self) {
-        let _ = timeout(PATIENCE, self.connection.close()).await;
+        let _ = timeout(RESPONSE_TIMEOUT, self.connection.close()).await;
     }
 }
 

@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::leader::Lapse;
-use super::{CLOSED, Leader, Need, Pooled, Shared};
+use super::leader::AbortCause;
+use super::{Access, CLOSED, Leader, Pooled, Shared};
 use crate::engine::requester::Requester;
 use crate::engine::{BorrowedConnection, DEADLINE, EngineContext, QueryLimits, Reader};
 use crate::error::{MetadataError, Result};
@@ -28,11 +28,11 @@ use crate::sql::set::shared::{self, ReadSharing, SharedRead};
 use crate::sql::{Checkable, Connection};
 
 /// With this many statements running, further lookups join sets.
-const MAX_ALONE: usize = 8;
+const MAX_SINGLE_LOOKUPS: usize = 8;
 
 const MAX_MEMBERS: usize = 128;
 
-/// With [`MAX_ALONE`], these fill the clients' share of the default pool.
+/// With [`MAX_SINGLE_LOOKUPS`], these fill the clients' share of the default pool.
 const SETS_PER_TRIP: u32 = 16;
 
 /// A longer statement has waited for something other than the network.
@@ -65,7 +65,7 @@ struct Member {
 struct Running(Arc<Shared>);
 
 /// The connection of a lookup that runs outside a set.
-struct Alone {
+struct SingleLookup {
     connection: Pooled,
     running: Running,
     since: Instant,
@@ -78,7 +78,9 @@ impl Shared {
     /// A reader for a client's query whose statements each find a few rows by a key.
     pub(super) async fn lookup(self: &Arc<Self>, requester: &Requester) -> Result<Reader> {
         let sets = &self.read_sets;
-        if sets.running.load(Ordering::Relaxed) >= MAX_ALONE || !sets.open.lock().is_empty() {
+        if sets.running.load(Ordering::Relaxed) >= MAX_SINGLE_LOOKUPS
+            || !sets.open.lock().is_empty()
+        {
             return Ok(Reader {
                 // The set has the hook and the deadlines.
                 engine_context: EngineContext {
@@ -94,7 +96,7 @@ impl Shared {
         Ok(Reader {
             engine_context: self.engine_context.clone(),
             bounds: QueryLimits::Leader(leader, connection.silent()),
-            lent: Box::new(Alone {
+            lent: Box::new(SingleLookup {
                 connection,
                 running,
                 since: Instant::now(),
@@ -162,13 +164,13 @@ impl Running {
         match self.send(loan, &members).await {
             // The values of one member may be the cause.
             Err(MetadataError::Database(_)) if members.len() > 1 => {
-                join_all(members.into_iter().map(|it| self.run_alone(it))).await;
+                join_all(members.into_iter().map(|it| self.run_individually(it))).await;
             }
             results => respond(members, results),
         }
     }
 
-    async fn run_alone(&self, member: Member) {
+    async fn run_individually(&self, member: Member) {
         let (loan, members) = (self.0.connection(&Requester::Clients).await, vec![member]);
         let results = self.send(loan, &members).await;
         respond(members, results);
@@ -181,9 +183,12 @@ impl Running {
     ) -> Result<Vec<Checkable>> {
         let (leader, mut connection) = loan?;
         // Members have joined since the leader was chosen, perhaps after the end of its lease.
-        let current = self.0.seen.leader(Need::Reads, Instant::now() + DEADLINE);
+        let current = self
+            .0
+            .leader_state
+            .leader(Access::Reads, Instant::now() + DEADLINE);
         if !Arc::ptr_eq(&leader, &current.await?) {
-            return Err(Lapse::Over.into());
+            return Err(AbortCause::Replaced.into());
         }
         let reads = Vec::from_iter(members.iter().map(|it| &it.read));
         let mut results = Vec::new();
@@ -222,7 +227,7 @@ fn respond(members: Vec<Member>, results: Result<Vec<Checkable>>) {
     }
 }
 
-impl BorrowedConnection for Alone {
+impl BorrowedConnection for SingleLookup {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Postgres(&mut self.connection)
     }

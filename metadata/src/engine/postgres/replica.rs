@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::leader::SHARE;
-use super::leader::hosts::PATIENCE;
+use super::leader::hosts::RESPONSE_TIMEOUT;
 use super::leader::progress::Progress;
 use super::leader::watch::new_marker;
 use super::pool::{Pool, Pooled};
@@ -94,7 +94,7 @@ impl Replica {
 
     /// Awaits `work`, with a timeout that leaves time to query the leader instead.
     pub(crate) async fn during<F: Future>(&self, work: F) -> Result<F::Output> {
-        let output = timeout(PATIENCE, self.retired.run_until_cancelled(work)).await;
+        let output = timeout(RESPONSE_TIMEOUT, self.retired.run_until_cancelled(work)).await;
         output.ok().flatten().ok_or_else(|| {
             MetadataError::Unavailable(
                 "this region's PostgreSQL server is not responding".to_owned(),

@@ -10,7 +10,7 @@ use holdfast_runtime::Backoff;
 use sqlx::PgConnection;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::leader::hosts::PATIENCE;
+use super::leader::hosts::RESPONSE_TIMEOUT;
 use super::leader::progress::{Progress, committing};
 use super::{PostgresEngine, Shared, late};
 use crate::engine::DEADLINE;
@@ -21,7 +21,7 @@ impl PostgresEngine {
     /// Returns a position that includes everything visible on the leader so far, or `None` if the
     /// leader does not respond in time.
     pub(crate) async fn position(&self) -> Option<LogPosition> {
-        timeout(PATIENCE, self.shared.position(&Requester::Clients))
+        timeout(RESPONSE_TIMEOUT, self.shared.position(&Requester::Clients))
             .await
             .ok()?
             .ok()
@@ -29,11 +29,11 @@ impl PostgresEngine {
 
     /// Waits until the leader shows all that a session has seen.
     pub(crate) async fn catch_up(&self, token: SessionToken) -> Result<()> {
-        if let Some(seen) = token.position {
+        if let Some(leader_state) = token.position {
             let leader = self.shared.position(&Requester::Clients).await?;
-            if seen.system == leader.system && seen.timeline > leader.timeline {
-                let why = "the session has seen a newer PostgreSQL leader than this process has";
-                return Err(MetadataError::Unavailable(why.to_owned()));
+            if leader_state.system == leader.system && leader_state.timeline > leader.timeline {
+                let reason = "the session has seen a newer PostgreSQL leader than this process has";
+                return Err(MetadataError::Unavailable(reason.to_owned()));
             }
         }
         if token.xid_horizon == 0 {
@@ -49,8 +49,8 @@ impl PostgresEngine {
             }
             sleep(pause).await;
             pause = RETRY.after(pause);
-            let still = self.shared.committing().await?;
-            pending.retain(|xid| still.contains(xid));
+            let still_committing = self.shared.committing().await?;
+            pending.retain(|xid| still_committing.contains(xid));
         }
         Ok(())
     }
@@ -58,29 +58,30 @@ impl PostgresEngine {
 
 impl Shared {
     pub(super) async fn position(&self, requester: &Requester) -> Result<LogPosition> {
-        let progress = self.ask(requester, |connection| Box::pin(Progress::of(connection)));
+        let progress =
+            self.query_leader(requester, |connection| Box::pin(Progress::of(connection)));
         Ok(progress.await?.position)
     }
 
     async fn committing(&self) -> Result<Vec<u32>> {
-        self.ask(&Requester::Clients, |connection| {
+        self.query_leader(&Requester::Clients, |connection| {
             Box::pin(committing(connection))
         })
         .await
     }
 
-    async fn ask<T>(
+    async fn query_leader<T>(
         &self,
         requester: &Requester,
         query: fn(&mut PgConnection) -> BoxFuture<'_, Result<T, sqlx::Error>>,
     ) -> Result<T> {
         let (leader, mut connection) = self.connection(requester).await?;
         let (silent, deadline) = (connection.silent(), Instant::now() + DEADLINE);
-        let answer = leader
+        let response = leader
             .during_loan(&silent, deadline, query(&mut connection))
             .await??;
         connection.give_back();
-        Ok(answer)
+        Ok(response)
     }
 }
 

@@ -157,8 +157,8 @@ impl Shared {
             return returned.ok();
         }
         // A member can leave only while its set is open.
-        let left = set.members.lock().extract_if(.., |it| it.key == key).next();
-        match left {
+        let leaving = set.members.lock().extract_if(.., |it| it.key == key).next();
+        match leaving {
             Some(entry) => Some((entry.job, None)),
             None => returned.await.ok(),
         }

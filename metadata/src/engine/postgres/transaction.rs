@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use holdfast_types::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep};
 
-use super::leader::Lapse;
-use super::notices::hearing;
-use super::{Attempt, Leader, Need, Pooled, Shared, Silence, late, sets, sql_state};
+use super::leader::AbortCause;
+use super::notices::with_warning;
+use super::{Access, Attempt, Leader, Pooled, Shared, Silence, late, sets, sql_state};
 use crate::buckets::quota::Reservations;
 use crate::engine::job::Job;
 use crate::engine::requester::Requester;
@@ -62,7 +62,7 @@ impl Shared {
     /// Returns whether writes are sent together with their COMMIT. In the leader's region, bound
     /// statements are cheaper.
     pub(super) fn buffers_writes(&self) -> bool {
-        let leader_region = self.seen.leader_region();
+        let leader_region = self.leader_state.leader_region();
         leader_region.is_some_and(|it| it != self.engine_context.region)
     }
 
@@ -87,7 +87,7 @@ impl Shared {
         };
         let must_pause = matches!(work, Work::One(_))
             && matches!(ended.attempt, Attempt::Blocked(_))
-            && leader.queue(Need::Writes).has_waiters();
+            && leader.queue(Access::Writes).has_waiters();
         if ended.reusable {
             connection.give_back();
             if must_pause {
@@ -130,7 +130,7 @@ impl Shared {
             }
         };
         let error = match leader.during_loan(&silent, deadline, applying).await {
-            Err(lapse) => return Some(Ended::broken(lapsed(lapse))),
+            Err(abort_cause) => return Some(Ended::broken(after_abort(abort_cause))),
             Ok(Ok(())) => match self.commit(leader, &silent, &mut tx, deadline).await {
                 Ok(ended) => return Some(ended),
                 Err(rejected) => rejected,
@@ -163,7 +163,7 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Ended, MetadataError> {
         let began = Instant::now();
-        let committing = hearing(leader.commit(tx));
+        let committing = with_warning(leader.commit(tx));
         let committed = leader.during_loan(silent, deadline, committing).await;
         if matches!(committed, Ok((Ok(_), _))) {
             leader.commit_times().record(began, Instant::now());
@@ -172,7 +172,7 @@ impl Shared {
             Ok((Ok(_), Some(_))) if mutant::active(Mutant::TrustCommit) => (Attempt::Done, true),
             Ok((Ok(Some(violation)), None)) => {
                 tracing::error!("not acknowledging a commit: {violation}");
-                self.seen.look_again(deadline).await;
+                self.leader_state.recheck(deadline).await;
                 (Attempt::Unknown, true)
             }
             Ok((Ok(None), None)) if began.elapsed() < PROMPT_COMMIT => (Attempt::Done, true),
@@ -182,7 +182,7 @@ impl Shared {
                     "PostgreSQL acknowledged a COMMIT that may not have reached any standby (was \
                      the backend cancelled?): {warning}"
                 );
-                self.seen.expose();
+                self.leader_state.expose();
                 (Attempt::Unknown, false)
             }
             Ok((Err(error), _)) if tx.has_unverified_counts() => return Err(error.into()),
@@ -198,9 +198,9 @@ impl Shared {
                     (Attempt::Unknown, false)
                 }
             },
-            Err(lapse) => {
-                if lapse == Lapse::Late {
-                    self.seen.stall();
+            Err(abort_cause) => {
+                if abort_cause == AbortCause::Late {
+                    self.leader_state.stall();
                 }
                 (Attempt::Unknown, false)
             }
@@ -210,9 +210,9 @@ impl Shared {
 
     /// Decides the outcome of a slow COMMIT. See [`PROMPT_COMMIT`].
     async fn late_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
-        if self.seen.needs_standby() || leader.has_standby_rule() {
-            self.seen.look_again(deadline).await;
-            if self.seen.refusal(Need::Writes).is_err() {
+        if self.leader_state.needs_standby() || leader.has_standby_rule() {
+            self.leader_state.recheck(deadline).await;
+            if self.leader_state.refusal(Access::Writes).is_err() {
                 return Attempt::Unknown;
             }
         }
@@ -236,10 +236,10 @@ impl Ended {
 }
 
 /// Decides how to continue a command that was abandoned before its COMMIT.
-fn lapsed(lapse: Lapse) -> Attempt {
-    match lapse {
-        Lapse::Late => Attempt::Failed(late()),
-        Lapse::Over | Lapse::Silent => Attempt::Moved(lapse.into()),
+fn after_abort(abort_cause: AbortCause) -> Attempt {
+    match abort_cause {
+        AbortCause::Late => Attempt::Failed(late()),
+        AbortCause::Replaced | AbortCause::Silent => Attempt::Moved(abort_cause.into()),
     }
 }
 

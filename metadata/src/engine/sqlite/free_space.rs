@@ -49,7 +49,7 @@ fn try_to_write(database: &Path) -> Option<String> {
         file.sync_all()
     });
     // A leftover file is truncated by the next trial.
-    let _gone = std::fs::remove_file(&trial);
+    let _removed = std::fs::remove_file(&trial);
     let is_full = written.is_err_and(|error| {
         matches!(
             error.kind(),

@@ -38,8 +38,8 @@ pub(crate) enum JournalChange {
 
 impl Writer {
     /// Executes a journal request, even if its sender no longer waits for the reply.
-    pub(crate) async fn follow(&mut self, order: JournalRequest) {
-        match order {
+    pub(crate) async fn handle_journal_request(&mut self, request: JournalRequest) {
+        match request {
             JournalRequest::Keep(config, reply) => {
                 let _unread = reply.send(self.keep_journal(config).await);
             }
@@ -71,7 +71,7 @@ impl Writer {
         let files = Arc::clone(&self.files);
         // Starting the journal may replay a group.
         files.settings.suspend();
-        let keeper = JournalManager::begin(
+        let manager = JournalManager::begin(
             config,
             Arc::clone(&self.engine_context.clock),
             Arc::new(move || {
@@ -84,13 +84,13 @@ impl Writer {
         )
         .await;
         let _closed = setup.close().await;
-        let keeper = keeper?;
-        self.position = keeper.position();
+        let manager = manager?;
+        self.position = manager.position();
         let capture = Capture::install(connection, schema).map_err(|error| error.to_string())?;
-        let status = keeper.status();
+        let status = manager.status();
         self.journal = Some(Journal {
             capture,
-            keeper,
+            manager,
             unsettled: None,
         });
         self.change_quorums().await;
@@ -100,30 +100,30 @@ impl Writer {
     async fn change_journal(&mut self, change: JournalChange) -> Result<bool, String> {
         if let Some(journal) = &mut self.journal {
             match change {
-                JournalChange::Resize(size) => journal.keeper.resize(size),
-                JournalChange::DeclareLost(drive) => journal.keeper.declare_lost(drive),
+                JournalChange::Resize(size) => journal.manager.resize(size),
+                JournalChange::DeclareLost(drive) => journal.manager.declare_lost(drive),
             }
         }
         self.make_ready().await.map_err(|error| error.to_string())?;
         self.maintain_journal().await;
-        let keeper = self.keeper();
-        keeper.map_or(Ok(true), |it| it.is_resized())
+        let manager = self.manager();
+        manager.map_or(Ok(true), |it| it.is_resized())
     }
 
     pub(super) async fn maintain_journal(&mut self) {
-        if self.keeper().is_some_and(JournalManager::may_start)
+        if self.manager().is_some_and(JournalManager::may_start)
             && let Ok(mut connection) = self.files.connect().await
         {
             // Starting the journal may replay a group.
             self.files.settings.suspend();
-            if let Some(keeper) = self.keeper() {
-                keeper.start_again(&mut connection).await;
-                self.position = keeper.position();
+            if let Some(manager) = self.manager() {
+                manager.retry_start(&mut connection).await;
+                self.position = manager.position();
             }
             let _closed = connection.close().await;
         }
-        if let Some(keeper) = self.keeper() {
-            keeper.tend().await;
+        if let Some(manager) = self.manager() {
+            manager.maintain().await;
         }
         self.change_quorums().await;
     }
@@ -131,13 +131,13 @@ impl Writer {
     /// Commits each step of a quorum change in a group of its own. A failed step is retried at the
     /// next tick.
     async fn change_quorums(&mut self) {
-        while let Some(next) = self.keeper().and_then(|it| it.next_quorums()) {
+        while let Some(next) = self.manager().and_then(|it| it.next_quorums()) {
             let (job, outcome) = Job::new(next.clone());
             let (mut group, (_, mut no_others)) = (vec![job], FairQueue::new());
             self.commit_group(&mut group, &mut no_others).await;
             drop(group);
-            match (outcome.await, self.keeper()) {
-                (Ok(Ok(())), Some(keeper)) => keeper.adopt(next).await,
+            match (outcome.await, self.manager()) {
+                (Ok(Ok(())), Some(manager)) => manager.adopt(next).await,
                 _ => return,
             }
         }
@@ -145,8 +145,8 @@ impl Writer {
 
     /// Returns the journal's manager, or `None` while a group waits for the database. A drive that
     /// joined at that point would get neither an image with that group nor the group's record.
-    fn keeper(&mut self) -> Option<&mut JournalManager> {
+    fn manager(&mut self) -> Option<&mut JournalManager> {
         let journal = self.journal.as_mut().filter(|it| it.unsettled.is_none());
-        journal.map(|it| &mut it.keeper)
+        journal.map(|it| &mut it.manager)
     }
 }

@@ -28,10 +28,10 @@ pub(crate) struct Reserve {
 
 /// Releases the reserve of the database at `database` if its disk is full. Called before startup,
 /// which needs some space itself.
-pub(crate) async fn make_room(database: &Path) {
+pub(crate) async fn release_if_full(database: &Path) {
     let reserve = Reserve::beside(database, 0);
     if reserve.len().is_some_and(|len| len > 0) && free_space::lack(database).await.is_some() {
-        reserve.give_up().await;
+        reserve.release().await;
     }
 }
 
@@ -45,7 +45,7 @@ impl Reserve {
     }
 
     /// Returns whether the reserve was released and has not been allocated again.
-    pub(super) fn is_given_up(&self) -> bool {
+    pub(super) fn is_released(&self) -> bool {
         self.bytes > 0 && self.len() == Some(0)
     }
 
@@ -55,7 +55,7 @@ impl Reserve {
     }
 
     /// Releases the reserve. Returns whether any space was freed.
-    pub(crate) async fn give_up(&self) -> bool {
+    pub(crate) async fn release(&self) -> bool {
         self.on_disk(|reserve| {
             if reserve.len().unwrap_or(0) == 0 {
                 return Ok(false);
@@ -67,19 +67,19 @@ impl Reserve {
     }
 
     /// Allocates, keeps or releases the reserve, depending on the free disk space. Returns whether
-    /// writes must now be restricted to deletes. `is_short` says whether they already are, and
+    /// writes must now be restricted to deletes. `is_low` says whether they already are, and
     /// `unused` is the free space within the database in bytes.
-    pub(crate) async fn look(&self, is_short: bool, unused: u64) -> bool {
-        let was_kept = !self.is_given_up();
-        let Some(free) = self.on_disk(Self::make_or_give_up).await else {
-            return is_short;
+    pub(crate) async fn adjust(&self, is_low: bool, unused: u64) -> bool {
+        let was_kept = !self.is_released();
+        let Some(free) = self.on_disk(Self::allocate_or_release).await else {
+            return is_low;
         };
-        let enough = if is_short || was_kept {
+        let enough = if is_low || was_kept {
             2 * self.bytes
         } else {
             self.bytes
         };
-        self.is_given_up() && free.saturating_add(unused) < enough
+        self.is_released() && free.saturating_add(unused) < enough
     }
 
     fn len(&self) -> Option<u64> {
@@ -97,7 +97,7 @@ impl Reserve {
     /// Allocates or releases the reserve, and returns the free space afterwards. The reserve is
     /// released before writes start to fail for the log, or for the journal, whose drives may be on
     /// the same disk.
-    fn make_or_give_up(&self) -> io::Result<u64> {
+    fn allocate_or_release(&self) -> io::Result<u64> {
         if self.bytes == 0 {
             return Ok(u64::MAX);
         }
@@ -106,7 +106,7 @@ impl Reserve {
         if is_kept && free < self.bytes / 4 {
             File::create(&self.path)?;
         } else if !is_kept && free >= 2 * self.bytes {
-            self.make()?;
+            self.allocate()?;
         }
         self.free()
     }
@@ -118,14 +118,14 @@ impl Reserve {
 
     /// Allocates the file under a temporary name and then renames it, because an empty file would
     /// mean a released reserve.
-    fn make(&self) -> io::Result<()> {
+    fn allocate(&self) -> io::Result<()> {
         let mut staged = self.path.as_os_str().to_owned();
         staged.push(".new");
-        let made = File::create(&staged).and_then(|mut file| {
-            let asked = fallocate(&file, FallocateFlags::empty(), 0, self.bytes);
+        let allocated = File::create(&staged).and_then(|mut file| {
+            let fallocate_result = fallocate(&file, FallocateFlags::empty(), 0, self.bytes);
             // Some file systems do not support `fallocate`, and some report success without
             // allocating anything.
-            if asked.is_err() || file.metadata()?.blocks() * 512 < self.bytes {
+            if fallocate_result.is_err() || file.metadata()?.blocks() * 512 < self.bytes {
                 let noise = std::iter::repeat_with(|| Uuid::new_v4().into_bytes());
                 let noise: Vec<u8> = noise.take(1 << 16).flatten().collect();
                 for _ in 0..self.bytes.div_ceil(noise.len() as u64) {
@@ -135,10 +135,10 @@ impl Reserve {
             }
             std::fs::rename(&staged, &self.path)
         });
-        if made.is_err() {
+        if allocated.is_err() {
             std::fs::remove_file(&staged)?;
         }
-        made
+        allocated
     }
 }
 
@@ -151,23 +151,23 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let database = folder.path().join("db");
         let reserve = Reserve::beside(&database, 1 << 20);
-        assert!(!reserve.give_up().await && !reserve.is_given_up());
-        assert!(!reserve.look(false, 0).await);
+        assert!(!reserve.release().await && !reserve.is_released());
+        assert!(!reserve.adjust(false, 0).await);
         assert_eq!(reserve.len(), Some(1 << 20));
-        make_room(&database).await;
-        assert!(!reserve.is_given_up(), "there is room enough");
-        assert!(reserve.give_up().await && !reserve.give_up().await);
-        assert!(reserve.is_given_up());
-        assert!(!reserve.look(true, 0).await && !reserve.is_given_up());
+        release_if_full(&database).await;
+        assert!(!reserve.is_released(), "there is room enough");
+        assert!(reserve.release().await && !reserve.release().await);
+        assert!(reserve.is_released());
+        assert!(!reserve.adjust(true, 0).await && !reserve.is_released());
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
         let huge = Reserve::beside(&folder.path().join("huge"), u64::MAX >> 2);
-        assert!(!huge.look(false, 0).await, "there never was one");
+        assert!(!huge.adjust(false, 0).await, "there never was one");
         std::fs::write(&huge.path, "").unwrap();
-        assert!(huge.look(true, 0).await);
+        assert!(huge.adjust(true, 0).await);
         assert!(
-            !huge.look(true, u64::MAX >> 1).await,
+            !huge.adjust(true, u64::MAX >> 1).await,
             "room within the database counts"
         );
-        assert!(!Reserve::beside(&database, 0).look(false, 0).await);
+        assert!(!Reserve::beside(&database, 0).adjust(false, 0).await);
     }
 }

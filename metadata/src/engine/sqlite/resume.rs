@@ -28,7 +28,7 @@ use crate::sql::{Connection, values};
 
 /// The timeout for readers to close their connections. The file is reopened only after all have
 /// done so.
-const READERS_LEAVE: Duration = Duration::from_secs(10);
+const READERS_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the writer has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,16 +37,16 @@ pub(crate) enum Stop {
     Connection,
     /// A COMMIT failed with an unknown outcome. The file must be reopened with no other connection
     /// open.
-    Doubt,
+    UnknownCommit,
     /// The file was reopened, and its log has not been checkpointed yet.
     Log,
 }
 
 impl Writer {
-    /// Stops writing, and records `why` for health checks.
-    pub(crate) fn stop(&mut self, stop: Stop, why: String) {
+    /// Stops writing, and records `reason` for health checks.
+    pub(crate) fn stop(&mut self, stop: Stop, reason: String) {
         self.stopped = Some(stop);
-        self.files.set_trouble(Some(why));
+        self.files.set_trouble(Some(reason));
     }
 
     /// Resumes after a stop, if that is possible.
@@ -58,8 +58,9 @@ impl Writer {
         match &resumed {
             Ok(()) => {
                 self.stopped = None;
-                self.files.set_trouble(self.room.short.clone());
-                match &self.room.short {
+                self.files
+                    .set_trouble(self.free_space.low_space_message.clone());
+                match &self.free_space.low_space_message {
                     None => tracing::info!("the metadata accepts writes again"),
                     Some(full) => tracing::warn!("{full}: the metadata accepts only deletes"),
                 }
@@ -72,12 +73,12 @@ impl Writer {
     async fn resume(&mut self, stop: Stop) -> Result<()> {
         // Release the reserve first, because opening the file also needs free space.
         if let Some(full) = free_space::lack(self.files.path()).await
-            && self.room.reserve.give_up().await
+            && self.free_space.reserve.release().await
         {
-            self.room.short = Some(full);
+            self.free_space.low_space_message = Some(full);
         }
-        if stop == Stop::Doubt {
-            self.open_alone().await?;
+        if stop == Stop::UnknownCommit {
+            self.reopen_exclusively().await?;
         }
         if let Some(full) = free_space::lack(self.files.path()).await {
             return Err(MetadataError::NoRoom(full));
@@ -101,27 +102,27 @@ impl Writer {
         // there.
         self.position = Position::of_writer(&fresh)?;
         self.connection = Some(fresh);
-        self.files.let_readers_in();
+        self.files.open_readers();
         Ok(())
     }
 
     /// Reopens the file with no other connection open, which recovers its log. Admits readers if
     /// the data they would see cannot be lost.
-    async fn open_alone(&mut self) -> Result<()> {
+    async fn reopen_exclusively(&mut self) -> Result<()> {
         if let Some(journal) = &mut self.journal {
             // Abort the image, whose read takes time in proportion to the size of the database.
-            journal.keeper.give_up_image();
+            journal.manager.abort_image();
         }
         self.connection = None;
-        tokio::time::timeout(READERS_LEAVE, self.files.close_readers())
+        tokio::time::timeout(READERS_CLOSE_TIMEOUT, self.files.close_readers())
             .await
             .map_err(|_| unavailable("timed out waiting for readers to close the metadata file"))?;
-        let alone = self.files.connect_writer().map_err(unavailable)?;
-        let found = Position::of_writer(&alone)?;
-        self.connection = Some(alone);
+        let only_connection = self.files.connect_writer().map_err(unavailable)?;
+        let found = Position::of_writer(&only_connection)?;
+        self.connection = Some(only_connection);
         self.stopped = Some(Stop::Log);
         if self.journal.is_some() || found == self.position {
-            self.files.let_readers_in();
+            self.files.open_readers();
         }
         Ok(())
     }
@@ -129,7 +130,7 @@ impl Writer {
     /// Checkpoints the write-ahead log and truncates it.
     pub(super) async fn checkpoint_log(&mut self, fresh: &mut Embedded) -> Result<()> {
         if let Some(journal) = &mut self.journal {
-            journal.keeper.give_up_image();
+            journal.manager.abort_image();
         }
         let mut tx = self.engine_context.tx(Connection::Sqlite(fresh));
         let row = tx
@@ -183,6 +184,6 @@ async fn commit_again(
     transaction.commit().await.map_err(|e| e.to_string())
 }
 
-fn unavailable(why: impl ToString) -> MetadataError {
-    MetadataError::Unavailable(why.to_string())
+fn unavailable(reason: impl ToString) -> MetadataError {
+    MetadataError::Unavailable(reason.to_string())
 }

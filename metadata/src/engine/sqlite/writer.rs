@@ -68,26 +68,26 @@ pub(crate) struct Writer {
     pub(crate) journal: Option<Journal>,
     pub(super) files: Arc<Files>,
     pub(crate) engine_context: EngineContext,
-    pub(crate) room: Room,
+    pub(crate) free_space: FreeSpace,
 }
 
 /// The state of the free disk space.
-pub(crate) struct Room {
+pub(crate) struct FreeSpace {
     pub(crate) reserve: Reserve,
     /// Set while only deletes are accepted: a message for the operator that names the full disk.
-    pub(crate) short: Option<String>,
+    pub(crate) low_space_message: Option<String>,
 }
 
 /// The running journal.
 pub(crate) struct Journal {
     pub(super) capture: Capture,
-    pub(super) keeper: JournalManager,
+    pub(super) manager: JournalManager,
     /// A group that is on the drives and not yet known to be in the database.
     pub(super) unsettled: Option<Record>,
 }
 
 /// The outcome of a group.
-enum End {
+enum GroupOutcome {
     /// The group is durable.
     Committed,
     /// The group changed nothing, so nothing has to be made durable.
@@ -116,7 +116,7 @@ impl Writer {
         position: Position,
         files: Arc<Files>,
         engine_context: EngineContext,
-        room: Room,
+        free_space: FreeSpace,
     ) -> Self {
         Self {
             connection: Some(connection),
@@ -125,7 +125,7 @@ impl Writer {
             journal: None,
             files,
             engine_context,
-            room,
+            free_space,
         }
     }
 
@@ -134,12 +134,13 @@ impl Writer {
     pub(crate) async fn run(
         mut self,
         mut jobs: FairQueue,
-        mut orders: mpsc::Receiver<JournalRequest>,
+        mut journal_requests: mpsc::Receiver<JournalRequest>,
     ) {
         let mut group = Vec::with_capacity(GROUP_LEN);
-        self.files.set_trouble(self.room.short.clone());
-        let mut tend = tokio::time::interval(MAINTENANCE_INTERVAL);
-        tend.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        self.files
+            .set_trouble(self.free_space.low_space_message.clone());
+        let mut maintenance = tokio::time::interval(MAINTENANCE_INTERVAL);
+        maintenance.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut commit_delay = CommitDelay::default();
         loop {
             // After a stop, a group may still be replayed, so the cache stays suspended.
@@ -159,8 +160,8 @@ impl Writer {
                     commit_delay.record(group.len(), began.elapsed());
                     group.clear();
                 }
-                Some(order) = orders.recv() => self.follow(order).await,
-                _ = tend.tick() => {
+                Some(request) = journal_requests.recv() => self.handle_journal_request(request).await,
+                _ = maintenance.tick() => {
                     // Clear the cache, so that a manual change to a row is seen within a second.
                     self.files.settings.suspend();
                     if self.stopped.is_some() {
@@ -191,15 +192,16 @@ impl Writer {
         let unused: i64 = connection
             .with(|it| it.query_row(sql, [], |row| row.get(0)))
             .unwrap_or(0);
-        let was_short = self.room.short.is_some();
-        let reserve = &self.room.reserve;
-        let is_short = reserve.look(was_short, unused.unsigned_abs()).await;
-        if is_short == was_short {
+        let was_low = self.free_space.low_space_message.is_some();
+        let reserve = &self.free_space.reserve;
+        let is_low = reserve.adjust(was_low, unused.unsigned_abs()).await;
+        if is_low == was_low {
             return;
         }
-        self.room.short = is_short.then(|| free_space::full(self.files.path()));
-        self.files.set_trouble(self.room.short.clone());
-        match &self.room.short {
+        self.free_space.low_space_message = is_low.then(|| free_space::full(self.files.path()));
+        self.files
+            .set_trouble(self.free_space.low_space_message.clone());
+        match &self.free_space.low_space_message {
             None => tracing::info!("the metadata has free space again: accepting all writes"),
             Some(full) => tracing::warn!("{full}: the metadata accepts only deletes"),
         }
@@ -208,8 +210,8 @@ impl Writer {
     /// On a full disk, checkpoints the write-ahead log before it has used up the reserve: a checkpoint needs free space
     /// too. SQLite's automatic checkpoint does not limit the log while a long read runs.
     async fn limit_log(&mut self) -> Result<()> {
-        if self.room.short.is_none()
-            || free_space::log_bytes(self.files.path()) <= self.room.reserve.max_log_bytes()
+        if self.free_space.low_space_message.is_none()
+            || free_space::log_bytes(self.files.path()) <= self.free_space.reserve.max_log_bytes()
         {
             return Ok(());
         }
@@ -239,7 +241,7 @@ impl Writer {
             return true;
         }
         if let Some(journal) = &mut self.journal
-            && let Err(reason) = journal.keeper.make_ready().await
+            && let Err(reason) = journal.manager.make_ready().await
         {
             fail(group, &MetadataError::Unavailable(reason));
             return true;
@@ -259,28 +261,28 @@ impl Writer {
         let context = GroupContext {
             guard: &self.engine_context.guard,
             settings: &self.files.settings,
-            short: self.room.short.as_deref(),
+            low_space_message: self.free_space.low_space_message.as_deref(),
         };
         let journal = self.journal.as_mut();
         match apply_group(&mut tx, group, jobs, &steps, journal, context).await {
-            End::Committed => {
+            GroupOutcome::Committed => {
                 self.position = steps.next;
                 if let Some(journal) = &mut self.journal {
                     journal.unsettled = None;
                 }
                 group.iter_mut().for_each(|job| job.committed());
             }
-            End::Unchanged => group.iter_mut().for_each(|job| job.committed()),
-            End::RolledBack(error) if !matches!(error, MetadataError::NoRoom(_)) => {
+            GroupOutcome::Unchanged => group.iter_mut().for_each(|job| job.committed()),
+            GroupOutcome::RolledBack(error) if !matches!(error, MetadataError::NoRoom(_)) => {
                 fail(group, &error);
             }
-            End::RolledBack(error) | End::Broken(error) => {
-                let was_short = self.room.short.is_some();
+            GroupOutcome::RolledBack(error) | GroupOutcome::Broken(error) => {
+                let was_low = self.free_space.low_space_message.is_some();
                 let error = self.stop_after(error).await;
                 if matches!(error, MetadataError::NoRoom(_))
-                    && !was_short
+                    && !was_low
                     && self.make_ready().await.is_ok()
-                    && self.room.short.is_some()
+                    && self.free_space.low_space_message.is_some()
                 {
                     // Now that the reserve is released, there may be space for the commands that
                     // delete.
@@ -288,7 +290,7 @@ impl Writer {
                 }
                 fail(group, &error);
             }
-            End::Behind => {
+            GroupOutcome::Behind => {
                 let full = MetadataError::NoRoom("the database is full".to_owned());
                 self.stop_after(full).await;
                 // Now that the reserve is released, there may be space to replay the group.
@@ -298,7 +300,7 @@ impl Writer {
                     fail_unknown(group);
                 }
             }
-            End::Unjournaled { reason, broken } => {
+            GroupOutcome::Unjournaled { reason, broken } => {
                 tracing::error!(
                     reason,
                     commands = group.len(),
@@ -309,7 +311,7 @@ impl Writer {
                 }
                 fail_unknown(group);
             }
-            End::Unknown(error) => {
+            GroupOutcome::Unknown(error) => {
                 tracing::error!(%error, commands = group.len(), "a COMMIT failed: its outcome is unknown");
                 self.resolve_group(group, &steps.next).await;
             }
@@ -329,14 +331,14 @@ impl Writer {
     }
 
     /// Determines whether the group with this mark committed, and notifies its callers.
-    async fn resolve_group(&mut self, group: &mut [Box<Job>], asked: &Position) {
+    async fn resolve_group(&mut self, group: &mut [Box<Job>], group_position: &Position) {
         self.stop(
-            Stop::Doubt,
+            Stop::UnknownCommit,
             "a COMMIT failed: the file is being reopened".to_owned(),
         );
         for attempt in 1..=RESOLVE_TRIES {
             match self.make_ready().await {
-                Ok(()) if self.position == *asked => {
+                Ok(()) if self.position == *group_position => {
                     return group.iter_mut().for_each(|job| job.committed());
                 }
                 Ok(()) => {
@@ -358,25 +360,25 @@ impl Writer {
 
 impl Journal {
     /// Makes the transaction's changes durable on the journal's drives.
-    async fn write(&mut self, steps: &GroupPositions) -> Result<(), Refused> {
+    async fn write(&mut self, steps: &GroupPositions) -> Result<(), JournalFailure> {
         let captured = self.capture.take();
-        let captured = captured.map_err(|error| Refused::Before(error.into()))?;
+        let captured = captured.map_err(|error| JournalFailure::Before(error.into()))?;
         let record = Record {
             position: steps.next,
-            term: self.keeper.term(),
+            term: self.manager.term(),
             before: steps.before.mark,
             count: captured.count,
             changes: captured.changes,
         };
-        let appended = self.keeper.append(&record).await;
-        appended.map_err(Refused::Partly)?;
+        let appended = self.manager.append(&record).await;
+        appended.map_err(JournalFailure::Partly)?;
         self.unsettled = Some(record);
         Ok(())
     }
 }
 
 /// Why a group was not journaled.
-enum Refused {
+enum JournalFailure {
     /// Nothing was written.
     Before(MetadataError),
     /// Some drive may have the group.
@@ -393,8 +395,8 @@ struct GroupPositions {
 struct GroupContext<'w> {
     guard: &'w ClockGuard,
     settings: &'w SettingsCache,
-    /// See [`Room::short`].
-    short: Option<&'w str>,
+    /// See [`FreeSpace::low_space_message`].
+    low_space_message: Option<&'w str>,
 }
 
 /// Runs the commands of a group, including those that arrive meanwhile, and commits them.
@@ -407,11 +409,11 @@ async fn apply_group(
     GroupContext {
         guard,
         settings,
-        short,
+        low_space_message,
     }: GroupContext<'_>,
-) -> End {
+) -> GroupOutcome {
     if let Err(error) = tx.control("BEGIN IMMEDIATE").await {
-        return End::RolledBack(error.into());
+        return GroupOutcome::RolledBack(error.into());
     }
     let before = match total_changes(tx) {
         Ok(before) => before,
@@ -430,7 +432,7 @@ async fn apply_group(
         if job.may_change_settings() {
             settings.suspend();
         }
-        if let Some(full) = short.filter(|_| job.stores()) {
+        if let Some(full) = low_space_message.filter(|_| job.stores()) {
             job.refuse(MetadataError::NoRoom(full.to_owned()));
         } else if let Err(error) = apply_one(tx, job, capture).await {
             return roll_back(tx, error).await;
@@ -447,7 +449,7 @@ async fn apply_group(
     match total_changes(tx) {
         Ok(after) if after == before => {
             return match commit(tx, steps).await {
-                End::Committed => End::Unchanged,
+                GroupOutcome::Committed => GroupOutcome::Unchanged,
                 other => other,
             };
         }
@@ -475,12 +477,12 @@ async fn apply_group(
         Some(journal) => match journal.write(steps).await {
             // From here on the group counts as committed, whatever COMMIT returns.
             Ok(()) => match tx.control("COMMIT").await {
-                Ok(()) => End::Committed,
-                Err(error) if free_space::is_lacking(&error) => End::Behind,
-                Err(error) => End::Unknown(error),
+                Ok(()) => GroupOutcome::Committed,
+                Err(error) if free_space::is_lacking(&error) => GroupOutcome::Behind,
+                Err(error) => GroupOutcome::Unknown(error),
             },
-            Err(Refused::Before(error)) => roll_back(tx, error).await,
-            Err(Refused::Partly(reason)) => End::Unjournaled {
+            Err(JournalFailure::Before(error)) => roll_back(tx, error).await,
+            Err(JournalFailure::Partly(reason)) => GroupOutcome::Unjournaled {
                 reason,
                 broken: tx.control("ROLLBACK").await.err(),
             },
@@ -518,17 +520,17 @@ async fn apply_one(tx: &mut Tx<'_>, job: &mut Job, capture: Option<&Capture>) ->
     Ok(())
 }
 
-async fn roll_back(tx: &mut Tx<'_>, error: MetadataError) -> End {
+async fn roll_back(tx: &mut Tx<'_>, error: MetadataError) -> GroupOutcome {
     match tx.control("ROLLBACK").await {
-        Ok(()) => End::RolledBack(error),
+        Ok(()) => GroupOutcome::RolledBack(error),
         // Either the database has rolled back by itself, or the transaction ends with its connection.
-        Err(_) => End::Broken(error),
+        Err(_) => GroupOutcome::Broken(error),
     }
 }
 
-async fn commit(tx: &mut Tx<'_>, steps: &GroupPositions) -> End {
+async fn commit(tx: &mut Tx<'_>, steps: &GroupPositions) -> GroupOutcome {
     match tx.control("COMMIT").await {
-        Ok(()) => End::Committed,
+        Ok(()) => GroupOutcome::Committed,
         // Only BUSY leaves the transaction intact.
         Err(error) if is_busy(&error) => {
             roll_back(tx, MetadataError::Unavailable(error.to_string())).await
@@ -536,18 +538,18 @@ async fn commit(tx: &mut Tx<'_>, steps: &GroupPositions) -> End {
         // Without space for its last page, the group cannot have committed. Verify that against the
         // file anyway.
         Err(error) if free_space::is_lacking(&error) => {
-            let _over_already = tx.control("ROLLBACK").await;
+            let _already_ended = tx.control("ROLLBACK").await;
             let found = match tx.sqlite() {
                 Some(connection) => Position::of_writer(connection).ok(),
                 None => None,
             };
             if found == Some(steps.before) {
-                End::Broken(error.into())
+                GroupOutcome::Broken(error.into())
             } else {
-                End::Unknown(error)
+                GroupOutcome::Unknown(error)
             }
         }
-        Err(error) => End::Unknown(error),
+        Err(error) => GroupOutcome::Unknown(error),
     }
 }
 

@@ -61,11 +61,11 @@ pub(crate) enum DeadLetterAction {
 pub(crate) struct ApplyDeadLetterAction {
     pub(crate) webhook: String,
     pub(crate) letters: Letters,
-    pub(crate) order: DeadLetterAction,
+    pub(crate) action: DeadLetterAction,
 }
 
 /// The result of an action on dead letters.
-pub(crate) struct Ordered {
+pub(crate) struct ActionResult {
     pub(crate) count: u64,
     /// Where the next page begins, if there may be one.
     pub(crate) next: Option<ChangeCursor>,
@@ -73,9 +73,9 @@ pub(crate) struct Ordered {
 
 #[boxed]
 impl Apply for ApplyDeadLetterAction {
-    type Outcome = Ordered;
+    type Outcome = ActionResult;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Ordered> {
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<ActionResult> {
         match &self.letters {
             Letters::These(cursors) => {
                 for last in cursors {
@@ -87,7 +87,7 @@ impl Apply for ApplyDeadLetterAction {
                         return Err(MetadataError::NotFound("dead letter"));
                     }
                 }
-                Ok(Ordered {
+                Ok(ActionResult {
                     count: cursors.len() as u64,
                     next: None,
                 })
@@ -98,7 +98,7 @@ impl Apply for ApplyDeadLetterAction {
 }
 
 impl ApplyDeadLetterAction {
-    async fn page(&self, tx: &mut Tx<'_>, after: ChangeCursor) -> Result<Ordered> {
+    async fn page(&self, tx: &mut Tx<'_>, after: ChangeCursor) -> Result<ActionResult> {
         let rows = tx
             .fetch(
                 "SELECT transaction_id, change_number FROM dead_letters \
@@ -108,7 +108,7 @@ impl ApplyDeadLetterAction {
             )
             .await?;
         let Some(last) = rows.last() else {
-            return Ok(Ordered {
+            return Ok(ActionResult {
                 count: 0,
                 next: None,
             });
@@ -117,7 +117,7 @@ impl ApplyDeadLetterAction {
             transaction: last.number(0)?,
             number: last.number(1)?,
         };
-        Ok(Ordered {
+        Ok(ActionResult {
             count: self.range(tx, after, last).await?,
             next: (rows.len() == PAGE).then_some(last),
         })
@@ -128,7 +128,7 @@ impl ApplyDeadLetterAction {
         let now_ms = tx.now_ms();
         let webhook = &self.webhook;
         let (from, to) = (after, last);
-        match self.order {
+        match self.action {
             // `asked_ms` identifies the retry request, so it must increase whatever the clock says.
             DeadLetterAction::Retry => {
                 tx.execute(
@@ -172,10 +172,10 @@ impl ApplyDeadLetterAction {
 pub async fn settle_dead_letter(
     tx: &mut Tx<'_>,
     webhook: &str,
-    asked: DeadLetterRetry,
+    retry: DeadLetterRetry,
     end: RetryOutcome,
 ) -> Result<()> {
-    let cursor = asked.letter.cursor;
+    let cursor = retry.letter.cursor;
     match &end {
         RetryOutcome::Taken => {
             tx.execute(
@@ -195,7 +195,7 @@ pub async fn settle_dead_letter(
                     webhook,
                     cursor.transaction,
                     cursor.number,
-                    asked.asked_ms,
+                    retry.asked_ms,
                     reason,
                     now_ms
                 ],

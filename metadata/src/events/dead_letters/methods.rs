@@ -16,7 +16,7 @@ impl Metadata {
     /// `NotFound` if one of `These` does not exist.
     #[boxed]
     pub async fn retry_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
-        self.order_letters(webhook, letters, DeadLetterAction::Retry)
+        self.apply_to_letters(webhook, letters, DeadLetterAction::Retry)
             .await
     }
 
@@ -26,15 +26,15 @@ impl Metadata {
     /// `NotFound` if one of `These` does not exist.
     #[boxed]
     pub async fn discard_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
-        self.order_letters(webhook, letters, DeadLetterAction::Discard)
+        self.apply_to_letters(webhook, letters, DeadLetterAction::Discard)
             .await
     }
 
-    async fn order_letters(
+    async fn apply_to_letters(
         &self,
         webhook: &str,
         letters: Letters,
-        order: DeadLetterAction,
+        action: DeadLetterAction,
     ) -> Result<u64> {
         let mut done = 0;
         let mut next = Some(letters);
@@ -42,7 +42,7 @@ impl Metadata {
             let page = ApplyDeadLetterAction {
                 webhook: webhook.to_owned(),
                 letters,
-                order,
+                action,
             };
             let ordered = self.run(page).await?;
             done += ordered.count;

@@ -63,7 +63,7 @@ impl ContextCache {
 
     /// Waits while half the pool is loading contexts. One of those loads may fetch the context that
     /// the caller needs.
-    pub(crate) async fn turn_to_load(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn load_permit(&self) -> Option<SemaphorePermit<'_>> {
         timeout(MAX_LOAD_WAIT, self.loads.acquire())
             .await
             .ok()?

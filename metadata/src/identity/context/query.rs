@@ -212,10 +212,10 @@ impl Parts {
         // PostgreSQL refuses text with U+0000, which no name has.
         let [caller, bucket] =
             [caller, bucket].map(|name| name.filter(|name| !name.contains('\0')));
-        let places = bucket.map(place_prefix);
+        let backup_prefix = bucket.map(place_prefix);
         let mut parts = Self::default();
         for row in tx
-            .fetch(sql, values![caller, bucket, places.as_deref()])
+            .fetch(sql, values![caller, bucket, backup_prefix.as_deref()])
             .await?
         {
             parts.add(&row.text(0)?, row.without(1))?;

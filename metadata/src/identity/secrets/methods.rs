@@ -12,7 +12,7 @@ use holdfast_sealing::Keyring;
 use crate::cluster::master_keys::wrapping_key::{self, confirm_shared};
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
-use crate::identity::keys::fingerprints::{self, slow_down};
+use crate::identity::keys::fingerprints::{self, harden};
 use crate::identity::secrets::resealing::{self, reseal};
 use crate::identity::{SecretsReport, keys};
 use crate::links::registry;
@@ -53,7 +53,7 @@ impl Metadata {
     /// `Secret` if it can't be decrypted.
     #[boxed]
     pub async fn key_secret(&self, access_key: &str) -> Result<Option<String>> {
-        let row = run_query!(self.reader(Lookup), keys::one(access_key))?;
+        let row = run_query!(self.reader(Lookup), keys::find_row(access_key))?;
         let secret = row.map(|row| self.inner.secrets.open(access_key, &row.secret));
         Ok(secret.transpose()?)
     }
@@ -68,7 +68,7 @@ impl Metadata {
     pub async fn reseal_secrets(&self) -> Result<u64> {
         let secrets = Arc::clone(&self.inner.secrets);
         if !secrets.are_fingerprints_slow.load(Ordering::Relaxed) {
-            let is_done = self.slow_down_fingerprints().await?;
+            let is_done = self.harden_fingerprints().await?;
             (secrets.are_fingerprints_slow).store(is_done, Ordering::Relaxed);
         }
         let Ok(to) = secrets.wrapping() else {
@@ -84,12 +84,12 @@ impl Metadata {
 
     /// Runs one step of removing the fast hashes of secrets that older releases stored. Returns
     /// whether none is left.
-    async fn slow_down_fingerprints(&self) -> Result<bool> {
+    async fn harden_fingerprints(&self) -> Result<bool> {
         if !self.is_upgraded().await? {
             return Ok(false);
         }
         if run_query!(self.reader, fingerprints::has_fast())? {
-            run_command!(self, slow_down())?;
+            run_command!(self, harden())?;
         }
         if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
             return Ok(true);

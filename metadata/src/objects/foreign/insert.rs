@@ -11,7 +11,7 @@ use crate::engine::apply::Apply;
 use crate::error::Result;
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId, Origin};
 use crate::objects::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
-use crate::objects::lock_key::{BucketRead, Keys, Open, Opened};
+use crate::objects::lock_key::{BucketRead, Keys, LockKey, LockedState};
 use crate::objects::outcomes::{self, Owner, Publishing};
 use crate::objects::publish::published;
 use crate::objects::versions::drop_bytes::Disposal;
@@ -108,35 +108,36 @@ impl Apply for InsertForeign {
             ForeignWrite::Marker(_) => (None, None),
         };
         // The other store has already ordered its versions, so the arrival order does not apply.
-        tx.pin.place = None;
+        tx.pin.write_order = None;
         let mut reads = Reads::new();
         let lock = complete
-            .map(|it| locks::upload_alone(&it.upload))
+            .map(|it| locks::exclusive_upload(&it.upload))
             .or(outcomes::lock_of(blob));
         let bucket = BucketRead::add(tx.pin, &mut reads, name, lock);
-        let open = Open::new(name, key, Keys::All).add_to(tx, &mut reads);
-        let opened = Opened::read(&mut tx.fetch_batch(&reads).await?, bucket, open)?;
+        let open = LockKey::new(name, key, Keys::All).add_to(tx, &mut reads);
+        let opened = LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, open)?;
         let (bucket, mut writing) = (&opened.bucket, opened.writing(key)?);
         copying::table::check_admitted(bucket, blob)?;
         let (uid, is_marker) = (inherited_uid(), event == ChangeEvent::Marker);
         let mut content = self.write.content(tx, bucket).await?;
         content.attributes.has_foreign_etag = !is_marker && content.etag != foreign.etag;
         let slot = match &foreign.arrival {
-            Arrival::Import(place) => {
+            Arrival::Import(import_position) => {
                 content.attributes.provenance = Some(Provenance::Import);
                 let seen = imports::Seen {
                     etag: foreign.etag.clone(),
                     tags: content.attributes.tags.clone(),
-                    lock: place.lock,
+                    lock: import_position.lock,
                 };
                 imports::seen::refresh(tx, &writing, &foreign.version_id, &seen).await?;
                 content.lock =
-                    imports::place::defer_compliance(tx, &writing, &uid, place.lock).await?;
-                imports::place::find(
+                    imports::place::defer_compliance(tx, &writing, &uid, import_position.lock)
+                        .await?;
+                imports::place::find_slot(
                     tx,
                     writing,
                     &foreign.version_id,
-                    place,
+                    import_position,
                     opened.existing.as_ref(),
                 )
                 .await?
@@ -149,11 +150,13 @@ impl Apply for InsertForeign {
                 if !is_marker {
                     content.lock = object_lock::of_new(bucket, writing.head, &content.lock)?;
                 }
-                links::place::find(tx, writing, foreign, origin, &own).await?
+                links::place::find_slot(tx, writing, foreign, origin, &own).await?
             }
         };
-        if let (Arrival::Import(place), Slot::Current { .. }) = (&foreign.arrival, &slot) {
-            links::mirror::note_imported(tx, bucket, key, foreign, &content, place.lock).await?;
+        if let (Arrival::Import(import_position), Slot::Current { .. }) = (&foreign.arrival, &slot)
+        {
+            links::mirror::note_imported(tx, bucket, key, foreign, &content, import_position.lock)
+                .await?;
         }
         if foreign.last_modified_ms >= writing.head.last_modified_ms {
             tx.execute_statement(&heads::advance_clock(
@@ -166,7 +169,7 @@ impl Apply for InsertForeign {
         writing.head.last_modified_ms = foreign.last_modified_ms;
 
         let policies = Policies::fetch(tx).await?;
-        let owed = policies.owed(
+        let copy_plan = policies.owed(
             bucket,
             &Candidate::new(key, &content.attributes, content.size),
         );
@@ -204,11 +207,11 @@ impl Apply for InsertForeign {
         let mut writes = Writes::new();
         let publication = publishing.add_to(&mut writes);
         writes.extend(
-            blob.map(|blob| owed.new_blob(blob, tx.now_ms()))
+            blob.map(|blob| copy_plan.new_blob(blob, tx.now_ms()))
                 .unwrap_or_default(),
         );
         if let Some((complete, bytes)) = &parts {
-            writes.extend(owed.stored(bytes, Turn::Written, tx.now_ms()));
+            writes.extend(copy_plan.stored(bytes, Turn::Written, tx.now_ms()));
             writes.extend(complete.hand_over(&uid, &outcome, tx.now_ms()));
         }
         let mut changed = slot
@@ -226,10 +229,10 @@ impl Slot {
         mut writing: Writing<'_>,
         current: Option<&Existing>,
         new: &NewVersion<'_>,
-        with: Writes<'_>,
+        other_writes: Writes<'_>,
     ) -> Result<Counts> {
         let (sequence, position) = match self {
-            Self::Logged => return write::replace(tx, writing, current, new, with).await,
+            Self::Logged => return write::replace(tx, writing, current, new, other_writes).await,
             Self::Current { sequence, replaced } => {
                 (*sequence, Position::Current(replaced.as_ref()))
             }
@@ -239,6 +242,6 @@ impl Slot {
         };
         writing.head.sequence = sequence;
         let change = KeyChange::new(tx, writing, Kind::Adopt(new, position), Disposal::Now)?;
-        change.run(tx, with).await
+        change.run(tx, other_writes).await
     }
 }

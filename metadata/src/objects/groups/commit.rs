@@ -19,19 +19,19 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
 use crate::objects::groups::staging::shown_version_id;
 use crate::objects::groups::{CommitGroup, GroupState, GroupWrite};
-use crate::objects::lock_key::{BucketRead, KeyRead, Keys, Open};
+use crate::objects::lock_key::{BucketRead, KeyRead, Keys, LockKey};
 use crate::objects::outcomes::Recorded;
 use crate::objects::versions::dating::LifecycleSchedule;
 use crate::objects::versions::drop_bytes::Disposal;
 use crate::objects::versions::write::{self, Existing, NewVersion, Writing};
-use crate::objects::versions::{Before, KeyChange, Kind};
+use crate::objects::versions::{AffectedVersions, KeyChange, Kind};
 use crate::objects::{condition, heads, locks, object_lock};
-use crate::regions::copying::table::{Owed, Policies};
+use crate::regions::copying::table::{CopyPlan, Policies};
 use crate::regions::destinations::Candidate;
 use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
-use crate::uploads::release::{self, Place};
+use crate::uploads::release::{self, KeyOrigin};
 
 /// Number of keys whose statements are sent in one message.
 const KEYS_AT_ONCE: usize = 100;
@@ -54,7 +54,7 @@ impl Apply for CommitGroup {
             tx.pin,
             &mut reads,
             &self.bucket,
-            [locks::upload_alone(&self.group)],
+            [locks::exclusive_upload(&self.group)],
         );
         let state = reads.add(table::state(&self.bucket, &self.group));
         let writes = reads.add(table::all(&self.group));
@@ -81,7 +81,7 @@ impl Apply for CommitGroup {
             let commit = Commit {
                 policies: Policies::read(policies.map(|read| rows.take(read)))?,
                 dating: LifecycleSchedule::of(tx, &bucket).await?,
-                released: release::queue_empty(tx, Place::OfUpload(&self.group)).await?,
+                released: release::queue_empty(tx, KeyOrigin::OfUpload(&self.group)).await?,
                 bucket: &bucket,
                 origin: &self.origin,
             };
@@ -118,7 +118,7 @@ struct Locked<'c> {
     current: Option<Existing>,
     null: Option<Existing>,
     new: NewVersion<'c>,
-    owed: Owed,
+    owed: CopyPlan,
     bytes: StoredBytes,
 }
 
@@ -161,7 +161,7 @@ impl<'c> Commit<'c> {
         for write in writes {
             // Lock a key that is only deleted too, even if it is unknown, because another group may
             // be creating it.
-            let open = Open::new(&self.bucket.name, &write.key, Keys::All);
+            let open = LockKey::new(&self.bucket.name, &write.key, Keys::All);
             let key = open.add_to(tx, &mut reads);
             let null = (self.bucket.versioning == Versioning::Suspended)
                 .then(|| reads.add(open.of_version(Some(&null)).existing()));
@@ -203,7 +203,7 @@ impl<'c> Commit<'c> {
             true => (ChangeEvent::Marker, LockState::default()),
             false => (write.event, object_lock::of_new(bucket, head, &write.lock)?),
         };
-        let owed = self
+        let copy_plan = self
             .policies
             .owed(bucket, &Candidate::new(key, &write.attributes, write.size));
         Ok(Locked {
@@ -220,10 +220,10 @@ impl<'c> Commit<'c> {
                 parts: write.parts,
                 attributes: &write.attributes,
                 lock,
-                is_owed: write.size > 0 && !owed.to.is_empty(),
+                is_owed: write.size > 0 && !copy_plan.to.is_empty(),
                 logged: self.origin.logs(event),
             },
-            owed,
+            owed: copy_plan,
             bytes: StoredBytes::Version(write.uid),
         })
     }
@@ -243,7 +243,9 @@ impl<'c> Commit<'c> {
         let removes = key.new.is_marker && self.bucket.versioning == Versioning::Unversioned;
         let deleted = self.origin.logs(ChangeEvent::Delete);
         let kind = match current {
-            _ if !removes => Kind::Write(&key.new, Before { current, null }, &self.dating),
+            _ if !removes => {
+                Kind::Write(&key.new, AffectedVersions { current, null }, &self.dating)
+            }
             Some(old) => Kind::Remove(old, Bypass::No, deleted),
             None if self.bucket.mode.is_importing() => Kind::Hide(deleted),
             None => return Ok(None),

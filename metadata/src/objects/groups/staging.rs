@@ -126,11 +126,11 @@ impl<'s> Staging<'s> {
     /// Runs a [`StagingRead`] in a batch of its own.
     pub(crate) async fn begin(
         tx: &mut Tx<'_>,
-        place: (&'s str, &'s Uuid, &'s [u8]),
+        group_key: (&'s str, &'s Uuid, &'s [u8]),
         lock: Option<Statement<'s>>,
     ) -> Result<Self> {
         let mut reads = Reads::new();
-        let staging = StagingRead::add(tx, &mut reads, place, lock);
+        let staging = StagingRead::add(tx, &mut reads, group_key, lock);
         staging.read(&mut tx.fetch_batch(&reads).await?)
     }
 
@@ -150,14 +150,14 @@ impl<'s> Staging<'s> {
         }
     }
 
-    /// Stages the write, replacing any earlier write to the same key. `with` holds the statements
+    /// Stages the write, replacing any earlier write to the same key. `other_writes` holds the statements
     /// that insert its slices. Returns the row counts of those statements and the response for the
     /// client.
     pub(crate) async fn finish(
         &self,
         tx: &mut Tx<'_>,
         write: GroupWrite,
-        with: Writes<'_>,
+        other_writes: Writes<'_>,
     ) -> Result<(Counts, Published)> {
         let detail = crate::engine::apply::json(&write)?;
         let part = Part {
@@ -180,7 +180,7 @@ impl<'s> Staging<'s> {
             self.group,
             (&part, None),
             counted,
-            with,
+            other_writes,
         )
         .await?;
         let staged = Published {

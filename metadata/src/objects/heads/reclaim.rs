@@ -36,14 +36,14 @@ impl Apply for ReclaimHeads {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
         let backfilled = heads::backfill(tx, self.limit).await?;
-        let mut reclaimed = self.work_off_queue(tx).await?;
+        let mut reclaimed = self.process_queue(tx).await?;
         reclaimed.examined += backfilled;
         Ok(reclaimed)
     }
 }
 
 impl ReclaimHeads {
-    async fn work_off_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
+    async fn process_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
         let Some(oldest_ms) = heads::oldest_queued_ms(tx).await? else {
             return Ok(Reclaimed::default());
         };

@@ -85,12 +85,12 @@ const KEY: usize = 15;
 
 /// Returns the smallest string after all strings that start with the query's delimiter. `None` if
 /// there is no delimiter or no such string.
-pub(crate) fn behind_delimiter(query: &ListQuery) -> Option<Vec<u8>> {
+pub(crate) fn delimiter_successor(query: &ListQuery) -> Option<Vec<u8>> {
     successor(query.delimiter.as_deref()?)
 }
 
 /// Returns the page of objects that starts at key `from`. `behind` is the result of
-/// `behind_delimiter`.
+/// `delimiter_successor`.
 pub(crate) async fn objects(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -202,8 +202,8 @@ impl<'q> Scan<'q> {
             if is_last {
                 return Ok(false);
             }
-            let room = self.limit + 1 - entries.len();
-            batch = (useful * 2).clamp(FIRST_BATCH.min(room), room);
+            let remaining = self.limit + 1 - entries.len();
+            batch = (useful * 2).clamp(FIRST_BATCH.min(remaining), remaining);
         }
     }
 }

@@ -88,7 +88,8 @@ impl Columns<'_> {
             return true;
         };
         let sum = self.checksum(head, "}");
-        let digit = |place: usize| b"0123456789abcdef"[(sum >> (60 - 4 * place)) as usize & 0xF];
+        let digit =
+            |position: usize| b"0123456789abcdef"[(sum >> (60 - 4 * position)) as usize & 0xF];
         digits.as_bytes() == std::array::from_fn::<u8, 16, _>(digit)
     }
 }

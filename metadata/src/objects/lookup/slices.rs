@@ -197,7 +197,7 @@ fn read(row: &Row, uid: &Uuid, region: &Region) -> Result<PackedSlice> {
         blob: (blob, row.number(4)?, placements::read(row, 5, &placed_in)?),
         seal: seal(row, 8)?,
     };
-    check_place(row, &slice).map_err(|what| {
+    check_adjacent(row, &slice).map_err(|what| {
         MetadataError::Corrupt(format!(
             "the slice at byte {} of version {uid} {what}",
             slice.start
@@ -207,7 +207,7 @@ fn read(row: &Row, uid: &Uuid, region: &Region) -> Result<PackedSlice> {
 }
 
 /// Checks that a slice adjoins its neighbours, whose bounds are in columns 12 and 13.
-fn check_place(row: &Row, slice: &PackedSlice) -> Result<(), String> {
+fn check_adjacent(row: &Row, slice: &PackedSlice) -> Result<(), String> {
     let column = |column: usize| {
         row.optional_number(column)
             .map_err(|error| error.to_string())

@@ -23,11 +23,11 @@ use crate::model::{Bucket, Bypass, Logged, RemovedLock, Retention, Version, Vers
 use crate::objects::lookup::row_check::{self, Columns};
 use crate::objects::object_lock::{self, Unlocked};
 use crate::placement::reencode::layout_checks::ClassChange;
-use crate::regions::copying::table::{Owed, Policies};
+use crate::regions::copying::table::{CopyPlan, Policies};
 use crate::regions::{StoredBytes, Turn};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
-use crate::uploads::release::Place;
+use crate::uploads::release::KeyOrigin;
 use holdfast_identity::ObjectAccess;
 
 /// The kind of change to a key. Reading a [`Version`] verifies its checksum, so a corrupt row is
@@ -35,7 +35,11 @@ use holdfast_identity::ObjectAccess;
 #[derive(Clone, Copy)]
 pub(crate) enum Kind<'c> {
     /// Adds the current version. Unless versioning is enabled, it replaces the null version.
-    Write(&'c NewVersion<'c>, Before<'c>, &'c LifecycleSchedule),
+    Write(
+        &'c NewVersion<'c>,
+        AffectedVersions<'c>,
+        &'c LifecycleSchedule,
+    ),
     /// Removes a version, if its lock allows that. The next newest becomes current.
     Remove(&'c Existing, Bypass, Logged<'c>),
     /// An import removes its own outdated copy.
@@ -81,13 +85,13 @@ pub(crate) enum Position<'c> {
 
 /// The versions of a key that a new one affects.
 #[derive(Clone, Copy)]
-pub(crate) struct Before<'c> {
+pub(crate) struct AffectedVersions<'c> {
     pub(crate) current: Option<&'c Existing>,
     /// The null version, current or not. It is ignored where versioning is enabled.
     pub(crate) null: Option<&'c Existing>,
 }
 
-impl<'c> Before<'c> {
+impl<'c> AffectedVersions<'c> {
     /// Returns the version that is removed.
     pub(super) fn replaced(self, bucket: &Bucket) -> Option<&'c Existing> {
         self.null
@@ -112,7 +116,7 @@ pub(crate) struct KeyChange<'c> {
     pub(super) removed_lock: Option<String>,
     removed: Option<(Unlocked, Disposal)>,
     classes: Option<(ClassChange, Uuid)>,
-    pub(super) copies: Option<(Owed, StoredBytes, Turn)>,
+    pub(super) copies: Option<(CopyPlan, StoredBytes, Turn)>,
 }
 
 impl<'c> KeyChange<'c> {
@@ -197,13 +201,13 @@ impl<'c> KeyChange<'c> {
         Self { cut, ..self }
     }
 
-    /// Checks the quota and sends the change after the writes `with`. Returns the number of rows
+    /// Checks the quota and sends the change after the writes `other_writes`. Returns the number of rows
     /// that each of those changed.
-    pub(crate) async fn run(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
+    pub(crate) async fn run(&self, tx: &mut Tx<'_>, other_writes: Writes<'_>) -> Result<Counts> {
         if self.is_limited_by_quota() {
             quota::check(tx, self.writing.bucket, self.growth()).await?;
         }
-        let changed = self.send(tx, with).await?;
+        let changed = self.send(tx, other_writes).await?;
         self.update_lifecycle(tx).await?;
         Ok(changed)
     }
@@ -211,8 +215,8 @@ impl<'c> KeyChange<'c> {
     /// Like [`Self::run`], for a caller that checks the quota for several changes together. The
     /// change must need no lifecycle read, so it must be a write, or a delete in an unversioned
     /// bucket.
-    pub(crate) async fn send(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
-        let (Writing { bucket, key, .. }, mut writes) = (self.writing, with);
+    pub(crate) async fn send(&self, tx: &mut Tx<'_>, other_writes: Writes<'_>) -> Result<Counts> {
+        let (Writing { bucket, key, .. }, mut writes) = (self.writing, other_writes);
         writes.extend(self.first_writes(tx));
         let not_before_ms = tx.garbage_not_before_ms();
         let dropped = self.dropped_now();
@@ -221,8 +225,8 @@ impl<'c> KeyChange<'c> {
         writes.extend(quota::write(bucket, self.growth()));
         let mut changed = tx.execute_batch(&writes).await?;
         if let Some(dropped) = dropped {
-            let place = Place::AtKey(bucket.id, key);
-            dropped.queue_rest(tx, &mut changed, place).await?;
+            let key_origin = KeyOrigin::AtKey(bucket.id, key);
+            dropped.queue_rest(tx, &mut changed, key_origin).await?;
         }
         let last = self.last_writes(tx);
         tx.execute_all(&last).await?;
@@ -260,8 +264,8 @@ impl<'c> KeyChange<'c> {
         if let Some((classes, uid)) = &self.classes {
             writes.extend(classes.check_blobs_of(uid));
         }
-        if let Some((owed, bytes, turn)) = &self.copies {
-            writes.extend(owed.stored(bytes, *turn, tx.now_ms()));
+        if let Some((copy_plan, bytes, priority)) = &self.copies {
+            writes.extend(copy_plan.stored(bytes, *priority, tx.now_ms()));
         }
         writes
     }
@@ -271,7 +275,7 @@ impl<'c> KeyChange<'c> {
         let Writing { bucket, key, .. } = self.writing;
         match self.kind {
             Kind::Write(_, before, dating) if before.superseded(bucket).is_some() => {
-                dating.one_more_noncurrent(tx, bucket.id, key)
+                dating.after_new_noncurrent(tx, bucket.id, key)
             }
             _ => Vec::new(),
         }

@@ -60,21 +60,21 @@ impl LifecycleSchedule {
         })
     }
 
-    /// Returns the due time of a new version. `may_be_alone` means that it may be its key's only
+    /// Returns the due time of a new version. `may_be_only_version` means that it may be its key's only
     /// version.
     pub(crate) fn of_new(
         &self,
         key: &[u8],
         new: &NewVersion<'_>,
         written_ms: u64,
-        may_be_alone: bool,
+        may_be_only_version: bool,
     ) -> Option<u64> {
-        let standing = match (new.is_marker, may_be_alone) {
+        let standing = match (new.is_marker, may_be_only_version) {
             (false, _) => Standing::Current { written_ms },
             (true, true) => Standing::LoneMarker { written_ms },
             (true, false) => Standing::MarkerAbove,
         };
-        self.look_at(&Subject {
+        self.next_due_ms(&Subject {
             key,
             size: new.size,
             tags: Some(&new.attributes.tags),
@@ -89,7 +89,7 @@ impl LifecycleSchedule {
         replaced: &Existing,
         since_ms: u64,
     ) -> Option<u64> {
-        self.look_at(&Subject {
+        self.next_due_ms(&Subject {
             key,
             size: replaced.size,
             tags: None,
@@ -99,7 +99,7 @@ impl LifecycleSchedule {
 
     /// Builds the updates for a write that made one more version noncurrent. An older version may
     /// now exceed a rule's number of newer noncurrent versions to keep, so it becomes due.
-    pub(crate) fn one_more_noncurrent<'k>(
+    pub(crate) fn after_new_noncurrent<'k>(
         &self,
         tx: &Tx<'_>,
         bucket: BucketId,
@@ -120,7 +120,7 @@ impl LifecycleSchedule {
 
     /// Updates the due time after a version was removed. The newest remaining version may have
     /// become current, or be a lone delete marker.
-    pub(crate) async fn one_less(
+    pub(crate) async fn after_removal(
         &self,
         tx: &mut Tx<'_>,
         bucket: BucketId,
@@ -153,11 +153,11 @@ impl LifecycleSchedule {
             tags: None,
             standing,
         };
-        date(tx, &newest.uuid(0)?, self.look_at(&subject)).await
+        date(tx, &newest.uuid(0)?, self.next_due_ms(&subject)).await
     }
 
     /// Updates the due time after a version's tags changed.
-    pub(crate) async fn other_tags(
+    pub(crate) async fn after_tag_change(
         &self,
         tx: &mut Tx<'_>,
         key: &[u8],
@@ -190,7 +190,7 @@ impl LifecycleSchedule {
             tags: Some(tags),
             standing,
         };
-        date(tx, &tagged.uid, self.look_at(&subject)).await
+        date(tx, &tagged.uid, self.next_due_ms(&subject)).await
     }
 
     /// Returns the due time of a new upload.
@@ -199,7 +199,7 @@ impl LifecycleSchedule {
         rules.abort_of(key, begun_ms, self.day).map(|due| due.0)
     }
 
-    fn look_at(&self, subject: &Subject<'_>) -> Option<u64> {
+    fn next_due_ms(&self, subject: &Subject<'_>) -> Option<u64> {
         self.rules.as_ref()?.look_at_ms(subject, self.day)
     }
 }

@@ -22,7 +22,7 @@ use crate::objects::versions::slices;
 use crate::regions::fallbacks;
 use crate::snapshots::kept;
 use crate::sql::{CountHandle, Counts, Statement, Tx, Writes};
-use crate::uploads::release::{self, Place};
+use crate::uploads::release::{self, KeyOrigin};
 
 /// Maximum number of an owner's references that one transaction removes. That takes SQLite's writer
 /// about 50 ms.
@@ -48,11 +48,11 @@ impl Dropped {
         self,
         tx: &mut Tx<'_>,
         changed: &mut Counts,
-        place: Place<'_>,
+        key_origin: KeyOrigin<'_>,
     ) -> Result<()> {
         let counts = self.counts.map(|count| changed.take(count));
         if counts.iter().any(|rows| *rows >= ROWS_AT_ONCE) {
-            release::queue_rest(tx, &self.owner, place).await?;
+            release::queue_rest(tx, &self.owner, key_origin).await?;
         }
         Ok(())
     }
@@ -108,11 +108,15 @@ pub(crate) async fn drop_all(tx: &mut Tx<'_>, owner: &Uuid) -> Result<()> {
 
 /// Removes an owner's rows up to the limit for one transaction, and leaves any others to the
 /// release queue.
-pub(crate) async fn drop_or_queue(tx: &mut Tx<'_>, owner: &Uuid, place: Place<'_>) -> Result<()> {
+pub(crate) async fn drop_or_queue(
+    tx: &mut Tx<'_>,
+    owner: &Uuid,
+    key_origin: KeyOrigin<'_>,
+) -> Result<()> {
     let mut writes = Writes::new();
     let dropped = Dropped::add(&mut writes, owner, tx.garbage_not_before_ms());
     let mut changed = tx.execute_batch(&writes).await?;
-    dropped.queue_rest(tx, &mut changed, place).await
+    dropped.queue_rest(tx, &mut changed, key_origin).await
 }
 
 /// The statements of [`drop_all`].

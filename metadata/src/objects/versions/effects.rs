@@ -21,7 +21,7 @@ use crate::error::Result;
 use crate::imports::overrides;
 use crate::model::{Attributes, Bucket, ChangeEvent, Logged, Version, Versioning};
 use crate::objects::heads;
-use crate::regions::copying::table::Owed;
+use crate::regions::copying::table::CopyPlan;
 use crate::regions::destinations::Candidate;
 use crate::regions::{StoredBytes, Turn, copying, fallbacks};
 use crate::snapshots::undo_log;
@@ -245,15 +245,15 @@ impl KeyChange<'_> {
         match self.kind {
             Remove(old, ..) => {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
-                dating.one_less(tx, bucket.id, key, old).await
+                dating.after_removal(tx, bucket.id, key, old).await
             }
             Update(old, Tags(tags, ..)) => {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
-                dating.other_tags(tx, key, old, tags).await
+                dating.after_tag_change(tx, key, old, tags).await
             }
             Adopt(new, _) if bucket.lifecycle_generation != 0 && !bucket.mode.is_importing() => {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
-                let mut due = dating.one_more_noncurrent(tx, bucket.id, key);
+                let mut due = dating.after_new_noncurrent(tx, bucket.id, key);
                 due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
                 tx.fetch_in_turn(&due).await.map(drop)
             }
@@ -275,8 +275,8 @@ pub(super) fn further_copies(
     old: &Version,
     new: &Attributes,
     edit: Edit<'_>,
-) -> Option<(Owed, StoredBytes, Turn)> {
-    let (policies, written_ms, turn) = match edit {
+) -> Option<(CopyPlan, StoredBytes, Turn)> {
+    let (policies, written_ms, priority) = match edit {
         Tags(_, policies, _) => (policies, Some(old.last_modified_ms), Turn::Written),
         // An imported version counts as a new write, whatever its date.
         SourceTags(_, policies) => (policies, None, Turn::Written),
@@ -286,12 +286,13 @@ pub(super) fn further_copies(
         // No filter selects by ACL.
         Acl(_) => return None,
     };
-    let [before, mut owed] = [&old.attributes, new].map(|attributes| {
+    let [before, mut copy_plan] = [&old.attributes, new].map(|attributes| {
         let mut object = Candidate::new(&old.key, attributes, old.size);
         object.written_ms = written_ms;
         policies.owed(bucket, &object)
     });
-    owed.to
+    copy_plan
+        .to
         .retain(|to| before.to.iter().all(|it| it.region != to.region));
-    Some((owed, StoredBytes::Version(old.uid), turn))
+    Some((copy_plan, StoredBytes::Version(old.uid), priority))
 }

@@ -15,4 +15,4 @@ mod rows;
 pub(crate) mod slices;
 pub(crate) mod write;
 
-pub(crate) use change::{Before, Edit, KeyChange, Kind, LockEdit, Position};
+pub(crate) use change::{AffectedVersions, Edit, KeyChange, Kind, LockEdit, Position};

@@ -59,8 +59,8 @@ macro_rules! delete_last {
     };
 }
 
-/// Inserts garbage rows for the owner's last `most` slices, removes those slices, and removes its last `most` parts.
-pub(super) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
+/// Inserts garbage rows for the owner's last `limit` slices, removes those slices, and removes its last `limit` parts.
+pub(super) fn remove_last(owner: &Uuid, limit: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
     // The previous step may have inserted a row for the same blob in the same millisecond.
     let garbage = Statement::new(
         "INSERT INTO garbage (not_before_ms, blob_id, owner) \
@@ -68,19 +68,19 @@ pub(super) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [State
          (SELECT cut.start FROM slices AS cut WHERE cut.owner = $1 \
          ORDER BY cut.start DESC LIMIT 1 OFFSET $3), 0) \
          ON CONFLICT (not_before_ms, blob_id, owner) DO NOTHING",
-        values![owner, not_before_ms, most - 1],
+        values![owner, not_before_ms, limit - 1],
     );
     let slices = Statement::new(
         "DELETE FROM slices WHERE owner = $1 AND start >= COALESCE(\
          (SELECT cut.start FROM slices AS cut WHERE cut.owner = $1 \
          ORDER BY cut.start DESC LIMIT 1 OFFSET $2), 0)",
-        values![owner, most - 1],
+        values![owner, limit - 1],
     );
     let parts = Statement::new(
         "DELETE FROM object_parts WHERE owner = $1 AND part_number >= COALESCE(\
          (SELECT cut.part_number FROM object_parts AS cut WHERE cut.owner = $1 \
          ORDER BY cut.part_number DESC LIMIT 1 OFFSET $2), 0)",
-        values![owner, most - 1],
+        values![owner, limit - 1],
     );
     let slices = slices.in_sets(delete_last!("slices", "start"));
     let parts = parts.in_sets(delete_last!("object_parts", "part_number"));

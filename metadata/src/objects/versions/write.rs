@@ -21,7 +21,7 @@ use crate::objects::lookup::row_check::{self, Columns};
 use crate::objects::object_lock;
 use crate::objects::versions::dating::LifecycleSchedule;
 use crate::objects::versions::drop_bytes::Disposal;
-use crate::objects::versions::{Before, KeyChange, Kind};
+use crate::objects::versions::{AffectedVersions, KeyChange, Kind};
 use crate::sql::{Counts, Row, Statement, Tx, Writes, values};
 
 /// The values that a write gets when it locks a key.
@@ -206,7 +206,7 @@ pub(crate) struct Writing<'w> {
 /// Makes `new` the key's current version. Unless versioning is enabled, the null version is removed
 /// and its bytes are freed.
 ///
-/// The command's other writes, `with`, are sent in the same batch and come first. They must insert
+/// The command's other writes, `other_writes`, are sent in the same batch and come first. They must insert
 /// the new version's slices, so that a copy onto itself never loses its last reference. Returns the
 /// row counts of those writes, which the caller must check.
 pub(crate) async fn replace(
@@ -214,7 +214,7 @@ pub(crate) async fn replace(
     writing: Writing<'_>,
     current: Option<&Existing>,
     new: &NewVersion<'_>,
-    with: Writes<'_>,
+    other_writes: Writes<'_>,
 ) -> Result<Counts> {
     let Writing { bucket, key, .. } = writing;
     let mut null = current
@@ -225,13 +225,13 @@ pub(crate) async fn replace(
         null = exact(tx, bucket.id, key, &VersionId::null()).await?;
     }
     let dating = LifecycleSchedule::of(tx, bucket).await?;
-    let before = Before {
+    let before = AffectedVersions {
         current,
         null: null.as_ref(),
     };
     let kind = Kind::Write(new, before, &dating);
     let change = KeyChange::new(tx, writing, kind, Disposal::Now)?;
-    change.run(tx, with).await
+    change.run(tx, other_writes).await
 }
 
 impl<'v> NewVersion<'v> {

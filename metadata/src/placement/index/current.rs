@@ -13,7 +13,7 @@ use crate::repair::OwedFragment;
 use crate::sql::{ListSql, Row, Tx, values};
 
 /// A placement of a live blob.
-pub(crate) struct Current {
+pub(crate) struct CurrentPlacement {
     pub(crate) blob: BlobId,
     pub(crate) region: String,
     /// `None` if its row can't be read.
@@ -42,7 +42,7 @@ static DEBTS: ListSql = ListSql::new(
 );
 
 /// The placements in all regions of those `blobs` that are live.
-pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Current>> {
+pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<CurrentPlacement>> {
     if blobs.is_empty() {
         return Ok(Vec::new());
     }
@@ -64,7 +64,7 @@ pub(crate) async fn of_blobs(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<Vec<Cu
         if matches!(row.optional_signed(2), Ok(None)) {
             continue;
         }
-        found.push(Current {
+        found.push(CurrentPlacement {
             blob: row.blob(0)?,
             region: row.text_as_it_is(1)?,
             placed: read(row, &mut debts),

@@ -13,7 +13,7 @@ use holdfast_types::{BlobId, BlobLocation, Generation, Layout, Region};
 use crate::error::{MetadataError, Result};
 use crate::handle::{Metadata, run_query};
 use crate::placement::drive_numbers::{DriveNumbers, PackedPlacement, UnknownNumber};
-use crate::placement::index::current::{self, Current, Placed};
+use crate::placement::index::current::{self, CurrentPlacement, Placed};
 use crate::placement::index::read::{self, SetRow};
 use crate::placement::index::update::UpdateIndex;
 use crate::placement::index::{MemberWalk, Members, PlacementSet, SetFilter, SetWalk, Stage};
@@ -32,7 +32,7 @@ const SETS_AT_ONCE: usize = 16;
 
 /// A blob's sort position in a page of members: its set's rank in the page, and its index in that
 /// set.
-type Turn = (usize, usize);
+type MemberOrder = (usize, usize);
 
 /// The placement index.
 impl Metadata {
@@ -118,7 +118,7 @@ impl Metadata {
         blobs.sort_unstable();
         blobs.dedup();
         let memberships = run_query!(self.reader, read::memberships(&blobs))?;
-        self.add_singly(walk, &blobs).await?;
+        self.add_individually(walk, &blobs).await?;
         for (set, bytes) in memberships {
             let stale = walk.stale.entry(set).or_default();
             *stale = (stale.0 + 1, stale.1 + bytes);
@@ -133,7 +133,7 @@ impl Metadata {
     async fn scan(&self, walk: &mut SetWalk, after: Option<BlobId>) -> Result<Stage> {
         let (region, only_damaged) = (&self.region_of(walk), walk.filter == SetFilter::Damaged);
         let blobs = run_query!(self.reader, read::scan(region, only_damaged, after, PAGE))?;
-        self.add_singly(walk, &blobs).await?;
+        self.add_individually(walk, &blobs).await?;
         let after = blobs.last().copied();
         Ok(match blobs.len() {
             PAGE => Stage::Scan { after },
@@ -142,7 +142,7 @@ impl Metadata {
     }
 
     /// Adds each blob to the walk as a set of its own.
-    async fn add_singly(&self, walk: &mut SetWalk, blobs: &[BlobId]) -> Result<()> {
+    async fn add_individually(&self, walk: &mut SetWalk, blobs: &[BlobId]) -> Result<()> {
         let (placed, unreadable) = self.read_placed(&self.region_of(walk), blobs).await?;
         walk.unreadable += unreadable;
         let sets = placed.into_iter().map(PlacementSet::of_one);
@@ -154,7 +154,7 @@ impl Metadata {
     async fn read_sets(&self, walk: &mut SetWalk, after: (i64, i64)) -> Result<Stage> {
         let region = &self.region_of(walk);
         let rows = self.set_rows(region, &walk.filter, after).await?;
-        self.learn_numbers(rows.iter().map(|row| &row.drives).collect())
+        self.reload_numbers_if_unknown(rows.iter().map(|row| &row.drives).collect())
             .await?;
         walk.set_pages += 1;
         let next = match rows.last() {
@@ -190,15 +190,21 @@ impl Metadata {
         filter: &SetFilter,
         after: (i64, i64),
     ) -> Result<Vec<SetRow>> {
-        let known = &self.inner.drives;
+        let drive_numbers = &self.inner.drives;
         match filter {
             SetFilter::All => run_query!(self.reader, read::all_sets(region, after.1, PAGE)),
             SetFilter::Damaged => run_query!(self.reader, read::damaged_sets(region, after, PAGE)),
             SetFilter::OnDrives(drives) => {
-                if drives.iter().any(|drive| known.number(*drive).is_none()) {
-                    self.learn_drives().await?;
+                if drives
+                    .iter()
+                    .any(|drive| drive_numbers.number(*drive).is_none())
+                {
+                    self.reload_drive_numbers().await?;
                 }
-                let drives: Vec<u32> = drives.iter().filter_map(|it| known.number(*it)).collect();
+                let drives: Vec<u32> = drives
+                    .iter()
+                    .filter_map(|it| drive_numbers.number(*it))
+                    .collect();
                 run_query!(
                     self.reader,
                     read::sets_on_drives(region, &drives, after.1, PAGE)
@@ -233,12 +239,12 @@ impl Metadata {
 
     /// Reloads the drive numbers if a packed placement has an unknown number, which may belong to a
     /// new drive.
-    async fn learn_numbers(&self, packed: Vec<&Vec<u8>>) -> Result<()> {
+    async fn reload_numbers_if_unknown(&self, packed: Vec<&Vec<u8>>) -> Result<()> {
         let is_unknown = |drives: &&Vec<u8>| {
             numbers(drives).any(|(_, number)| self.inner.drives.drive(number).is_err())
         };
         if packed.iter().any(is_unknown) {
-            self.learn_drives().await?;
+            self.reload_drive_numbers().await?;
         }
         Ok(())
     }
@@ -272,18 +278,21 @@ impl Metadata {
         self.unpack_current(found).await
     }
 
-    async fn unpack_current(&self, mut found: Vec<Current>) -> Result<(Vec<OwedBlob>, u64)> {
+    async fn unpack_current(
+        &self,
+        mut found: Vec<CurrentPlacement>,
+    ) -> Result<(Vec<OwedBlob>, u64)> {
         found.sort_by_key(|it| it.blob);
         let readable: Vec<(BlobId, &Placed)> = found
             .iter()
             .filter_map(|it| Some((it.blob, it.placed.as_ref()?)))
             .collect();
-        self.learn_numbers(readable.iter().map(|it| &it.1.placement.drives).collect())
+        self.reload_numbers_if_unknown(readable.iter().map(|it| &it.1.placement.drives).collect())
             .await?;
-        let known = &self.inner.drives;
+        let drive_numbers = &self.inner.drives;
         let placed: Vec<OwedBlob> = readable
             .into_iter()
-            .filter_map(|(blob, placed)| unpack_placed(known, blob, placed).ok())
+            .filter_map(|(blob, placed)| unpack_placed(drive_numbers, blob, placed).ok())
             .collect();
         let unreadable = found.len() - placed.len();
         Ok((placed, unreadable as u64))
@@ -303,7 +312,7 @@ impl Metadata {
         let region = first.set.sample.placement.region.clone();
         let run = (limit / SETS_AT_ONCE).max(1);
         let (mut page, mut small) = (Vec::new(), Vec::new());
-        let mut turns: HashMap<BlobId, Turn> = HashMap::new();
+        let mut member_orders: HashMap<BlobId, MemberOrder> = HashMap::new();
         let (mut taken, mut ranks, mut last_rank) = (0, 0, None);
         while taken < limit
             && let Some(mut chosen) = walk.sets.pop_front()
@@ -325,7 +334,8 @@ impl Metadata {
                     let wanted = (limit / (others + 1)).max(1);
                     let blobs = run_query!(self.reader, read::members(id, chosen.after, wanted))?;
                     taken += blobs.len().max(1);
-                    turns.extend(blobs.iter().enumerate().map(|(at, it)| (*it, (ranks, at))));
+                    member_orders
+                        .extend(blobs.iter().enumerate().map(|(at, it)| (*it, (ranks, at))));
                     if blobs.len() == wanted {
                         chosen.after = blobs.last().copied();
                         walk.sets.insert(others, chosen);
@@ -335,49 +345,49 @@ impl Metadata {
         }
         if !small.is_empty() {
             let ids: Vec<i64> = small.iter().map(|it| it.0).collect();
-            let most = 2 * (limit + run);
-            let members = run_query!(self.reader, read::members_of_several(&ids, most))?;
-            if members.len() == most {
+            let max_rows = 2 * (limit + run);
+            let members = run_query!(self.reader, read::members_of_several(&ids, max_rows))?;
+            if members.len() == max_rows {
                 // One of the small sets has grown, so each is paged separately.
                 for (_, _, mut chosen) in small.into_iter().rev() {
                     chosen.set.blobs = u64::MAX;
                     walk.sets.push_front(chosen);
                 }
             } else {
-                let mut next: HashMap<i64, Turn> =
+                let mut next: HashMap<i64, MemberOrder> =
                     small.iter().map(|it| (it.0, (it.1, 0))).collect();
                 for (set, blob) in members {
-                    let turn = next.entry(set).or_default();
-                    turns.insert(blob, *turn);
-                    turn.1 += 1;
+                    let member_order = next.entry(set).or_default();
+                    member_orders.insert(blob, *member_order);
+                    member_order.1 += 1;
                 }
             }
         }
-        let blobs: Vec<BlobId> = turns.keys().copied().collect();
+        let blobs: Vec<BlobId> = member_orders.keys().copied().collect();
         for placed in self.read_placed(&region, &blobs).await?.0 {
-            let turn = turns.get(&placed.blob.blob).copied();
-            page.push((turn.unwrap_or_default(), placed));
+            let member_order = member_orders.get(&placed.blob.blob).copied();
+            page.push((member_order.unwrap_or_default(), placed));
         }
-        page.sort_by_key(|(turn, _)| *turn);
+        page.sort_by_key(|(member_order, _)| *member_order);
         Ok(page.into_iter().map(|(_, placed)| placed).collect())
     }
 }
 
 fn unpack_placed(
-    known: &DriveNumbers,
+    drive_numbers: &DriveNumbers,
     blob: BlobId,
     placed: &Placed,
 ) -> Result<OwedBlob, UnknownNumber> {
-    let debts = placed.debts.iter().map(|(debt, meant)| OwedFragment {
+    let debts = placed.debts.iter().map(|(debt, intended)| OwedFragment {
         // This is only a hint about where the fragment may be.
-        meant: known.drive(*meant).ok().flatten(),
+        meant: drive_numbers.drive(*intended).ok().flatten(),
         ..*debt
     });
     Ok(OwedBlob {
         blob: BlobLocation {
             blob,
             len: placed.len,
-            placement: known.unpack(&placed.placement)?,
+            placement: drive_numbers.unpack(&placed.placement)?,
         },
         owed: debts.collect(),
     })

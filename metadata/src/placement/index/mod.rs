@@ -216,11 +216,11 @@ impl SetWalk {
 /// that a page has blobs on many drives.
 #[derive(Debug, Default)]
 pub struct MemberWalk {
-    pub(crate) sets: VecDeque<Chosen>,
+    pub(crate) sets: VecDeque<ChosenSet>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Chosen {
+pub(crate) struct ChosenSet {
     pub(crate) set: PlacementSet,
     pub(crate) rank: i16,
     /// The last member that was returned.
@@ -232,7 +232,7 @@ impl MemberWalk {
     /// `rank`.
     pub fn push(&mut self, set: PlacementSet, rank: i16) {
         let after = None;
-        self.sets.push_back(Chosen { set, rank, after });
+        self.sets.push_back(ChosenSet { set, rank, after });
     }
 
     /// Whether all members were returned.

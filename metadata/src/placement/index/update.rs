@@ -14,7 +14,7 @@ use holdfast_macros::boxed;
 use holdfast_types::BlobId;
 
 use super::bit;
-use super::current::{self, Current, Placed};
+use super::current::{self, CurrentPlacement, Placed};
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::placement::drive_numbers::NUMBER_LEN;
@@ -77,9 +77,9 @@ impl Apply for UpdateIndex {
         let mut blobs = take_queued(tx, self.floor, self.limit).await?;
         let mut has_more = blobs.len() == self.limit;
         if let (false, Some(after)) = (has_more, state.optional_bytes(1)?) {
-            let room = self.limit - blobs.len();
-            let older = take_backfill(tx, &after, room).await?;
-            has_more = older.len() == room;
+            let remaining = self.limit - blobs.len();
+            let older = take_backfill(tx, &after, remaining).await?;
+            has_more = older.len() == remaining;
             blobs.extend(older);
         }
         let mut blobs: Vec<BlobId> = blobs.into_iter().flatten().collect();
@@ -124,7 +124,7 @@ async fn take_backfill(tx: &mut Tx<'_>, after: &[u8], limit: usize) -> Result<Ve
 async fn index(tx: &mut Tx<'_>, blobs: &[BlobId], update: u64) -> Result<()> {
     let mut deltas = remove_members(tx, blobs).await?;
     let mut current = current::of_blobs(tx, blobs).await?;
-    distrust_unknown_drives(tx, &mut current).await?;
+    reject_unknown_drives(tx, &mut current).await?;
     let members = current.into_iter().map(|it| join(it, &mut deltas));
     let members: Vec<Member> = members.collect();
     if deltas.is_empty() {
@@ -177,7 +177,7 @@ fn read_key(row: &Row) -> Result<SetKey> {
 
 /// Treats a placement with an unknown drive number as unreadable. It is corrupt and may have
 /// referred to any drive.
-async fn distrust_unknown_drives(tx: &mut Tx<'_>, current: &mut [Current]) -> Result<()> {
+async fn reject_unknown_drives(tx: &mut Tx<'_>, current: &mut [CurrentPlacement]) -> Result<()> {
     let placed = current.iter().filter_map(|it| it.placed.as_ref());
     let named = placed.flat_map(|it| numbers(&it.placement.drives));
     let mut unknown: HashSet<u32> = named.map(|(_, number)| number).collect();
@@ -191,8 +191,8 @@ async fn distrust_unknown_drives(tx: &mut Tx<'_>, current: &mut [Current]) -> Re
     {
         unknown.remove(&row.small::<u32>(0)?);
     }
-    for one in current {
-        one.placed.take_if(|placed| {
+    for entry in current {
+        entry.placed.take_if(|placed| {
             numbers(&placed.placement.drives).any(|(_, number)| unknown.contains(&number))
         });
     }
@@ -200,7 +200,7 @@ async fn distrust_unknown_drives(tx: &mut Tx<'_>, current: &mut [Current]) -> Re
 }
 
 /// Counts a placement in its set.
-fn join(current: Current, deltas: &mut BTreeMap<SetKey, Delta>) -> Member {
+fn join(current: CurrentPlacement, deltas: &mut BTreeMap<SetKey, Delta>) -> Member {
     let mut member = Member {
         blob: current.blob,
         set: SetKey {

@@ -17,7 +17,7 @@ use crate::cluster::drives;
 use crate::engine::apply::Apply;
 use crate::error::{MetadataError, Result};
 use crate::model::DebtKind;
-use crate::placement::placements::{self, Newest, numbers};
+use crate::placement::placements::{self, NewestPlacement, numbers};
 use crate::placement::reencode::{
     BeginMove, Begun, SettleLayoutChecks, SwitchOutcome, SwitchPlacement, layout_checks,
 };
@@ -48,8 +48,9 @@ impl Apply for BeginMove {
             return Ok(Begun::Gone);
         }
         // Fragments left by earlier attempts can be deleted early.
-        let hasten = strays::hasten_beyond(tx, &self.blob, &self.region, self.from);
-        tx.execute_all(&[hasten]).await?;
+        let expire_generation =
+            strays::expire_later_generations(tx, &self.blob, &self.region, self.from);
+        tx.execute_all(&[expire_generation]).await?;
         let generation = Generation(current.last_generation.max(self.from.0) + 1);
         placements::set_last_generation(tx, &self.blob, &self.region, self.from, generation)
             .await?;
@@ -81,7 +82,7 @@ impl Apply for SwitchPlacement {
             return Err(MetadataError::SourceChanged);
         }
         self.take_reservations(tx).await?;
-        self.leave_strays(tx, &current.drives).await?;
+        self.record_strays(tx, &current.drives).await?;
         tx.execute_statement(&placements::deletion(&self.blob, region))
             .await?;
         let packed = tx.drives().pack(&self.to.drives)?;
@@ -93,7 +94,7 @@ impl Apply for SwitchPlacement {
         placements::insert_reencoded(tx, &self.blob, &self.to, &packed, last_generation, self.job)
             .await?;
         debts::forget_stale(tx, &self.blob, region).await?;
-        self.owe(tx).await?;
+        self.record_debts(tx).await?;
         Ok(SwitchOutcome::Made)
     }
 }
@@ -113,21 +114,21 @@ impl SwitchPlacement {
     }
 
     /// Records the old fragments as strays, to be deleted once no running read can need them.
-    async fn leave_strays(&self, tx: &mut Tx<'_>, drives: &[u8]) -> Result<()> {
-        let old = placements::one(tx, &self.to.region, self.blob, self.from).await?;
+    async fn record_strays(&self, tx: &mut Tx<'_>, drives: &[u8]) -> Result<()> {
+        let old = placements::of_generation(tx, &self.to.region, self.blob, self.from).await?;
         let (_, blob_len, old) = old.ok_or(MetadataError::SourceChanged)?;
-        let mut left = strays::Left::new();
+        let mut leftovers = strays::Leftovers::new();
         for (index, number) in numbers(drives).filter(|(_, number)| *number != 0) {
             let fragment = FragmentId {
                 generation: self.from,
                 ..self.to.fragment_id(self.blob, index)
             };
-            left.insert((number, fragment), old.layout.fragment_len(blob_len));
+            leftovers.insert((number, fragment), old.layout.fragment_len(blob_len));
         }
-        strays::leave_all(tx, &left).await
+        strays::record_all(tx, &leftovers).await
     }
 
-    async fn owe(&self, tx: &mut Tx<'_>) -> Result<()> {
+    async fn record_debts(&self, tx: &mut Tx<'_>) -> Result<()> {
         for (index, drive) in &self.debts {
             let number = tx.drives().stored_number(*drive)?;
             let fragment = self.to.fragment_id(self.blob, *index);
@@ -147,7 +148,7 @@ pub(crate) async fn abandon_move(
     region: Region,
     generation: Generation,
 ) -> Result<()> {
-    strays::hasten(tx, &blob, &region, generation).await
+    strays::expire_generation(tx, &blob, &region, generation).await
 }
 
 #[boxed]
@@ -174,7 +175,7 @@ async fn locked_placement(
     tx: &mut Tx<'_>,
     blob: &BlobId,
     region: &Region,
-) -> Result<Option<Newest>> {
+) -> Result<Option<NewestPlacement>> {
     if !blobs::lock_live(tx, blob).await? {
         return Ok(None);
     }

@@ -160,12 +160,12 @@ impl Apply for SaveJob {
         let ends = self.done && !regions::exist_for(tx, self.number).await?;
         let now_ms = tx.now_ms();
         let until_ms = tx.database_now_ms().await?.saturating_add(self.lease_ms);
-        let told = job_state(&row.text(0)?)?;
+        let stored_state = job_state(&row.text(0)?)?;
         // A job that was cancelled in the meantime stays cancelled, and gets its final counts.
-        let (state, ended_ms) = match told {
+        let (state, ended_ms) = match stored_state {
             JobState::Running | JobState::Paused if ends => (JobState::Done, Value::from(now_ms)),
-            JobState::Running | JobState::Paused => (told, Value::Number(None)),
-            JobState::Cancelled | JobState::Done => (told, Value::from(now_ms)),
+            JobState::Running | JobState::Paused => (stored_state, Value::Number(None)),
+            JobState::Cancelled | JobState::Done => (stored_state, Value::from(now_ms)),
         };
         let progress = crate::engine::apply::json(&self.progress)?;
         tx.execute(

@@ -164,22 +164,24 @@ pub(crate) async fn due(
     rows.iter().map(read).collect()
 }
 
-/// Counts a region's checks, up to `most`.
-pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, most: usize) -> Result<u64> {
+/// Counts a region's checks, up to `limit`.
+pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, limit: usize) -> Result<u64> {
     let sql =
         "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 LIMIT $2) AS pending";
-    tx.number_or_zero(sql, values![region.as_str(), most]).await
+    tx.number_or_zero(sql, values![region.as_str(), limit])
+        .await
 }
 
-/// Counts a region's checks for committed, underprotected owners, up to `most`.
+/// Counts a region's checks for committed, underprotected owners, up to `limit`.
 pub(crate) async fn count_underprotected(
     tx: &mut Tx<'_>,
     region: &Region,
-    most: u64,
+    limit: u64,
 ) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 AND is_underprotected = 1 \
                LIMIT $2) AS pending";
-    tx.number_or_zero(sql, values![region.as_str(), most]).await
+    tx.number_or_zero(sql, values![region.as_str(), limit])
+        .await
 }
 
 pub(crate) fn remove(check: u64) -> Statement<'static> {

@@ -32,7 +32,7 @@ pub(crate) struct PackedVisitedBlob {
 }
 
 /// The columns of a slice, its blob, the blob's placement and the owner's attributes.
-macro_rules! met_columns {
+macro_rules! visited_columns {
     ($owner:literal) => {
         concat!(
             "slices.start, slices.blob_id, blobs.len, placements.generation, placements.layout, \
@@ -99,7 +99,7 @@ async fn parts(
         .fetch(
             concat!(
                 "SELECT uploads.key, uploads.upload_id, parts.part_number, ",
-                met_columns!("uploads"),
+                visited_columns!("uploads"),
                 "FROM (SELECT upload_id, part_number, uid FROM parts WHERE (upload_id, part_number) >= ($3, $4) \
                  AND (SELECT 1 FROM uploads WHERE bucket_id = $2 AND state = 'open' ORDER BY key LIMIT 1) IS NOT NULL \
                  AND (SELECT 1 FROM uploads WHERE uploads.upload_id = parts.upload_id AND bucket_id = $2 \
@@ -132,7 +132,7 @@ async fn parts(
             number: row.small(2)?,
             start: row.number(3)?,
         };
-        found.push(met(row, 3, region, key, cursor)?);
+        found.push(read_visited(row, 3, region, key, cursor)?);
     }
     Ok(found)
 }
@@ -144,7 +144,7 @@ pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// The statements that walk a table of versions.
-struct Walk {
+struct WalkStatements {
     later_slices: &'static str,
     older_versions: &'static str,
     first_keys: &'static str,
@@ -153,7 +153,7 @@ struct Walk {
 
 macro_rules! walk {
     ($table:literal) => {
-        Walk {
+        WalkStatements {
             later_slices: walk!(
                 $table,
                 "WHERE versions.bucket_id = $2 AND versions.key = $3 AND versions.sequence = $4 \
@@ -190,7 +190,7 @@ macro_rules! walk {
     ($from:expr, $rest:literal) => {
         concat!(
             "SELECT versions.key, versions.sequence, ",
-            met_columns!("versions"),
+            visited_columns!("versions"),
             "FROM ",
             $from,
             " AS versions JOIN slices ON slices.owner = versions.uid ",
@@ -213,8 +213,8 @@ async fn versions(
     let mut found = BTreeMap::new();
     for walk in [walk!("versions"), walk!("kept_versions")] {
         for row in walk.page(tx, region, bucket, prefix, after, limit).await? {
-            let place = (row.bytes(0)?, Reverse(row.number(1)?), row.number(2)?);
-            found.entry(place).or_insert(row);
+            let position = (row.bytes(0)?, Reverse(row.number(1)?), row.number(2)?);
+            found.entry(position).or_insert(row);
         }
     }
     let mut page = Vec::new();
@@ -224,12 +224,12 @@ async fn versions(
             sequence,
             start,
         };
-        page.push(met(&row, 2, region, key, cursor)?);
+        page.push(read_visited(&row, 2, region, key, cursor)?);
     }
     Ok(page)
 }
 
-impl Walk {
+impl WalkStatements {
     async fn page(
         &self,
         tx: &mut Tx<'_>,
@@ -265,7 +265,7 @@ impl Walk {
 }
 
 /// Reads a `PackedVisitedBlob` from a row whose column `at` is the slice's start.
-fn met(
+fn read_visited(
     row: &Row,
     at: usize,
     region: &Region,

@@ -8,7 +8,7 @@
 //!
 //! A blob id that has no row is condemned by inserting it into the same table that a publish
 //! inserts into. The primary key lets exactly one of the two succeed. A recorded fragment is not
-//! deleted before its quarantine ends, and even then only after [`super::deletion::JudgeStrays`] has
+//! deleted before its quarantine ends, and even then only after [`super::deletion::CheckStrays`] has
 //! repeated these checks.
 
 use holdfast_macros::boxed;
@@ -44,16 +44,16 @@ impl Apply for NoteFound {
             state = blobs::lock(tx, &fragment.blob).await?;
         }
         let placed = placements::drive_of(tx, fragment).await?;
-        let (verdict, is_new) = match (state.as_deref(), placed) {
+        let (decision, is_new) = match (state.as_deref(), placed) {
             (_, Some(placed)) if placed == number => return Ok(FoundVerdict::Placed),
             // A generation that a re-encode has replaced is never used again.
             (Some("live"), None) if placements::is_past(tx, fragment).await? => {
-                (FoundVerdict::Noted, self.note(tx, number).await?)
+                (FoundVerdict::Noted, self.record_stray(tx, number).await?)
             }
             // A re-encode records its fragments before it writes them. An unrecorded fragment of a
             // later generation was therefore written after a backup that has since been restored.
             (Some("live"), None) if placements::raise_last_generation(tx, fragment).await? => {
-                (FoundVerdict::Noted, self.note(tx, number).await?)
+                (FoundVerdict::Noted, self.record_stray(tx, number).await?)
             }
             (Some("live"), placed) => {
                 let elsewhere = match placed {
@@ -67,17 +67,21 @@ impl Apply for NoteFound {
                 if elsewhere.is_none() || elsewhere != self.seen_on {
                     return Ok(FoundVerdict::Surplus { elsewhere });
                 }
-                (FoundVerdict::Noted, self.note(tx, number).await?)
+                (FoundVerdict::Noted, self.record_stray(tx, number).await?)
             }
-            _ => (FoundVerdict::Noted, self.note(tx, number).await?),
+            _ => (FoundVerdict::Noted, self.record_stray(tx, number).await?),
         };
-        Ok(if is_new { verdict } else { FoundVerdict::Known })
+        Ok(if is_new {
+            decision
+        } else {
+            FoundVerdict::Known
+        })
     }
 }
 
 impl NoteFound {
     /// Records the fragment as a stray. Returns whether the record is new.
-    async fn note(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
+    async fn record_stray(&self, tx: &mut Tx<'_>, number: u32) -> Result<bool> {
         let not_before_ms = tx.now_ms().saturating_add(self.quarantine_ms);
         strays::note_found(tx, number, &self.found.fragment, not_before_ms).await
     }

@@ -25,7 +25,7 @@ use crate::repair::StrayVerdict;
 use crate::sql::Tx;
 
 /// Decides which of these strays may be deleted from a drive that has this mark.
-pub(crate) struct JudgeStrays {
+pub(crate) struct CheckStrays {
     pub(crate) drive: DriveId,
     pub(crate) mark: Option<Mark>,
     pub(crate) fragments: Vec<FragmentId>,
@@ -34,7 +34,7 @@ pub(crate) struct JudgeStrays {
 }
 
 #[boxed]
-impl Apply for JudgeStrays {
+impl Apply for CheckStrays {
     type Outcome = Vec<StrayVerdict>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayVerdict>> {
@@ -44,23 +44,23 @@ impl Apply for JudgeStrays {
             return Ok(vec![StrayVerdict::Kept; self.fragments.len()]);
         }
         let number = tx.drives().stored_number(Some(self.drive))?;
-        let (placed, unwanted) = self.sort(tx, number).await?;
+        let (placed, unwanted) = self.classify(tx, number).await?;
         for fragment in &placed {
             strays::forget_placed(tx, number, fragment).await?;
         }
         let doomed = doom(tx, number, &unwanted, self.sooner_ms).await?;
-        let verdict = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
+        let decision = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
             (true, _) => StrayVerdict::Placed,
             (_, true) => StrayVerdict::Doomed,
             _ => StrayVerdict::Kept,
         };
-        Ok(self.fragments.iter().map(verdict).collect())
+        Ok(self.fragments.iter().map(decision).collect())
     }
 }
 
-impl JudgeStrays {
+impl CheckStrays {
     /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that nothing needs.
-    async fn sort(
+    async fn classify(
         &self,
         tx: &mut Tx<'_>,
         number: u32,
@@ -71,8 +71,8 @@ impl JudgeStrays {
         let (mut placed, mut unwanted) = (BTreeSet::new(), Vec::new());
         // A damaged placement does not show which fragments are needed.
         let damaged = locked.damaged();
-        let judged = |it: &&FragmentId| !damaged.contains(&it.blob);
-        for fragment in self.fragments.iter().filter(judged) {
+        let is_decidable = |it: &&FragmentId| !damaged.contains(&it.blob);
+        for fragment in self.fragments.iter().filter(is_decidable) {
             let is_live = locked.is_live(fragment.blob);
             // An id whose row has expired is condemned again, so that it cannot be published now.
             if is_live.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {
@@ -117,7 +117,7 @@ async fn doom(
     if fragments.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let Some(mut due) = strays::Due::read(tx, sooner_ms).await? else {
+    let Some(mut due) = strays::Horizons::read(tx, sooner_ms).await? else {
         return Ok(BTreeSet::new());
     };
     if mutant::active(Mutant::IgnoreIntents) {

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 
 use holdfast_macros::boxed;
 
-use self::objects::{ACLS, Outcome};
+use self::objects::{ACLS, ObjectComparison};
 pub use self::rows::Revocations;
 pub(super) use self::rows::each_row;
 use self::source::Source;
@@ -62,29 +62,33 @@ pub struct AccessPlan {
     pub revocations: Revocations,
 }
 
-/// Reads all of `backup`, and compares it with the newest state in `places`.
+/// Reads all of `backup`, and compares it with the newest state in `locations`.
 ///
 /// # Errors
 /// `Image` or `Spool`. An unreadable location is not an error.
 #[boxed]
-pub async fn plan_access(backup: File, places: &[NewerState]) -> Result<AccessPlan, RestoreError> {
+pub async fn plan_access(
+    backup: File,
+    locations: &[NewerState],
+) -> Result<AccessPlan, RestoreError> {
     let old = State::of_image(backup.try_clone()?).await?;
-    let (mut plan, mut search) = (AccessPlan::default(), Search::default());
+    let (mut plan, mut search) = (AccessPlan::default(), NewerStates::default());
     let (aside, others): (Vec<_>, Vec<_>) =
-        (places.iter()).partition(|it| matches!(it, NewerState::SetAside(_)));
+        (locations.iter()).partition(|it| matches!(it, NewerState::SetAside(_)));
     search.read(&others, &old).await;
     let is_complete = (search.found.first()).is_some_and(|it| it.state.descends_from(&old));
-    let mut is_known = is_complete && !search.has_unread;
+    let mut is_known = is_complete && !search.has_unreadable;
     if !is_complete {
         search.read(&aside, &old).await;
     }
     let complete = search.found.iter().find(|it| it.state.descends_from(&old));
-    let (mut restored, mut kept, mut names) = (old.clone(), BTreeSet::new(), Vec::new());
-    let mut objects = Outcome::default();
+    let (mut restored, mut kept_restrictions, mut names) =
+        (old.clone(), BTreeSet::new(), Vec::new());
+    let mut objects = ObjectComparison::default();
     if let Some(newer) = complete {
         let (new, may_hide_revocations) = losses::with_lost_rows(&newer.state, &old);
         is_known &= !may_hide_revocations;
-        merge::narrow(&mut restored, &old, &new, &new, &mut kept);
+        merge::narrow(&mut restored, &old, &new, &new, &mut kept_restrictions);
         names.push(newer.name.as_str());
         match objects::compare((&Source::Image(backup), &old), (&newer.source, &new)).await {
             Ok(outcome) => objects = outcome,
@@ -100,49 +104,56 @@ pub async fn plan_access(backup: File, places: &[NewerState]) -> Result<AccessPl
     // After a rollback, a missing row or permission may have been lost instead of revoked.
     for newer in (search.found.iter()).filter(|it| !is_complete && !it.state.descends_from(&old)) {
         let before = restored.clone();
-        merge::narrow(&mut restored, &before, &before, &newer.state, &mut kept);
+        merge::narrow(
+            &mut restored,
+            &before,
+            &before,
+            &newer.state,
+            &mut kept_restrictions,
+        );
         names.push(&newer.name);
     }
-    let mut open = merge::open(&restored, complete.filter(|_| is_known).map(|it| &it.state));
+    let mut open =
+        merge::unverified_access(&restored, complete.filter(|_| is_known).map(|it| &it.state));
     if !is_known {
         objects
             .unknown
             .extend(old.shared_buckets.iter().map(|it| (*it, ACLS)));
     }
-    objects.describe(&old, &mut kept, &mut open);
+    objects.describe(&old, &mut kept_restrictions, &mut open);
     plan.unencrypted = objects.describe_unencrypted(&old);
     let may_widen = !is_known && !open.is_empty() || !plan.unencrypted.is_empty();
     // An image without an id is from the journal, and `recover-backup` has put any newer state beside it.
     plan.needs_consent = may_widen && old.backup.is_some();
     plan.source = (!names.is_empty()).then(|| names.join(" and "));
     plan.revocations = Revocations::between(&old, &restored, objects.changes);
-    (plan.kept, plan.open) = (Vec::from_iter(kept), Vec::from_iter(open));
+    (plan.kept, plan.open) = (Vec::from_iter(kept_restrictions), Vec::from_iter(open));
     plan.failures = search.failures;
     Ok(plan)
 }
 
 /// The states that are newer than the backup.
 #[derive(Default)]
-struct Search {
+struct NewerStates {
     /// The states, newest first.
-    found: Vec<Newer>,
+    found: Vec<NewerCandidate>,
     failures: Vec<String>,
     /// Whether a location that may hold the newest state could not be read.
-    has_unread: bool,
+    has_unreadable: bool,
 }
 
-struct Newer {
+struct NewerCandidate {
     name: String,
     source: Source,
     state: State,
 }
 
-impl Search {
-    async fn read(&mut self, places: &[&NewerState], old: &State) {
-        for place in places {
-            for (name, source) in self.sources(place).await {
+impl NewerStates {
+    async fn read(&mut self, locations: &[&NewerState], old: &State) {
+        for location in locations {
+            for (name, source) in self.sources(location).await {
                 match source.state(old).await {
-                    Ok(Some(state)) if state.is_after(old) => self.found.push(Newer {
+                    Ok(Some(state)) if state.is_after(old) => self.found.push(NewerCandidate {
                         name,
                         source,
                         state,
@@ -159,8 +170,8 @@ impl Search {
         self.found.sort_by_key(|it| Reverse(it.state.reached_ms()));
     }
 
-    async fn sources(&mut self, place: &NewerState) -> Vec<(String, Source)> {
-        let (name, sources) = match place {
+    async fn sources(&mut self, location: &NewerState) -> Vec<(String, Source)> {
+        let (name, sources) = match location {
             NewerState::File(path) | NewerState::SetAside(path) => {
                 let name = path.display().to_string();
                 (
@@ -180,6 +191,6 @@ impl Search {
 
     fn fail(&mut self, name: &str, error: &RestoreError) {
         self.failures.push(format!("can't read {name}: {error}"));
-        self.has_unread = true;
+        self.has_unreadable = true;
     }
 }

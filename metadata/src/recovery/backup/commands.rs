@@ -7,7 +7,7 @@ use crate::cleanup::horizon;
 use crate::error::{MetadataError, Result};
 use crate::identity::access::backup_objects;
 use crate::recovery::backup::Backup;
-use crate::recovery::restore_points::rows::PIN;
+use crate::recovery::restore_points::rows::BACKUP_ROW_ID;
 use crate::sql::{Tx, values};
 
 /// Maximum number of backup records. Each protects its data until it expires, so more are never
@@ -75,7 +75,7 @@ pub async fn finish_backup(tx: &mut Tx<'_>, id: Uuid, bytes: u64) -> Result<()> 
 /// `NotFound`.
 #[command]
 pub async fn forget_backup(tx: &mut Tx<'_>, id: Uuid) -> Result<()> {
-    if id == PIN {
+    if id == BACKUP_ROW_ID {
         return Err(MetadataError::NotFound("backup"));
     }
     match forget(tx, &id).await? {

@@ -104,18 +104,18 @@ impl Manifest {
                 version.unwrap_or("-")
             ));
         }
-        let slip: Self = lines
+        let manifest: Self = lines
             .next()
             .and_then(|json| serde_json::from_str(json).ok())
             .ok_or("its content can't be parsed")?;
-        let sum: Option<u64> = slip
+        let sum: Option<u64> = manifest
             .pieces
             .iter()
             .try_fold(0u64, |sum, piece| sum.checked_add(piece.len));
-        if sum != Some(slip.bytes) {
+        if sum != Some(manifest.bytes) {
             return Err("its pieces do not add up to the backup's length".to_owned());
         }
-        Ok(slip)
+        Ok(manifest)
     }
 
     /// Writes the manifest to every drive that does not have it yet. Returns the number of drives
@@ -123,11 +123,11 @@ impl Manifest {
     ///
     /// Blocks on disk I/O.
     pub fn post(&self, shelves: &[Arc<dyn FileStore>]) -> (usize, Vec<String>) {
-        let (bytes, name) = (self.encode(), name_of(self.backup));
+        let (bytes, name) = (self.encode(), file_name(self.backup));
         let mut failed = Vec::new();
-        for shelf in shelves {
-            if let Err(error) = post(&**shelf, &name, &bytes) {
-                failed.push(format!("drive {}: {error}", shelf.drive()));
+        for file_store in shelves {
+            if let Err(error) = post(&**file_store, &name, &bytes) {
+                failed.push(format!("drive {}: {error}", file_store.drive()));
             }
         }
         (shelves.len() - failed.len(), failed)
@@ -140,30 +140,36 @@ impl Manifests {
     /// Blocks on disk I/O.
     pub fn read(shelves: &[Arc<dyn FileStore>]) -> Self {
         let (mut found, mut bad) = (BTreeMap::new(), Vec::new());
-        for shelf in shelves {
-            let names = match shelf.list() {
+        for file_store in shelves {
+            let names = match file_store.list() {
                 Ok(names) => names,
                 Err(error) => {
-                    bad.push(format!("drive {}: {error}", shelf.drive()));
+                    bad.push(format!("drive {}: {error}", file_store.drive()));
                     continue;
                 }
             };
             for name in names {
-                let Some(id) = id_of(&name) else { continue };
+                let Some(id) = parse_file_name(&name) else {
+                    continue;
+                };
                 if found.contains_key(&id) {
                     continue;
                 }
-                match read(&**shelf, &name) {
-                    Ok(slip) if slip.backup == id => {
-                        found.insert(id, slip);
+                match read(&**file_store, &name) {
+                    Ok(manifest) if manifest.backup == id => {
+                        found.insert(id, manifest);
                     }
-                    Ok(_) => bad.push(is_bad(shelf.drive(), &name, "it belongs to another backup")),
-                    Err(why) => bad.push(is_bad(shelf.drive(), &name, &why)),
+                    Ok(_) => bad.push(failure_message(
+                        file_store.drive(),
+                        &name,
+                        "it belongs to another backup",
+                    )),
+                    Err(reason) => bad.push(failure_message(file_store.drive(), &name, &reason)),
                 }
             }
         }
         let mut found: Vec<Manifest> = found.into_values().collect();
-        found.sort_by_key(|slip| (std::cmp::Reverse(slip.taken_ms), slip.backup));
+        found.sort_by_key(|manifest| (std::cmp::Reverse(manifest.taken_ms), manifest.backup));
         Self { found, bad }
     }
 
@@ -172,48 +178,51 @@ impl Manifests {
     ///
     /// Blocks on disk I/O.
     pub fn remove(shelves: &[Arc<dyn FileStore>], backup: Uuid) {
-        let name = name_of(backup);
-        for shelf in shelves {
-            if let Err(error) = shelf.remove(&name) {
-                tracing::debug!(drive = %shelf.drive(), %backup, "can't delete a backup's manifest: {error}");
+        let name = file_name(backup);
+        for file_store in shelves {
+            if let Err(error) = file_store.remove(&name) {
+                tracing::debug!(drive = %file_store.drive(), %backup, "can't delete a backup's manifest: {error}");
             }
         }
     }
 }
 
-fn is_bad(drive: DriveId, name: &str, why: &str) -> String {
-    format!("drive {drive}: {name}: {why}")
+fn failure_message(drive: DriveId, name: &str, reason: &str) -> String {
+    format!("drive {drive}: {name}: {reason}")
 }
 
-fn name_of(backup: Uuid) -> String {
+fn file_name(backup: Uuid) -> String {
     format!("backup-{}", backup.simple())
 }
 
-fn id_of(name: &str) -> Option<Uuid> {
+fn parse_file_name(name: &str) -> Option<Uuid> {
     let id = Uuid::try_parse(name.strip_prefix("backup-")?).ok()?;
-    (name == name_of(id)).then_some(id)
+    (name == file_name(id)).then_some(id)
 }
 
-fn post(shelf: &dyn FileStore, name: &str, bytes: &[u8]) -> io::Result<()> {
-    if shelf.list()?.iter().any(|there| there == name) {
+fn post(file_store: &dyn FileStore, name: &str, bytes: &[u8]) -> io::Result<()> {
+    if file_store.list()?.iter().any(|there| there == name) {
         return Ok(());
     }
-    let mut file = shelf.create()?;
+    let mut file = file_store.create()?;
     file.append(bytes)?;
     file.publish(name)
 }
 
-fn read(shelf: &dyn FileStore, name: &str) -> Result<Manifest, String> {
-    let words = |error: io::Error| error.to_string();
-    let file = shelf.open(name).map_err(words)?;
-    let len = file.len_bytes().map_err(words)?;
+fn read(file_store: &dyn FileStore, name: &str) -> Result<Manifest, String> {
+    let to_message = |error: io::Error| error.to_string();
+    let file = file_store.open(name).map_err(to_message)?;
+    let len = file.len_bytes().map_err(to_message)?;
     if len > MAX_LEN {
         return Err("it is too long".to_owned());
     }
     let mut bytes = vec![0; len as usize];
     let mut at = 0;
     while at < bytes.len() {
-        match file.read_at(&mut bytes[at..], at as u64).map_err(words)? {
+        match file
+            .read_at(&mut bytes[at..], at as u64)
+            .map_err(to_message)?
+        {
             0 => return Err("it is truncated".to_owned()),
             read => at += read,
         }
@@ -294,9 +303,15 @@ mod tests {
     #[test]
     fn only_our_own_names_are_slips() {
         let id = Uuid::from_bytes([7; 16]);
-        assert_eq!(id_of(&name_of(id)), Some(id));
-        for name in ["", "backup-", "backup-x", "x", &name_of(id).to_uppercase()] {
-            assert_eq!(id_of(name), None, "{name}");
+        assert_eq!(parse_file_name(&file_name(id)), Some(id));
+        for name in [
+            "",
+            "backup-",
+            "backup-x",
+            "x",
+            &file_name(id).to_uppercase(),
+        ] {
+            assert_eq!(parse_file_name(name), None, "{name}");
         }
     }
 }

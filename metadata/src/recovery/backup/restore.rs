@@ -105,7 +105,7 @@ pub fn restore(request: Restore) -> BoxFuture<'static, Result<Restored, RestoreE
 
 async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
     let file = std::path::absolute(&request.file)?;
-    let place = file.display().to_string();
+    let backup_path = file.display().to_string();
     let image = tokio::task::spawn_blocking(move || {
         ImageReader::new(Box::new(io::BufReader::with_capacity(
             1 << 20,
@@ -123,27 +123,40 @@ async fn restore_now(request: Restore) -> Result<Restored, RestoreError> {
     let on_drives = tokio::task::spawn_blocking(move || newest_epoch(&shelves))
         .await
         .map_err(io::Error::other)?;
-    let above = on_drives.max(image.header().epoch);
+    let drives_epoch = on_drives.max(image.header().epoch);
     let (now_ms, revocations) = (request.now_ms, &request.revocations);
     match &request.into {
         RestoreInto::Sqlite(database) => {
-            into_sqlite(image, database.clone(), &place, above, now_ms, revocations).await
+            into_sqlite(
+                image,
+                database.clone(),
+                &backup_path,
+                drives_epoch,
+                now_ms,
+                revocations,
+            )
+            .await
         }
         RestoreInto::Postgres(url) => {
-            into_postgres(image, url, &place, above, now_ms, revocations).await
+            into_postgres(image, url, &backup_path, drives_epoch, now_ms, revocations).await
         }
     }
 }
 
 /// Returns the epoch of the restored metadata.
-fn new_epoch(info: &ImageInfo, above: u64) -> u64 {
-    above.max(info.epoch) + 1
+fn new_epoch(info: &ImageInfo, drives_epoch: u64) -> u64 {
+    drives_epoch.max(info.epoch) + 1
 }
 
 /// Returns the `meta` rows that a restore sets in addition to the backup's rows.
-fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static str, String); 5] {
+fn marks(
+    info: &ImageInfo,
+    group: u64,
+    drives_epoch: u64,
+    now_ms: u64,
+) -> [(&'static str, String); 5] {
     let position = Position {
-        epoch: new_epoch(info, above),
+        epoch: new_epoch(info, drives_epoch),
         group: group + 1,
         mark: Uuid::now_v7(),
     };
@@ -161,13 +174,14 @@ const SET: &str = "INSERT INTO meta (name, value) VALUES ($1, $2) \
 
 /// Completes the backup's own record. The image was taken before its length was known, and its
 /// location is the path that it was just read from.
-const WHOLE: &str = "UPDATE backups SET bytes = $2, place = $3 WHERE backup_id = $1";
+const COMPLETE_BACKUP_RECORD: &str =
+    "UPDATE backups SET bytes = $2, place = $3 WHERE backup_id = $1";
 
 /// Resets the transaction ids in the change log. PostgreSQL's ids are meaningless in another
 /// database, which might never reach the old values. Setting them to 0 orders the existing rows
 /// before all future ones, and a key's rows stay ordered by their numbers. Readers restart from the
 /// beginning, so they may see a change twice but never miss one.
-const NEW_LOG: [&str; 5] = [
+const RESET_CHANGE_LOG: [&str; 5] = [
     // The cursors of change feeds are no longer valid.
     "DELETE FROM change_consumers WHERE name LIKE 'feed/%'",
     "UPDATE change_consumers SET transaction_id = 0, change_number = 0 WHERE transaction_id <> 0",
@@ -181,7 +195,7 @@ const NEW_LOG: [&str; 5] = [
 /// Expires the leases that were held when the backup was taken. Also moves their generations to a
 /// new range, so that a surviving holder from the replaced database never matches one. `$1` is the
 /// epoch, which no other database of this cluster has.
-const NEW_LEASES: &str = "UPDATE worker_leases SET until_ms = 0, \
+const RESET_LEASES: &str = "UPDATE worker_leases SET until_ms = 0, \
                           generation = $1 * 4294967296 + generation % 4294967296";
 
 /// Stores the `marks` of a restored database, and restarts its change log and its leases.
@@ -189,8 +203,8 @@ async fn begin_epoch(
     mut database: Target<'_>,
     info: &ImageInfo,
     marks: [(&'static str, String); 5],
-    place: &str,
-    above: u64,
+    backup_path: &str,
+    drives_epoch: u64,
 ) -> sqlx::Result<()> {
     let text = |text: &str| Cell::Text(text.to_owned());
     let mut statements = Vec::new();
@@ -198,11 +212,11 @@ async fn begin_epoch(
     if let Some(backup) = info.backup {
         let id = Cell::Bytes(backup.as_bytes().to_vec());
         let bytes = Cell::Integer(i64::try_from(info.bytes).unwrap_or(i64::MAX));
-        statements.push((WHOLE, vec![id, bytes, text(place)]));
+        statements.push((COMPLETE_BACKUP_RECORD, vec![id, bytes, text(backup_path)]));
     }
-    statements.extend(NEW_LOG.map(|sql| (sql, Vec::new())));
-    let epoch = Cell::Integer(new_epoch(info, above).cast_signed());
-    statements.push((NEW_LEASES, vec![epoch]));
+    statements.extend(RESET_CHANGE_LOG.map(|sql| (sql, Vec::new())));
+    let epoch = Cell::Integer(new_epoch(info, drives_epoch).cast_signed());
+    statements.push((RESET_LEASES, vec![epoch]));
     for (sql, values) in statements {
         each_row(&mut database, sql.to_owned(), &values, &mut drop).await?;
     }
@@ -212,12 +226,12 @@ async fn begin_epoch(
 async fn into_sqlite(
     image: ImageReader,
     database: PathBuf,
-    place: &str,
-    above: u64,
+    backup_path: &str,
+    drives_epoch: u64,
     now_ms: u64,
     revocations: &Revocations,
 ) -> Result<Restored, RestoreError> {
-    let above = above.max(epoch_of(&database).await);
+    let drives_epoch = drives_epoch.max(epoch_of(&database).await);
     let fresh = database.with_added_extension("restoring");
     remove_database(&fresh)?;
     let mut connection = create_unsynced(&fresh).await?;
@@ -227,8 +241,15 @@ async fn into_sqlite(
     let info = load(image, Target::Sqlite(&mut transaction)).await?;
     schema::migrate_within_sqlite(&mut transaction, schema::NEWEST).await?;
     revocations.apply(Target::Sqlite(&mut transaction)).await?;
-    let marks = marks(&info, group, above, now_ms);
-    begin_epoch(Target::Sqlite(&mut transaction), &info, marks, place, above).await?;
+    let marks = marks(&info, group, drives_epoch, now_ms);
+    begin_epoch(
+        Target::Sqlite(&mut transaction),
+        &info,
+        marks,
+        backup_path,
+        drives_epoch,
+    )
+    .await?;
     transaction.commit().await?;
     let epoch = Position::of_sqlite(&mut connection).await?.epoch;
     connection.close().await?;
@@ -261,8 +282,8 @@ async fn epoch_of(database: &std::path::Path) -> u64 {
 async fn into_postgres(
     image: ImageReader,
     url: &str,
-    place: &str,
-    above: u64,
+    backup_path: &str,
+    drives_epoch: u64,
     now_ms: u64,
     revocations: &Revocations,
 ) -> Result<Restored, RestoreError> {
@@ -289,13 +310,13 @@ async fn into_postgres(
         .bind(ASYNCHRONOUS_ROW)
         .execute(&mut *transaction)
         .await?;
-    let marks = marks(&info, group, above, now_ms);
+    let marks = marks(&info, group, drives_epoch, now_ms);
     begin_epoch(
         Target::Postgres(&mut transaction),
         &info,
         marks,
-        place,
-        above,
+        backup_path,
+        drives_epoch,
     )
     .await?;
     transaction.commit().await?;

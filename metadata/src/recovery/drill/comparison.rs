@@ -80,15 +80,15 @@ impl Comparison {
         let mut insert = self.staging.prepare_cached(
             "INSERT INTO entries (place, key, stamp, number, live) VALUES (?1, ?2, 0, 0, ?3)",
         )?;
-        for (place, row) in rows {
-            let table = &self.schema.tables[*place];
+        for (table_index, row) in rows {
+            let table = &self.schema.tables[*table_index];
             let cursor = Cursor {
                 table: table.name.clone(),
                 key: key_of(table, row)?,
             };
             let key = sort_key(&cursor.key);
             self.read_bytes += key.len() as u64 + ROW_BYTES;
-            insert.execute((*place as u32, key, self.checksum(*place, row)))?;
+            insert.execute((*table_index as u32, key, self.checksum(*table_index, row)))?;
             self.end = Some(cursor);
         }
         self.end.take_if(|_| is_last);
@@ -116,22 +116,22 @@ impl Comparison {
             if !self.covers(change) {
                 continue;
             }
-            let (place, key) = (change.place, sort_key(&change.key));
+            let (table_index, key) = (change.table_index, sort_key(&change.key));
             if let Some(expected) = *must_exist
-                && find.exists((place as u32, &key))? != expected
+                && find.exists((table_index as u32, &key))? != expected
             {
                 *self
                     .differences
-                    .entry((place, "with a change that can't be replayed"))
+                    .entry((table_index, "with a change that can't be replayed"))
                     .or_default() += 1;
             }
             staging::put(
                 staging,
                 change,
-                change.row.as_ref().map(|it| self.checksum(place, it)),
+                change.row.as_ref().map(|it| self.checksum(table_index, it)),
             )?;
             if *is_recent {
-                mark.execute((place as u32, &key))?;
+                mark.execute((table_index as u32, &key))?;
             }
         }
         // No later entry has a lower stamp. Without this, every row that ever passed through a queue would take space.
@@ -151,10 +151,10 @@ impl Comparison {
             "SELECT place, key, is_recent, live IS NOT NULL, cells IS NOT NULL, live IS cells FROM entries \
              WHERE (place, key) > (?1, ?2) ORDER BY place, key LIMIT ?3",
         )?;
-        let (place, key) = self.compared_up_to.clone();
-        let (mut rows, mut count) = (select.query((place, key, limit as u32))?, 0);
+        let (table_index, key) = self.compared_up_to.clone();
+        let (mut rows, mut count) = (select.query((table_index, key, limit as u32))?, 0);
         while let Some(row) = rows.next()? {
-            let (place, key, is_recent, is_live, is_journalled, is_equal): (
+            let (table_index, key, is_recent, is_live, is_journalled, is_equal): (
                 u32,
                 Vec<u8>,
                 bool,
@@ -162,7 +162,7 @@ impl Comparison {
                 bool,
                 bool,
             ) = row.try_into()?;
-            (self.compared_up_to, count) = ((place, key), count + 1);
+            (self.compared_up_to, count) = ((table_index, key), count + 1);
             if is_equal {
                 self.equal_rows += u64::from(is_live);
             } else if is_recent {
@@ -173,7 +173,10 @@ impl Comparison {
                     (true, false) => ONLY_IN_DATABASE,
                     (false, _) => "only in the journal",
                 };
-                *self.differences.entry((place as usize, kind)).or_default() += 1;
+                *self
+                    .differences
+                    .entry((table_index as usize, kind))
+                    .or_default() += 1;
             }
         }
         Ok(count)
@@ -189,13 +192,16 @@ impl Comparison {
                 end: self.end.clone(),
             });
         }
-        let lines = self.differences.iter().map(|(&(place, kind), &count)| {
-            let rows = if count == 1 { "row" } else { "rows" };
-            format!(
-                "{count} {rows} of {} {kind}",
-                self.schema.tables[place].name
-            )
-        });
+        let lines = self
+            .differences
+            .iter()
+            .map(|(&(table_index, kind), &count)| {
+                let rows = if count == 1 { "row" } else { "rows" };
+                format!(
+                    "{count} {rows} of {} {kind}",
+                    self.schema.tables[table_index].name
+                )
+            });
         let cause = format!(
             "the journal differs from the database: {}",
             Vec::from_iter(lines).join(", ")
@@ -207,7 +213,7 @@ impl Comparison {
     }
 
     fn covers(&self, change: &Change) -> bool {
-        let row = (&self.schema.tables[change.place].name, &change.key);
+        let row = (&self.schema.tables[change.table_index].name, &change.key);
         row > (&self.after.table, &self.after.key)
             && self
                 .end
@@ -216,13 +222,13 @@ impl Comparison {
     }
 
     /// PostgreSQL's journal leaves out heartbeats, so only one column of their tables counts.
-    fn checksum(&self, place: usize, row: &[Cell]) -> Vec<u8> {
-        let table = &self.schema.tables[place];
+    fn checksum(&self, table_index: usize, row: &[Cell]) -> Vec<u8> {
+        let table = &self.schema.tables[table_index];
         let watched = WATCHED_COLUMNS
             .iter()
             .find(|it| !self.is_embedded && it.0 == table.name);
         let cells = watched
-            .and_then(|it| table.place(it.1))
+            .and_then(|it| table.column_index(it.1))
             .map_or(row, |at| &row[at..=at]);
         checksum(&[&encode_cells(cells)]).to_le_bytes().to_vec()
     }

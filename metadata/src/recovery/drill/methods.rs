@@ -76,9 +76,9 @@ impl Metadata {
     /// Makes SQLite's journal begin with a new image.
     pub(crate) fn request_journal_image(&self) {
         if let Engine::Sqlite(engine) = &self.inner.engine
-            && let Some(board) = engine.journal_board()
+            && let Some(shared_state) = engine.shared_journal_state()
         {
-            board.lock().wants_image = true;
+            shared_state.lock().wants_image = true;
         }
     }
 }

@@ -26,9 +26,9 @@ pub(super) struct Bulk {
     /// The tables whose indexes were dropped.
     tables: Vec<String>,
     /// The statements that build the indexes of the last of them.
-    builds: Vec<String>,
+    index_builds: Vec<String>,
     /// The statements that enable the triggers again.
-    afterwards: Vec<String>,
+    enable_triggers: Vec<String>,
 }
 
 impl Bulk {
@@ -42,7 +42,7 @@ impl Bulk {
             vec!["SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL statement_timeout = 0".to_owned()];
         for Table { name, .. } in &schema.tables {
             statements.push(format!("ALTER TABLE \"{name}\" DISABLE TRIGGER USER"));
-            self.afterwards
+            self.enable_triggers
                 .push(format!("ALTER TABLE \"{name}\" ENABLE TRIGGER USER"));
         }
         run(connection, &statements).await
@@ -60,10 +60,14 @@ impl Bulk {
                 .bind(&table.name)
                 .fetch_all(&mut *connection)
                 .await?;
-            let (drops, builds): (Vec<_>, Vec<_>) = indexes.into_iter().unzip();
+            let (drops, index_builds): (Vec<_>, Vec<_>) = indexes.into_iter().unzip();
             // Build the previous table's indexes now instead of at the end, so that the share of
             // the image read reflects the progress.
-            run(connection, &std::mem::replace(&mut self.builds, builds)).await?;
+            run(
+                connection,
+                &std::mem::replace(&mut self.index_builds, index_builds),
+            )
+            .await?;
             run(connection, &drops).await?;
         }
         let sql = format!(
@@ -77,12 +81,12 @@ impl Bulk {
     }
 
     pub(super) async fn finish(mut self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
-        run(connection, &self.builds).await?;
+        run(connection, &self.index_builds).await?;
         // Replace the token that invalidates the gateways' cached settings, as the disabled
         // triggers would have done.
         let generation = "UPDATE meta SET value = replace(CAST(gen_random_uuid() AS TEXT), '-', '') WHERE name = 'context_generation'";
-        self.afterwards.push(generation.to_owned());
-        run(connection, &self.afterwards).await
+        self.enable_triggers.push(generation.to_owned());
+        run(connection, &self.enable_triggers).await
     }
 }
 
@@ -98,17 +102,17 @@ fn encode(table: &Table, rows: &[Vec<Cell>]) -> Vec<u8> {
     let transaction_id = TRANSACTION_IDS
         .iter()
         .find(|it| it.0 == table.name)
-        .and_then(|it| table.place(it.1));
+        .and_then(|it| table.column_index(it.1));
     let mut out = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0".to_vec();
     for row in rows {
         out.extend_from_slice(&(row.len() as u16).to_be_bytes());
-        for (place, cell) in row.iter().enumerate() {
+        for (position, cell) in row.iter().enumerate() {
             let value: &[u8] = match cell {
                 Cell::Null => {
                     out.extend_from_slice(&(-1_i32).to_be_bytes());
                     continue;
                 }
-                Cell::Integer(_) if Some(place) == transaction_id => &[0; 8],
+                Cell::Integer(_) if Some(position) == transaction_id => &[0; 8],
                 Cell::Integer(number) => &number.to_be_bytes(),
                 Cell::Text(text) => text.as_bytes(),
                 Cell::Bytes(bytes) => bytes,

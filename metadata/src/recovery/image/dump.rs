@@ -19,7 +19,7 @@ use crate::engine::postgres::Pooled;
 use crate::recovery::journal::Position;
 
 /// The header fields that come from the caller and not from the database.
-pub(crate) struct About {
+pub(crate) struct HeaderInfo {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) backup: Option<Uuid>,
     pub(crate) taken_ms: u64,
@@ -30,12 +30,12 @@ pub(crate) struct About {
 /// dropped.
 pub(crate) async fn dump(
     snapshot: &mut Snapshot,
-    about: &About,
+    info: &HeaderInfo,
     chunks: &mpsc::Sender<Bytes>,
 ) -> Result<Header, ImageError> {
     match snapshot {
-        Snapshot::Sqlite(connection) => dump_sqlite(connection, about, chunks).await,
-        Snapshot::Postgres(connection) => dump_postgres(connection, about, chunks).await,
+        Snapshot::Sqlite(connection) => dump_sqlite(connection, info, chunks).await,
+        Snapshot::Postgres(connection) => dump_postgres(connection, info, chunks).await,
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn count_rows(snapshot: &mut Snapshot) -> Result<u64, sqlx::Err
             }
         }
         Snapshot::Postgres(connection) => {
-            take_time(connection).await?;
+            disable_timeouts(connection).await?;
             for table in schema_of_postgres(connection).await?.tables {
                 let sql = AssertSqlSafe(format!("SELECT COUNT(*) FROM \"{}\"", table.name));
                 sum += sqlx::query_scalar::<_, i64>(sql)
@@ -66,7 +66,7 @@ pub(crate) async fn count_rows(snapshot: &mut Snapshot) -> Result<u64, sqlx::Err
 
 /// Disables the timeouts for the current transaction. By default, connections have the 30 s
 /// timeouts meant for requests.
-async fn take_time(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+async fn disable_timeouts(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     sqlx::raw_sql(
         "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0",
     )
@@ -75,14 +75,14 @@ async fn take_time(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     .map(drop)
 }
 
-fn header(about: &About, source: Source, schema: &Schema, position: Position) -> Header {
+fn header(info: &HeaderInfo, source: Source, schema: &Schema, position: Position) -> Header {
     Header {
-        cluster: about.cluster,
-        backup: about.backup,
-        taken_ms: about.taken_ms,
+        cluster: info.cluster,
+        backup: info.backup,
+        taken_ms: info.taken_ms,
         source,
         epoch: position.epoch,
-        term: about.term,
+        term: info.term,
         group: position.group,
         mark: position.mark,
         schema: schema.clone(),
@@ -133,12 +133,12 @@ macro_rules! dump_rows {
 
 async fn dump_sqlite(
     connection: &mut sqlx::Transaction<'static, sqlx::Sqlite>,
-    about: &About,
+    info: &HeaderInfo,
     chunks: &mpsc::Sender<Bytes>,
 ) -> Result<Header, ImageError> {
     let position = Position::of_sqlite(connection).await?;
     let schema = schema_of_sqlite(connection).await?;
-    let header = header(about, Source::Sqlite, &schema, position);
+    let header = header(info, Source::Sqlite, &schema, position);
     let mut writer = ImageWriter::new(&header);
     dump_rows!(connection, schema, writer, chunks, of_sqlite);
     let counters = counters_of_sqlite(connection, &schema).await?;
@@ -163,13 +163,13 @@ async fn counters_of_sqlite(
 
 async fn dump_postgres(
     connection: &mut Pooled,
-    about: &About,
+    info: &HeaderInfo,
     chunks: &mpsc::Sender<Bytes>,
 ) -> Result<Header, ImageError> {
-    take_time(connection).await?;
+    disable_timeouts(connection).await?;
     let position = Position::of_postgres(connection).await?;
     let schema = schema_of_postgres(connection).await?;
-    let header = header(about, Source::Postgresql, &schema, position);
+    let header = header(info, Source::Postgresql, &schema, position);
     let mut writer = ImageWriter::new(&header);
     dump_rows!(connection, schema, writer, chunks, of_postgres);
     let counters = counters_of_postgres(connection, &schema).await?;

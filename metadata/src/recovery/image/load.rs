@@ -39,16 +39,16 @@ pub(crate) async fn load_counting(
     loaded: &AtomicU64,
 ) -> Result<ImageInfo, ImageError> {
     let header = image.header().clone();
-    let ours = match &mut target {
+    let our_schema = match &mut target {
         Target::Sqlite(connection) => schema_of_sqlite(connection).await?,
         Target::Postgres(connection) => schema_of_postgres(connection).await?,
     };
-    check_schema(&header, &ours)?;
+    check_schema(&header, &our_schema)?;
     let mut bulk = Bulk::default();
     if let Target::Postgres(connection) = &mut target {
-        bulk.begin(connection, &ours).await?;
+        bulk.begin(connection, &our_schema).await?;
     }
-    for table in &ours.tables {
+    for table in &our_schema.tables {
         target
             .run(format!("DELETE FROM \"{}\"", table.name))
             .await?;
@@ -66,11 +66,11 @@ pub(crate) async fn load_counting(
                 {
                     generation = Some((table, rows.remove(at)));
                 }
-                if ours.tables.iter().any(|own| own.name == table.name) {
+                if our_schema.tables.iter().any(|own| own.name == table.name) {
                     target.insert(&mut bulk, table, &rows).await?;
                 }
             }
-            Frame::Counters(counters) => target.set_counters(&ours, &counters).await?,
+            Frame::Counters(counters) => target.set_counters(&our_schema, &counters).await?,
             Frame::End => {}
         }
     }
@@ -82,7 +82,7 @@ pub(crate) async fn load_counting(
     if let Target::Postgres(connection) = &mut target {
         bulk.finish(connection).await?;
     }
-    target.reset_derived(ours.version).await?;
+    target.reset_derived(our_schema.version).await?;
     reading
         .await
         .map_err(|error| ImageError::Io(std::io::Error::other(error)))
@@ -111,21 +111,25 @@ fn read(mut image: ImageReader, frames: &mpsc::Sender<Result<Frame, ImageError>>
 /// Checks that the image's tables match ours, column by column. An older image may lack a whole
 /// table. Release 0.4.0 also copied derived tables and the tables of other applications, which are
 /// skipped.
-fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
-    let other = |what: String| Err(ImageError::OtherSchema(what));
-    let (theirs, version) = (&header.schema, ours.version);
-    if theirs.version > version {
+fn check_schema(header: &Header, our_schema: &Schema) -> Result<(), ImageError> {
+    let other = |problem: String| Err(ImageError::OtherSchema(problem));
+    let (image_schema, version) = (&header.schema, our_schema.version);
+    if image_schema.version > version {
         return other(format!(
             "version {}, but this program supports up to {version}: use a newer release",
-            theirs.version
+            image_schema.version
         ));
     }
-    for table in &theirs.tables {
-        match ours.tables.iter().find(|known| known.name == table.name) {
+    for table in &image_schema.tables {
+        match our_schema
+            .tables
+            .iter()
+            .find(|known| known.name == table.name)
+        {
             Some(known) if known.columns == table.columns => {}
             Some(_) => return other(format!("table {} has different columns", table.name)),
             None if own_tables::DERIVED.contains(&table.name.as_str()) => {}
-            None if own_tables::as_of(theirs.version).contains(table.name.as_str()) => {
+            None if own_tables::as_of(image_schema.version).contains(table.name.as_str()) => {
                 return other(format!("table {} no longer exists", table.name));
             }
             None => tracing::warn!(
@@ -134,9 +138,14 @@ fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
             ),
         }
     }
-    let missing = |table: &&Table| !theirs.tables.iter().any(|known| known.name == table.name);
-    match ours.tables.iter().find(missing) {
-        Some(table) if theirs.version == version => {
+    let missing = |table: &&Table| {
+        !image_schema
+            .tables
+            .iter()
+            .any(|known| known.name == table.name)
+    };
+    match our_schema.tables.iter().find(missing) {
+        Some(table) if image_schema.version == version => {
             other(format!("it has no table {}", table.name))
         }
         _ => Ok(()),
@@ -252,10 +261,10 @@ pub(crate) async fn insert_sqlite(
         table.name,
         quoted_names(&table.columns)
     );
-    for place in 1..=row.len() {
-        let comma = if place == 1 { "" } else { ", " };
+    for position in 1..=row.len() {
+        let comma = if position == 1 { "" } else { ", " };
         // Writing to a String does not fail.
-        let _infallible = write!(sql, "{comma}${place}");
+        let _infallible = write!(sql, "{comma}${position}");
     }
     sql.push(')');
     sqlx::query_with(AssertSqlSafe(sql), arguments(row)?)

@@ -44,15 +44,15 @@ impl Schema {
 
 impl Table {
     /// Returns the index of `column`.
-    pub(crate) fn place(&self, column: &str) -> Option<usize> {
+    pub(crate) fn column_index(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|name| name == column)
     }
 
     /// Returns the indexes of the key's columns, in the key's order.
-    pub(crate) fn key_places(&self) -> Vec<usize> {
+    pub(crate) fn key_indexes(&self) -> Vec<usize> {
         self.key
             .iter()
-            .filter_map(|column| self.place(column))
+            .filter_map(|column| self.column_index(column))
             .collect()
     }
 }
@@ -88,9 +88,9 @@ pub(crate) async fn schema_of_sqlite(
         let mut key: Vec<(i64, String)> = Vec::new();
         for row in rows {
             let column: String = row.try_get(0)?;
-            let place: i64 = row.try_get(1)?;
-            if place > 0 {
-                key.push((place, column.clone()));
+            let position: i64 = row.try_get(1)?;
+            if position > 0 {
+                key.push((position, column.clone()));
             }
             columns.push(column);
         }
@@ -165,8 +165,8 @@ pub(crate) async fn schema_of_postgres(
         if row.try_get(2)? {
             table.identity = Some(column.clone());
         }
-        if let Some(place) = row.try_get::<Option<i64>, _>(3)? {
-            key.push((place, column.clone()));
+        if let Some(position) = row.try_get::<Option<i64>, _>(3)? {
+            key.push((position, column.clone()));
         }
         table.columns.push(column);
     }

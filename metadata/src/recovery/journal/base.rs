@@ -14,7 +14,7 @@ use super::Position;
 use super::names::Name;
 use crate::engine::Snapshot;
 use crate::error::Result;
-use crate::recovery::image::{About, dump};
+use crate::recovery::image::{HeaderInfo, dump};
 
 /// A source of snapshots of the journaled database.
 pub(crate) type Snapshots = Arc<dyn Fn() -> BoxFuture<'static, Result<Snapshot>> + Send + Sync>;
@@ -24,13 +24,13 @@ const CHUNKS: usize = 4;
 /// Bytes written between syncs. A larger sync would delay the syncs of journal records.
 const SYNC_BYTES: u64 = 8 << 20;
 /// The timeout for one operation on a drive.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const DRIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest throttling pause after one chunk.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// How fast an image is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum ImageSpeed {
     /// At full speed, because commits are waiting for the image.
     Full,
     /// Half of the time, leaving the other half of the drives' time to requests.
@@ -38,52 +38,52 @@ pub(super) enum Pace {
 }
 
 /// An image that was written to some drives.
-pub(super) struct Done {
+pub(super) struct WrittenImage {
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) on: Vec<DriveId>,
 }
 
 /// Runs blocking disk I/O on the blocking pool, with a timeout.
-pub(super) async fn on_disk<T: Send + 'static>(
+pub(super) async fn disk_io<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    match tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(work)).await {
+    match tokio::time::timeout(DRIVE_TIMEOUT, tokio::task::spawn_blocking(work)).await {
         Ok(Ok(done)) => done,
         Ok(Err(error)) => Err(io::Error::other(error)),
         Err(_) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("the drive did not respond within {PATIENCE:?}"),
+            format!("the drive did not respond within {DRIVE_TIMEOUT:?}"),
         )),
     }
 }
 
 /// A drive that the image is being written to.
 struct Target {
-    shelf: Arc<dyn FileStore>,
+    file_store: Arc<dyn FileStore>,
     file: Box<dyn FileWriter>,
     unsynced: u64,
 }
 
 impl Target {
-    async fn begin(shelf: Arc<dyn FileStore>) -> Option<Self> {
-        let maker = Arc::clone(&shelf);
-        match on_disk(move || maker.create()).await {
+    async fn begin(file_store: Arc<dyn FileStore>) -> Option<Self> {
+        let maker = Arc::clone(&file_store);
+        match disk_io(move || maker.create()).await {
             Ok(file) => Some(Self {
-                shelf,
+                file_store,
                 file,
                 unsynced: 0,
             }),
             Err(error) => {
-                dropped(&*shelf, &error);
+                log_skipped_drive(&*file_store, &error);
                 None
             }
         }
     }
 
     async fn append(self, chunk: Bytes) -> Option<Self> {
-        let shelf = Arc::clone(&self.shelf);
-        let appended = on_disk(move || {
+        let file_store = Arc::clone(&self.file_store);
+        let appended = disk_io(move || {
             let mut target = self;
             target.file.append(&chunk)?;
             target.unsynced += chunk.len() as u64;
@@ -94,12 +94,14 @@ impl Target {
             Ok(target)
         })
         .await;
-        appended.inspect_err(|error| dropped(&*shelf, error)).ok()
+        appended
+            .inspect_err(|error| log_skipped_drive(&*file_store, error))
+            .ok()
     }
 
     async fn publish(self, name: String) -> Option<DriveId> {
-        let shelf = Arc::clone(&self.shelf);
-        let published = on_disk(move || {
+        let file_store = Arc::clone(&self.file_store);
+        let published = disk_io(move || {
             let mut target = self;
             match target.file.publish(&name) {
                 // An image of the same position in the same history already exists.
@@ -109,32 +111,32 @@ impl Target {
         })
         .await;
         match published {
-            Ok(()) => Some(shelf.drive()),
+            Ok(()) => Some(file_store.drive()),
             Err(error) => {
-                dropped(&*shelf, &error);
+                log_skipped_drive(&*file_store, &error);
                 None
             }
         }
     }
 }
 
-fn dropped(shelf: &dyn FileStore, error: &io::Error) {
-    tracing::warn!(drive = %shelf.drive(), %error, "can't write a metadata image");
+fn log_skipped_drive(file_store: &dyn FileStore, error: &io::Error) {
+    tracing::warn!(drive = %file_store.drive(), %error, "can't write a metadata image");
 }
 
 /// Writes an image of the current database to all `shelves`, skipping the drives that fail.
 pub(super) async fn write(
     snapshots: Snapshots,
-    about: About,
+    info: HeaderInfo,
     shelves: Vec<Arc<dyn FileStore>>,
-    pace: Pace,
-) -> io::Result<Done> {
+    speed: ImageSpeed,
+) -> io::Result<WrittenImage> {
     let targets = join_all(shelves.into_iter().map(Target::begin)).await;
     let mut targets: Vec<Target> = targets.into_iter().flatten().collect();
     let mut snapshot = snapshots().await.map_err(io::Error::other)?;
     let (sender, mut chunks) = mpsc::channel(CHUNKS);
-    let term = about.term;
-    let dumping = tokio::spawn(async move { dump(&mut snapshot, &about, &sender).await });
+    let term = info.term;
+    let dumping = tokio::spawn(async move { dump(&mut snapshot, &info, &sender).await });
     let mut bytes = 0;
     while let Some(chunk) = chunks.recv().await {
         let began = Instant::now();
@@ -146,7 +148,7 @@ pub(super) async fn write(
         if targets.is_empty() {
             return Err(io::Error::other("no drive accepts a metadata image"));
         }
-        if pace == Pace::Half {
+        if speed == ImageSpeed::Half {
             tokio::time::sleep(began.elapsed().min(MAX_PAUSE)).await;
         }
     }
@@ -167,5 +169,5 @@ pub(super) async fn write(
     if on.is_empty() {
         return Err(io::Error::other("no drive stored the metadata image"));
     }
-    Ok(Done { name, bytes, on })
+    Ok(WrittenImage { name, bytes, on })
 }

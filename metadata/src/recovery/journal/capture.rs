@@ -20,7 +20,7 @@ use crate::sql::embedded::Embedded;
 /// The changes captured on a connection.
 pub(crate) struct Capture {
     schema: Schema,
-    noted: Arc<Mutex<Captured>>,
+    captured: Arc<Mutex<Captured>>,
 }
 
 /// A position in the captured changes. The default is the start.
@@ -48,8 +48,8 @@ impl Capture {
         for (number, table) in schema.tables.iter().enumerate() {
             triggers(&mut sql, number, table);
         }
-        let noted = Arc::<Mutex<Captured>>::default();
-        let shared = Arc::clone(&noted);
+        let captured = Arc::<Mutex<Captured>>::default();
+        let shared = Arc::clone(&captured);
         let note = move |call: &mut Context<'_>| shared.lock().note(call).map(|()| Null);
         connection.with(|connection| {
             connection.create_scalar_function(
@@ -60,7 +60,7 @@ impl Capture {
             )?;
             connection.execute_batch(&sql)
         })?;
-        Ok(Self { schema, noted })
+        Ok(Self { schema, captured })
     }
 
     /// Returns the tables whose changes are captured.
@@ -69,23 +69,23 @@ impl Capture {
     }
 
     pub(crate) fn savepoint(&self) -> Savepoint {
-        let noted = self.noted.lock();
+        let captured = self.captured.lock();
         Savepoint {
-            count: noted.count,
-            len: noted.changes.len(),
+            count: captured.count,
+            len: captured.changes.len(),
         }
     }
 
     /// Discards the changes captured since `savepoint`.
     pub(crate) fn roll_back_to(&self, savepoint: Savepoint) {
-        let mut noted = self.noted.lock();
-        noted.count = savepoint.count;
-        noted.changes.truncate(savepoint.len);
+        let mut captured = self.captured.lock();
+        captured.count = savepoint.count;
+        captured.changes.truncate(savepoint.len);
     }
 
     /// Takes the changes captured since the last call.
     pub(crate) fn take(&self) -> Result<Captured, sqlx::Error> {
-        let captured = std::mem::take(&mut *self.noted.lock());
+        let captured = std::mem::take(&mut *self.captured.lock());
         if captured.changes.len() > MAX_CHANGES_BYTES {
             return Err(sqlx::Error::Protocol(
                 "the commit group is too large for one journal record".to_owned(),

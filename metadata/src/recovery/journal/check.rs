@@ -46,19 +46,19 @@ impl CheckPace {
     /// to requests.
     #[must_use]
     pub fn beside_requests() -> (Self, CheckGuard) {
-        let pace = Self {
+        let throttle = Self {
             beside_requests: true,
             stopped: Arc::default(),
         };
-        let guard = CheckGuard(Arc::clone(&pace.stopped));
-        (pace, guard)
+        let guard = CheckGuard(Arc::clone(&throttle.stopped));
+        (throttle, guard)
     }
 
     /// Pauses after a read that began at `began`.
     ///
     /// # Errors
     /// The check was cancelled.
-    pub(super) fn rest(&self, began: Instant) -> io::Result<()> {
+    pub(super) fn pause_after_read(&self, began: Instant) -> io::Result<()> {
         if self.beside_requests {
             std::thread::sleep(began.elapsed().min(MAX_PAUSE));
         }
@@ -69,37 +69,37 @@ impl CheckPace {
     }
 }
 
-/// Reads and validates all journal files in `shelf`. Blocks on the disk. Files may be created,
+/// Reads and validates all journal files in `file_store`. Blocks on the disk. Files may be created,
 /// removed or extended meanwhile.
 ///
 /// # Errors
 /// The drive's folder can't be listed, or the check was stopped.
-pub fn check(shelf: &dyn FileStore, pace: &CheckPace) -> io::Result<JournalCheck> {
+pub fn check(file_store: &dyn FileStore, throttle: &CheckPace) -> io::Result<JournalCheck> {
     let mut found = JournalCheck::default();
-    for name in shelf.list()? {
+    for name in file_store.list()? {
         let began = Instant::now();
         let read = match Name::parse(&name) {
             None => continue,
-            Some(Name::Notice { .. }) => read_notice(shelf, &name).map(drop),
-            Some(Name::Base { .. }) => open_image_with(shelf, &name, pace)
+            Some(Name::Notice { .. }) => read_notice(file_store, &name).map(drop),
+            Some(Name::Base { .. }) => open_image_with(file_store, &name, throttle)
                 .and_then(|image| image.verify())
                 .map(|_| found.has_image = true)
                 .map_err(|error| error.to_string()),
-            Some(Name::Segment { .. }) => check_records(shelf, &name),
+            Some(Name::Segment { .. }) => check_records(file_store, &name),
         };
-        pace.rest(began)?;
+        throttle.pause_after_read(began)?;
         // The file may have been removed after a new image was written.
-        if let Err(what) = read
-            && is_there(shelf, &name)
+        if let Err(problem) = read
+            && file_exists(file_store, &name)
         {
-            found.damaged.push(format!("{name}: {what}"));
+            found.damaged.push(format!("{name}: {problem}"));
         }
     }
     Ok(found)
 }
 
-fn check_records(shelf: &dyn FileStore, name: &str) -> Result<(), String> {
-    let file = shelf.open(name).map_err(|error| error.to_string())?;
+fn check_records(file_store: &dyn FileStore, name: &str) -> Result<(), String> {
+    let file = file_store.open(name).map_err(|error| error.to_string())?;
     let (_, damaged) = Segment::open(file)?
         .scan()
         .map_err(|error| error.to_string())?;
@@ -109,8 +109,8 @@ fn check_records(shelf: &dyn FileStore, name: &str) -> Result<(), String> {
     }
 }
 
-fn is_there(shelf: &dyn FileStore, name: &str) -> bool {
-    match shelf.open(name) {
+fn file_exists(file_store: &dyn FileStore, name: &str) -> bool {
+    match file_store.open(name) {
         Err(error) => error.kind() != io::ErrorKind::NotFound,
         Ok(_) => true,
     }

@@ -82,7 +82,7 @@ impl Source for SqliteSource {
         limit: usize,
     ) -> Result<Vec<(usize, Vec<Cell>)>, DrillError> {
         let (mut snapshot, mut page) = (snapshot(&self.metadata).await?, Vec::new());
-        for (place, table) in self.schema.tables.iter().enumerate() {
+        for (table_index, table) in self.schema.tables.iter().enumerate() {
             if table.name < after.table || page.len() == limit {
                 continue;
             }
@@ -101,7 +101,7 @@ impl Source for SqliteSource {
             let query = sqlx::query_with(AssertSqlSafe(sql), arguments(values)?).persistent(false);
             for row in query.fetch_all(&mut *snapshot).await? {
                 let cells = (0..table.columns.len()).map(|it| of_sqlite(&row, it));
-                page.push((place, cells.collect::<Result<_, _>>()?));
+                page.push((table_index, cells.collect::<Result<_, _>>()?));
             }
         }
         Ok(page)
@@ -155,7 +155,7 @@ impl Replay {
         };
         let copies = chain.bases.iter().filter(|it| it.1 == groups);
         let mut images = Vec::from_iter(
-            copies.filter_map(|(base, _)| open_image(&*base.shelf, &base.name).ok()),
+            copies.filter_map(|(base, _)| open_image(&*base.file_store, &base.name).ok()),
         );
         let schemas = images.iter().map(|it| it.header().schema.clone());
         let schema = schemas
@@ -210,7 +210,7 @@ impl Replay {
 
     fn entry(&self, group: u64, change: record::Change) -> Result<Replayed, DrillError> {
         let must_exist = Some(!matches!(change, record::Change::Insert { .. }));
-        let (place, mut key, row) = match change {
+        let (table_index, mut key, row) = match change {
             record::Change::Insert { table, row } | record::Change::Update { table, row } => {
                 (table, Vec::new(), Some(row))
             }
@@ -219,13 +219,13 @@ impl Replay {
         let table = self
             .schema
             .tables
-            .get(place)
+            .get(table_index)
             .ok_or_else(|| unusable("a row belongs to an unknown table"))?;
         if let Some(row) = &row {
             key = key_of(table, row).map_err(unusable)?;
         }
         let change = Change {
-            place,
+            table_index,
             key,
             row,
             stamp: group,

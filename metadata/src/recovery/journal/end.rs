@@ -10,7 +10,7 @@ use futures::future::join_all;
 use holdfast_macros::boxed;
 use holdfast_types::{ClusterId, FileStore};
 
-use super::base::on_disk;
+use super::base::disk_io;
 use super::names::Name;
 use super::notice::{Notice, post};
 
@@ -19,23 +19,28 @@ use super::notice::{Notice, post};
 /// retry those drives.
 #[boxed]
 pub async fn end(shelves: Vec<Arc<dyn FileStore>>, cluster: ClusterId, epoch: u64) -> Vec<String> {
-    let listed = shelves.iter().map(|shelf| {
-        let shelf = Arc::clone(shelf);
-        async move { on_disk(move || shelf.list()).await }
+    let listed = shelves.iter().map(|file_store| {
+        let file_store = Arc::clone(file_store);
+        async move { disk_io(move || file_store.list()).await }
     });
     let listed = join_all(listed).await;
     let is_older = |name: &String| Name::parse(name).is_some_and(|it| it.begun_in().0 < epoch);
     if !listed.iter().flatten().flatten().any(is_older) {
         return Vec::new();
     }
-    let drives = shelves.iter().map(|shelf| shelf.drive()).collect();
+    let drives = shelves
+        .iter()
+        .map(|file_store| file_store.drive())
+        .collect();
     let notice = Notice::of_end(cluster, epoch, drives);
-    let told = shelves.into_iter().map(|shelf| {
-        let (drive, notice) = (shelf.drive(), notice.clone());
+    let notified = shelves.into_iter().map(|file_store| {
+        let (drive, notice) = (file_store.drive(), notice.clone());
         async move {
-            let told = on_disk(move || post(&*shelf, &notice, true)).await;
-            told.err().map(|error| format!("drive {drive}: {error}"))
+            let notified = disk_io(move || post(&*file_store, &notice, true)).await;
+            notified
+                .err()
+                .map(|error| format!("drive {drive}: {error}"))
         }
     });
-    join_all(told).await.into_iter().flatten().collect()
+    join_all(notified).await.into_iter().flatten().collect()
 }

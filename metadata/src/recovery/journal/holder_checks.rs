@@ -11,12 +11,12 @@ use super::check::{CheckGuard, CheckPace, check};
 
 /// The schedule of the checks, and the running check.
 pub(super) struct HolderChecks {
-    every: Duration,
+    interval: Duration,
     next: Instant,
     last: Option<DriveId>,
     /// Holders whose files predate this process and have not been checked yet. They are checked
     /// back to back.
-    unread: Vec<DriveId>,
+    unchecked: Vec<DriveId>,
     running: Option<Running>,
 }
 
@@ -27,20 +27,20 @@ struct Running {
 }
 
 /// The delay of the first check after startup, which already keeps the drives busy.
-const FIRST: Duration = Duration::from_secs(3);
+const FIRST_CHECK_DELAY: Duration = Duration::from_secs(3);
 
 impl HolderChecks {
-    /// `unread` are the holders whose files this process did not write.
-    pub(super) fn new(every: Duration, unread: Vec<DriveId>) -> Self {
-        let first = if unread.is_empty() {
-            every
+    /// `unchecked` are the holders whose files this process did not write.
+    pub(super) fn new(interval: Duration, unchecked: Vec<DriveId>) -> Self {
+        let first = if unchecked.is_empty() {
+            interval
         } else {
-            every.min(FIRST)
+            interval.min(FIRST_CHECK_DELAY)
         };
         Self {
-            every,
+            interval,
             next: Instant::now() + first,
-            unread,
+            unchecked,
             last: None,
             running: None,
         }
@@ -51,21 +51,21 @@ impl HolderChecks {
         if self.running.is_some() || Instant::now() < self.next {
             return None;
         }
-        self.unread.retain(|drive| holders.contains(drive));
-        if let Some(drive) = self.unread.pop() {
+        self.unchecked.retain(|drive| holders.contains(drive));
+        if let Some(drive) = self.unchecked.pop() {
             return Some(drive);
         }
         let after = holders.iter().find(|drive| Some(**drive) > self.last);
         after.or(holders.first()).copied()
     }
 
-    /// Starts checking the files in `shelf`.
-    pub(super) fn begin(&mut self, shelf: Arc<dyn FileStore>) {
-        let drive = shelf.drive();
-        let (pace, guard) = CheckPace::beside_requests();
+    /// Starts checking the files in `file_store`.
+    pub(super) fn begin(&mut self, file_store: Arc<dyn FileStore>) {
+        let drive = file_store.drive();
+        let (throttle, guard) = CheckPace::beside_requests();
         let reading = tokio::task::spawn_blocking(move || {
             // A drive that can't be listed is detected elsewhere.
-            let found = check(&*shelf, &pace).ok()?;
+            let found = check(&*file_store, &throttle).ok()?;
             let damaged = found.damaged.join("; ");
             (!damaged.is_empty()).then_some(damaged)
         });
@@ -81,8 +81,8 @@ impl HolderChecks {
     pub(super) async fn result(&mut self) -> Option<(DriveId, String)> {
         let done = |running: &mut Running| running.reading.is_finished();
         let Running { drive, reading, .. } = self.running.take_if(done)?;
-        if self.unread.is_empty() {
-            self.next = Instant::now() + self.every;
+        if self.unchecked.is_empty() {
+            self.next = Instant::now() + self.interval;
         }
         // A check that panicked says nothing about the drive.
         let damage = reading.await.ok().flatten()?;

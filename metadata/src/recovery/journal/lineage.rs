@@ -16,45 +16,46 @@ use super::terms::start_of;
 
 /// The relation of a database to a journal of the same epoch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Lineage {
     /// The database has every group that is on the drives.
     Current,
     /// The drives have further records that continue the database's history. These are their marks,
     /// in order.
     Behind(Vec<Uuid>),
     /// The drives are at this position, which does not continue the database's history.
-    Apart(Position),
+    Diverged(Position),
 }
 
 impl Survey {
-    /// Compares the journal with a database at position `ours` that was started `starts` times (0
+    /// Compares the journal with a database at position `database_position` that was started `starts` times (0
     /// if starts were not counted).
     ///
     /// Records of earlier groups do not contradict the database, whatever their term. They come
     /// from drives that were offline.
-    pub(super) fn standing(&self, ours: &Position, starts: u64) -> Standing {
-        let following = self.following(ours.mark);
+    pub(super) fn lineage(&self, database_position: &Position, starts: u64) -> Lineage {
+        let descendants = self.descendants_of(database_position.mark);
         let ends = self.ends().into_iter().filter(|(_, end)| {
-            end.epoch == ours.epoch && (end.group >= ours.group || following.contains(&end.mark))
+            end.epoch == database_position.epoch
+                && (end.group >= database_position.group || descendants.contains(&end.mark))
         });
         match ends.max_by_key(|(newness, _)| *newness) {
-            Some((_, newest)) if newest.mark == ours.mark => Standing::Current,
-            Some((_, newest)) => match self.way(ours.mark, newest.mark) {
-                Some(marks) => Standing::Behind(marks),
-                None => Standing::Apart(newest),
+            Some((_, newest)) if newest.mark == database_position.mark => Lineage::Current,
+            Some((_, newest)) => match self.marks_between(database_position.mark, newest.mark) {
+                Some(marks) => Lineage::Behind(marks),
+                None => Lineage::Diverged(newest),
             },
             // The drives show a later start than this database has counted, so the store was served
             // from a rebuilt database since.
-            None if starts > 0 && start_of(self.newest_term(ours.epoch)) > starts => {
-                self.end().map_or(Standing::Current, Standing::Apart)
+            None if starts > 0 && start_of(self.newest_term(database_position.epoch)) > starts => {
+                self.end().map_or(Lineage::Current, Lineage::Diverged)
             }
-            None => Standing::Current,
+            None => Lineage::Current,
         }
     }
 
     /// Returns whether a start that the database has not counted may have committed on drives that
     /// are missing. The database is then an old copy, whatever records the other drives have.
-    pub(super) fn may_hide_later_start(&self, epoch: u64, starts: u64) -> bool {
+    pub(super) fn may_miss_later_start(&self, epoch: u64, starts: u64) -> bool {
         let notice = self.newest_notice().filter(|it| it.epoch == epoch);
         starts > 0
             && notice.is_some_and(|it| start_of(it.term) > starts)
@@ -62,7 +63,7 @@ impl Survey {
     }
 
     /// Returns the marks of all records that descend from `mark`, directly or indirectly.
-    fn following(&self, mark: Uuid) -> HashSet<Uuid> {
+    fn descendants_of(&self, mark: Uuid) -> HashSet<Uuid> {
         let mut after: HashMap<Uuid, Vec<Uuid>> = HashMap::new();
         for (mark, before) in self.links() {
             after.entry(before).or_default().push(mark);
@@ -79,7 +80,7 @@ impl Survey {
 
     /// Returns the marks of the records that lead from `from` to `to`, in order. Returns `None` if
     /// `from` is not an ancestor of `to`, or a record is missing.
-    fn way(&self, from: Uuid, to: Uuid) -> Option<Vec<Uuid>> {
+    fn marks_between(&self, from: Uuid, to: Uuid) -> Option<Vec<Uuid>> {
         let mut marks = Vec::new();
         let mut mark = to;
         while mark != from {

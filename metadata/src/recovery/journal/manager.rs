@@ -33,32 +33,32 @@ use holdfast_types::{Clock, DriveId, FileStore};
 use parking_lot::Mutex;
 
 use self::hand_over::SlowHolders;
-use self::images::Imaging;
-use self::start::Postponed;
-use super::base::{Pace, Snapshots, on_disk};
+use self::images::ImageTask;
+use self::start::PostponedStart;
+use super::base::{ImageSpeed, Snapshots, disk_io};
 use super::holder_checks::HolderChecks;
 use super::names::Name;
 use super::notice::{Notice, post};
 use super::quorum::Quorums;
 use super::record::Record;
-use super::segment::{About, SegmentWriter};
+use super::segment::{SegmentHeader, SegmentWriter};
 use super::status::{JournalState, JournalStatus, SharedJournalState};
 use super::{JournalConfig, Position};
 use crate::recovery::image::Schema;
 
 /// The backoff for a failed drive. Each retry of a hung drive delays all writes by a full timeout.
-const FAILED_DRIVE: Backoff = Backoff::from_millis(60_000, 3_600_000);
+const FAILED_DRIVE_BACKOFF: Backoff = Backoff::from_millis(60_000, 3_600_000);
 /// The shorter pause before retrying a failed drive without which no group can be committed.
 const NEEDED_DRIVE_PAUSE: Duration = Duration::from_secs(3);
 /// How long a group waits for new holders to join. This is shorter than its callers' timeout.
-const RESCUE: Duration = Duration::from_secs(15);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long after a failed repair the next one begins.
 const REPAIR_RETRY: Duration = Duration::from_secs(60);
 /// How long the deliberately broken build delays a record after it has acknowledged the group.
 const MUTANT_DELAY: Duration = Duration::from_millis(300);
 
 /// A drive that gets every record.
-struct Seat {
+struct OpenSegment {
     segment: Arc<Mutex<SegmentWriter>>,
     name: String,
     /// Whether the drive also has an image, and so counts as a holder.
@@ -78,18 +78,18 @@ pub(crate) struct JournalManager {
     /// Members of the quorum that were removed, or that the operator has declared lost.
     lost: BTreeSet<DriveId>,
     /// Set until the first term of this process begins.
-    postponed: Option<Postponed>,
+    postponed: Option<PostponedStart>,
     clock: Arc<dyn Clock>,
     snapshots: Snapshots,
     schema: Schema,
     position: Position,
     term: u64,
-    seats: BTreeMap<DriveId, Seat>,
+    segments: BTreeMap<DriveId, OpenSegment>,
     /// Drives that have this term's notice.
-    noticed: BTreeSet<DriveId>,
+    notified_drives: BTreeSet<DriveId>,
     failed: Cooldowns<DriveId>,
     slow: SlowHolders,
-    imaging: Option<Imaging>,
+    image_task: Option<ImageTask>,
     checks: HolderChecks,
     /// The earliest time for the next repair image, so that a failing repair is not retried every
     /// second.
@@ -97,8 +97,8 @@ pub(crate) struct JournalManager {
     record_bytes: u64,
     image_bytes: u64,
     image_ms: Option<u64>,
-    last_complaint: String,
-    board: Arc<Mutex<SharedJournalState>>,
+    last_error: String,
+    shared_state: Arc<Mutex<SharedJournalState>>,
     /// For fault injection: the delayed append of the deliberately broken build. The next append
     /// waits for it, because records out of order would be a different fault.
     late_append: Option<std::thread::JoinHandle<()>>,
@@ -107,7 +107,7 @@ pub(crate) struct JournalManager {
 impl JournalManager {
     /// Returns the shared state in which [`JournalStatus`] is kept up to date.
     pub(crate) fn status(&self) -> Arc<Mutex<SharedJournalState>> {
-        Arc::clone(&self.board)
+        Arc::clone(&self.shared_state)
     }
 
     /// The term that records belong to now.
@@ -121,13 +121,18 @@ impl JournalManager {
     }
 
     fn holders(&self) -> Vec<DriveId> {
-        let counting = self.seats.iter().filter(|(_, seat)| seat.counts);
+        let counting = self
+            .segments
+            .iter()
+            .filter(|(_, open_segment)| open_segment.counts);
         counting.map(|(drive, _)| *drive).collect()
     }
 
-    fn shelf(&self, drive: DriveId) -> Option<Arc<dyn FileStore>> {
+    fn file_store(&self, drive: DriveId) -> Option<Arc<dyn FileStore>> {
         let mut shelves = self.shelves.iter();
-        shelves.find(|shelf| shelf.drive() == drive).cloned()
+        shelves
+            .find(|file_store| file_store.drive() == drive)
+            .cloned()
     }
 
     /// Whether a group may be committed.
@@ -135,25 +140,25 @@ impl JournalManager {
         if let Some(postponed) = &self.postponed {
             return Err(postponed.reason.clone());
         }
-        self.check_quorum(&self.noticed).map_err(|reason| {
+        self.check_quorum(&self.notified_drives).map_err(|reason| {
             // The error of an offline drive is reported in that drive's own state.
-            match self.writable().is_subset(&self.noticed) {
+            match self.writable().is_subset(&self.notified_drives) {
                 true => reason,
-                false => reason + &self.because(),
+                false => reason + &self.failure_suffix(),
             }
         })?;
         let (holders, needed) = (self.holders().len(), self.holders_needed());
         if holders < needed {
             return Err(format!(
                 "the metadata journal is on {holders} drives, but needs at least {needed}{}",
-                self.because()
+                self.failure_suffix()
             ));
         }
         Ok(())
     }
 
-    fn because(&self) -> String {
-        match self.last_complaint.as_str() {
+    fn failure_suffix(&self) -> String {
+        match self.last_error.as_str() {
             "" => String::new(),
             complaint => format!(" ({complaint})"),
         }
@@ -169,11 +174,15 @@ impl JournalManager {
         }
         let record = Arc::new(record.clone());
         let (began, mut times) = (Instant::now(), Vec::new());
-        let appends = self.seats.iter_mut().map(|(drive, seat)| {
-            seat.used = true;
-            let (drive, segment, record) = (*drive, Arc::clone(&seat.segment), Arc::clone(&record));
+        let appends = self.segments.iter_mut().map(|(drive, open_segment)| {
+            open_segment.used = true;
+            let (drive, segment, record) = (
+                *drive,
+                Arc::clone(&open_segment.segment),
+                Arc::clone(&record),
+            );
             async move {
-                let appended = on_disk(move || {
+                let appended = disk_io(move || {
                     let mut segment = segment.lock();
                     segment.append(&record)
                 });
@@ -195,7 +204,7 @@ impl JournalManager {
             self.new_term().await;
         }
         if self.check_ready().is_err() {
-            self.rescue(&record).await;
+            self.add_holders_for(&record).await;
         }
         let done = self.check_ready();
         match &done {
@@ -205,34 +214,34 @@ impl JournalManager {
             Err(_) if self.term == record.term => self.new_term().await,
             Err(_) => {}
         }
-        self.tell();
+        self.publish_status();
         done
     }
 
     /// Adds holders because too few drives have `record`. The new holders get the record too, while
     /// its group waits.
-    async fn rescue(&mut self, record: &Arc<Record>) {
+    async fn add_holders_for(&mut self, record: &Arc<Record>) {
         self.failed
             .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
         // Drives that are already joining have the record.
-        let mut changed = self.finish_imaging(RESCUE).await;
-        while self.imaging.is_none() && self.holders().len() < self.holders_needed() {
+        let mut changed = self.finish_image(JOIN_TIMEOUT).await;
+        while self.image_task.is_none() && self.holders().len() < self.holders_needed() {
             // The image lacks the record, so it must not appear to be newer than the record.
-            if !self.join(Pace::Full, record.term).await {
+            if !self.join(ImageSpeed::Full, record.term).await {
                 break;
             }
             let new: Vec<_> = self
-                .seats
+                .segments
                 .iter_mut()
-                .filter(|(_, seat)| !seat.counts)
-                .map(|(drive, seat)| {
-                    seat.used = true;
-                    (*drive, Arc::clone(&seat.segment))
+                .filter(|(_, open_segment)| !open_segment.counts)
+                .map(|(drive, open_segment)| {
+                    open_segment.used = true;
+                    (*drive, Arc::clone(&open_segment.segment))
                 })
                 .collect();
             for (drive, segment) in new {
                 let record = Arc::clone(record);
-                let appended = on_disk(move || {
+                let appended = disk_io(move || {
                     let mut segment = segment.lock();
                     segment.append(&record)
                 });
@@ -240,7 +249,7 @@ impl JournalManager {
                     self.fail(drive, &error);
                 }
             }
-            changed |= self.finish_imaging(RESCUE).await;
+            changed |= self.finish_image(JOIN_TIMEOUT).await;
         }
         if changed {
             self.new_term().await;
@@ -254,19 +263,19 @@ impl JournalManager {
         }
         self.failed
             .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
-        self.tend().await;
-        if self.check_ready().is_err() && self.finish_imaging(RESCUE).await {
+        self.maintain().await;
+        if self.check_ready().is_err() && self.finish_image(JOIN_TIMEOUT).await {
             self.new_term().await;
         }
-        self.tell();
+        self.publish_status();
         self.check_ready()
     }
 
     fn append_later(&mut self, record: Record) {
         let segments: Vec<_> = self
-            .seats
+            .segments
             .values()
-            .map(|seat| Arc::clone(&seat.segment))
+            .map(|open_segment| Arc::clone(&open_segment.segment))
             .collect();
         let previous = self.late_append.take();
         self.late_append = Some(std::thread::spawn(move || {
@@ -283,53 +292,62 @@ impl JournalManager {
     fn fail(&mut self, drive: DriveId, error: &io::Error) -> bool {
         tracing::error!(%drive, %error, "a drive no longer holds the metadata journal");
         let (name, error) = (format!("drive {drive}"), error.to_string());
-        self.last_complaint = match error.starts_with(&name) {
+        self.last_error = match error.starts_with(&name) {
             true => error,
             false => format!("{name}: {error}"),
         };
         self.failed
-            .record_failure(drive, FAILED_DRIVE, Instant::now());
-        self.noticed.remove(&drive);
-        self.seats.remove(&drive).is_some_and(|seat| seat.counts)
+            .record_failure(drive, FAILED_DRIVE_BACKOFF, Instant::now());
+        self.notified_drives.remove(&drive);
+        self.segments
+            .remove(&drive)
+            .is_some_and(|open_segment| open_segment.counts)
     }
 
     /// Runs the journal's maintenance. Call this between groups, about once a second.
-    pub(crate) async fn tend(&mut self) {
-        self.refresh_shelves();
+    pub(crate) async fn maintain(&mut self) {
+        self.refresh_file_stores();
         if self.postponed.is_some() {
-            return self.tell();
+            return self.publish_status();
         }
-        let ill: Vec<DriveId> = self
-            .seats
+        let damaged_holders: Vec<DriveId> = self
+            .segments
             .keys()
-            .filter(|drive| self.shelf(**drive).is_none_or(|shelf| !shelf.is_writable()))
+            .filter(|drive| {
+                self.file_store(**drive)
+                    .is_none_or(|file_store| !file_store.is_writable())
+            })
             .copied()
             .collect();
         let mut changed = self.registered() != self.drives;
-        for drive in ill {
+        for drive in damaged_holders {
             changed |= self.fail(drive, &io::Error::other("it does not accept writes"));
         }
-        for shelf in self.shelves.iter().filter(|shelf| !shelf.is_writable()) {
-            self.failed.forget(shelf.drive());
-            self.noticed.remove(&shelf.drive());
+        for file_store in self
+            .shelves
+            .iter()
+            .filter(|file_store| !file_store.is_writable())
+        {
+            self.failed.forget(file_store.drive());
+            self.notified_drives.remove(&file_store.drive());
         }
         self.check_holders().await;
         changed |= self.repair().await;
         if self
-            .imaging
+            .image_task
             .as_ref()
-            .is_some_and(|imaging| imaging.task.is_finished())
+            .is_some_and(|image_task| image_task.task.is_finished())
         {
-            changed |= self.finish_imaging(RESCUE).await;
+            changed |= self.finish_image(JOIN_TIMEOUT).await;
         }
-        changed |= self.imaging.is_none() && self.release_surplus();
-        if changed || self.noticed.is_empty() || self.notify().await {
+        changed |= self.image_task.is_none() && self.release_surplus();
+        if changed || self.notified_drives.is_empty() || self.notify().await {
             self.new_term().await;
         }
-        if self.imaging.is_none() {
-            let wants_image = std::mem::take(&mut self.board.lock().wants_image);
-            if self.seats.len() < self.holders_wanted() {
-                self.join(Pace::Half, self.term).await;
+        if self.image_task.is_none() {
+            let wants_image = std::mem::take(&mut self.shared_state.lock().wants_image);
+            if self.segments.len() < self.holders_wanted() {
+                self.join(ImageSpeed::Half, self.term).await;
             } else if wants_image
                 || self.record_bytes > self.config.rebase_bytes.max(self.image_bytes)
             {
@@ -338,44 +356,44 @@ impl JournalManager {
                 self.begin_hand_over().await;
             }
         }
-        self.tell();
+        self.publish_status();
         self.confirm_departure();
     }
 
     /// Checks the holders' files in the background, one holder at a time.
     async fn check_holders(&mut self) {
         if let Some((drive, damage)) = self.checks.result().await {
-            self.board
+            self.shared_state
                 .lock()
                 .note_damage(drive, damage, self.clock.now_ms());
         }
         // Start no check while an image is being written, because that already loads the drives.
-        if self.imaging.is_none()
+        if self.image_task.is_none()
             && let Some(drive) = self.checks.next(&self.holders())
-            && let Some(shelf) = self.shelf(drive)
+            && let Some(file_store) = self.file_store(drive)
         {
-            self.checks.begin(shelf);
+            self.checks.begin(file_store);
         }
     }
 
     /// Replaces damaged files. Their drive stops being a holder if enough intact holders remain.
     /// Otherwise all holders get a new image. Returns whether a new term is needed.
     async fn repair(&mut self) -> bool {
-        let (holders, damaged) = (self.holders(), self.board.lock().damaged.clone());
+        let (holders, damaged) = (self.holders(), self.shared_state.lock().damaged.clone());
         let (on_holders, on_others): (Vec<_>, Vec<_>) =
             damaged.into_iter().partition(|it| holders.contains(&it.0));
         // A new term replaces the notice on such a drive, and removes its old images and segments.
         for (drive, _) in &on_others {
-            self.board.lock().damaged.remove(drive);
+            self.shared_state.lock().damaged.remove(drive);
             self.failed.forget(*drive);
         }
         let changed = !on_others.is_empty();
-        if on_holders.is_empty() || self.imaging.is_some() {
+        if on_holders.is_empty() || self.image_task.is_some() {
             return changed;
         }
         if holders.len() - on_holders.len() >= self.holders_needed() {
             for (drive, damage) in on_holders {
-                self.board.lock().damaged.remove(&drive);
+                self.shared_state.lock().damaged.remove(&drive);
                 let damage = format!("the metadata journal is damaged: {damage}");
                 self.fail(drive, &io::Error::other(damage));
             }
@@ -392,10 +410,12 @@ impl JournalManager {
         }
         // A new term gives the new files different names.
         self.new_term().await;
-        self.seats.values_mut().for_each(|seat| seat.used = true);
+        self.segments
+            .values_mut()
+            .for_each(|open_segment| open_segment.used = true);
         self.rebase().await;
-        if let Some(imaging) = &mut self.imaging {
-            imaging.repairs = on_holders.into_iter().map(|it| it.0).collect();
+        if let Some(image_task) = &mut self.image_task {
+            image_task.repairs = on_holders.into_iter().map(|it| it.0).collect();
         }
         false
     }
@@ -404,7 +424,7 @@ impl JournalManager {
     async fn new_term(&mut self) {
         loop {
             self.term += 1;
-            self.noticed.clear();
+            self.notified_drives.clear();
             self.drives = self.registered();
             if !self.notify().await {
                 break;
@@ -430,25 +450,30 @@ impl JournalManager {
             drives: self.quorums.current.drives.iter().copied().collect(),
             holders: self.holders(),
         };
-        let whole = notice.holders.len() >= self.holders_wanted();
+        let has_all_holders = notice.holders.len() >= self.holders_wanted();
         let now = Instant::now();
-        let told = self.shelves.iter().filter_map(|shelf| {
-            let drive = shelf.drive();
-            let ask = !self.noticed.contains(&drive)
+        let deliveries = self.shelves.iter().filter_map(|file_store| {
+            let drive = file_store.drive();
+            let needs_notice = !self.notified_drives.contains(&drive)
                 && !self.failed.is_blocked(drive, now)
-                && shelf.is_writable();
+                && file_store.is_writable();
             // A drive's files from earlier terms are needed until enough other drives have newer
             // ones.
-            let stale = whole && !self.seats.contains_key(&drive);
-            let (shelf, notice) = (Arc::clone(shelf), notice.clone());
-            let tell = async move { (drive, on_disk(move || post(&*shelf, &notice, stale)).await) };
-            ask.then_some(tell)
+            let stale = has_all_holders && !self.segments.contains_key(&drive);
+            let (file_store, notice) = (Arc::clone(file_store), notice.clone());
+            let delivery = async move {
+                (
+                    drive,
+                    disk_io(move || post(&*file_store, &notice, stale)).await,
+                )
+            };
+            needs_notice.then_some(delivery)
         });
         let mut lost_holder = false;
-        for (drive, told) in join_all(told).await {
-            match told {
+        for (drive, deliveries) in join_all(deliveries).await {
+            match deliveries {
                 Ok(()) => {
-                    self.noticed.insert(drive);
+                    self.notified_drives.insert(drive);
                 }
                 Err(error) => lost_holder |= self.fail(drive, &error),
             }
@@ -460,8 +485,8 @@ impl JournalManager {
     async fn open_segments(&mut self, drives: &[DriveId]) {
         let name = Name::segment(self.term, &self.position).to_string();
         let opened = drives.iter().filter_map(|drive| {
-            let shelf = self.shelf(*drive)?;
-            let about = About {
+            let file_store = self.file_store(*drive)?;
+            let info = SegmentHeader {
                 cluster: self.config.cluster,
                 drive: *drive,
                 epoch: self.position.epoch,
@@ -471,7 +496,8 @@ impl JournalManager {
             let (drive, name) = (*drive, name.clone());
             Some(async move {
                 let opened =
-                    on_disk(move || SegmentWriter::create(shelf.create()?, &name, &about)).await;
+                    disk_io(move || SegmentWriter::create(file_store.create()?, &name, &info))
+                        .await;
                 (drive, opened)
             })
         });
@@ -479,14 +505,14 @@ impl JournalManager {
             match opened {
                 Ok(segment) => {
                     let segment = Arc::new(Mutex::new(segment));
-                    let before = self.seats.remove(&drive);
-                    let seat = Seat {
+                    let before = self.segments.remove(&drive);
+                    let open_segment = OpenSegment {
                         segment,
                         name: name.clone(),
-                        counts: before.is_some_and(|seat| seat.counts),
+                        counts: before.is_some_and(|open_segment| open_segment.counts),
                         used: false,
                     };
-                    self.seats.insert(drive, seat);
+                    self.segments.insert(drive, open_segment);
                 }
                 Err(error) => {
                     self.fail(drive, &error);
@@ -496,11 +522,11 @@ impl JournalManager {
     }
 
     /// Updates the status, and logs each change of the journal's state.
-    fn tell(&self) {
+    fn publish_status(&self) {
         let postponed = self.postponed.as_ref();
         let holders = postponed.map_or_else(|| self.holders(), |it| it.holders.clone());
         let wanted = self.holders_wanted();
-        let mut board = self.board.lock();
+        let mut shared_state = self.shared_state.lock();
         let (state, reason) = match self.check_ready() {
             Err(reason) => (JournalState::Stopped, reason),
             Ok(()) if holders.len() < wanted => (
@@ -508,7 +534,7 @@ impl JournalManager {
                 format!(
                     "the metadata journal is on {} drives, but should be on {wanted}{}",
                     holders.len(),
-                    self.because()
+                    self.failure_suffix()
                 ),
             ),
             Ok(()) if !self.survives_restart() => (
@@ -516,12 +542,12 @@ impl JournalManager {
                 "the metadata journal can write to only half of its drives, so the store will be read-only after a restart"
                     .to_owned(),
             ),
-            Ok(()) => match board.damage_on(&holders) {
+            Ok(()) => match shared_state.damage_on(&holders) {
                 Some(reason) => (JournalState::Degraded, reason),
                 None => (JournalState::Whole, String::new()),
             },
         };
-        let status = &mut board.status;
+        let status = &mut shared_state.status;
         if status.state != state {
             match state {
                 JournalState::Whole => {

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::engine::Engine;
 use crate::engine::sqlite::journaling::JournalChange;
 use crate::handle::Metadata;
-use crate::recovery::image::{About, ImageError, dump};
+use crate::recovery::image::{HeaderInfo, ImageError, dump};
 use crate::recovery::journal::{JournalConfig, JournalSize, JournalStatus};
 
 /// Number of an image's chunks that are buffered for the receiver.
@@ -100,15 +100,17 @@ impl Metadata {
     /// concurrently.
     #[boxed]
     pub async fn move_journal_off(&self, drive: DriveId, limit: Duration) -> bool {
-        let board = match &self.inner.engine {
-            Engine::Sqlite(engine) => engine.journal_board(),
+        let shared_state = match &self.inner.engine {
+            Engine::Sqlite(engine) => engine.shared_journal_state(),
             Engine::Postgres(_) => None,
         };
-        let Some(board) = board.filter(|it| it.lock().status.holders.contains(&drive)) else {
+        let Some(shared_state) =
+            shared_state.filter(|it| it.lock().status.holders.contains(&drive))
+        else {
             return true;
         };
-        board.lock().leaving = Some(drive);
-        let (began, is_moving) = (Instant::now(), || board.lock().leaving.is_some());
+        shared_state.lock().leaving = Some(drive);
+        let (began, is_moving) = (Instant::now(), || shared_state.lock().leaving.is_some());
         while is_moving() && began.elapsed() < limit {
             tokio::time::sleep(POLL).await;
         }
@@ -123,7 +125,7 @@ impl Metadata {
         cluster: Option<ClusterId>,
         backup: Option<Uuid>,
     ) -> crate::error::Result<ImageStream> {
-        let about = About {
+        let info = HeaderInfo {
             cluster,
             backup,
             taken_ms: self.inner.engine.now_ms(),
@@ -131,8 +133,7 @@ impl Metadata {
         };
         let mut snapshot = self.inner.engine.image_snapshot().await?;
         let (sender, chunks) = mpsc::channel(CHUNKS);
-        let done =
-            tokio::spawn(async move { dump(&mut snapshot, &about, &sender).await.map(drop) });
+        let done = tokio::spawn(async move { dump(&mut snapshot, &info, &sender).await.map(drop) });
         Ok(ImageStream { chunks, done })
     }
 }

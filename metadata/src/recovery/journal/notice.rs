@@ -127,19 +127,19 @@ impl Notice {
 
 /// Writes `notice` to a drive and removes older notices. Fails if the drive has a newer notice. If
 /// `stale` is set, also removes the drive's images and segments.
-pub(super) fn post(shelf: &dyn FileStore, notice: &Notice, stale: bool) -> io::Result<()> {
-    let ours = Name::Notice {
+pub(super) fn post(file_store: &dyn FileStore, notice: &Notice, stale: bool) -> io::Result<()> {
+    let notice_name = Name::Notice {
         epoch: notice.epoch,
         term: notice.term,
     };
-    let names: Vec<(String, Name)> = shelf
+    let names: Vec<(String, Name)> = file_store
         .list()?
         .into_iter()
         .filter_map(|name| Name::parse(&name).map(|parsed| (name, parsed)))
         .collect();
     for (name, parsed) in &names {
-        if matches!(parsed, Name::Notice { .. }) && *parsed > ours {
-            let found = read_notice(shelf, name).map_err(io::Error::other)?;
+        if matches!(parsed, Name::Notice { .. }) && *parsed > notice_name {
+            let found = read_notice(file_store, name).map_err(io::Error::other)?;
             return Err(io::Error::other(format!(
                 "the drive is at epoch {} term {}, but this process is at epoch {} term {}: \
                  another process is using it, or the database is outdated",
@@ -147,10 +147,10 @@ pub(super) fn post(shelf: &dyn FileStore, notice: &Notice, stale: bool) -> io::R
             )));
         }
     }
-    if !names.iter().any(|(_, parsed)| *parsed == ours) {
-        let mut file = shelf.create()?;
+    if !names.iter().any(|(_, parsed)| *parsed == notice_name) {
+        let mut file = file_store.create()?;
         file.append(notice.encode().as_bytes())?;
-        match file.publish(&ours.to_string()) {
+        match file.publish(&notice_name.to_string()) {
             // Another task has posted it since the listing.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             result => result?,
@@ -158,11 +158,11 @@ pub(super) fn post(shelf: &dyn FileStore, notice: &Notice, stale: bool) -> io::R
     }
     for (name, parsed) in &names {
         let old = match parsed {
-            Name::Notice { .. } => *parsed < ours,
+            Name::Notice { .. } => *parsed < notice_name,
             Name::Base { .. } | Name::Segment { .. } => stale,
         };
         if old {
-            shelf.remove(name)?;
+            file_store.remove(name)?;
         }
     }
     Ok(())

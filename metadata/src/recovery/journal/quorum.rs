@@ -243,12 +243,12 @@ mod tests {
         for (count, layout) in (1..=9).flat_map(|count| layouts.map(|it| (count, it))) {
             let size = JournalSize::of(layout.parse().unwrap());
             let (quorum, none) = (size.quorum(drives(count)), BTreeSet::new());
-            let least = |is_start| {
+            let min = |is_start| {
                 let accepts = |it: &u8| quorum.check(&drives(*it), &none, is_start).is_ok();
                 usize::from((0..=count).find(accepts).unwrap())
             };
-            assert_eq!(size.drives_to_commit(count.into()), least(false));
-            assert_eq!(size.drives_to_start(count.into()), least(true));
+            assert_eq!(size.drives_to_commit(count.into()), min(false));
+            assert_eq!(size.drives_to_start(count.into()), min(true));
         }
     }
 

@@ -58,7 +58,7 @@ pub(crate) struct Record {
 
 /// A record's decoded header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct RecordHeader {
     pub(super) position: Position,
     pub(super) term: u64,
     pub(super) before: Uuid,
@@ -66,7 +66,7 @@ pub(super) struct Head {
     pub(super) count: u32,
 }
 
-impl Head {
+impl RecordHeader {
     /// Returns the length of the whole record, without padding.
     pub(super) const fn record_len(&self) -> u64 {
         (HEAD_LEN + SUM_LEN) as u64 + self.len as u64
@@ -96,8 +96,8 @@ impl Record {
     /// The bytes that are appended to segment `segment` at `offset`, padded to a page.
     pub(super) fn encode(&self, segment: &Uuid, offset: u64) -> Vec<u8> {
         let len = u32::try_from(self.changes.len()).expect("its maker bounds it");
-        let whole = HEAD_LEN + self.changes.len() + SUM_LEN;
-        let mut bytes = Vec::with_capacity(whole.next_multiple_of(PAGE));
+        let total_len = HEAD_LEN + self.changes.len() + SUM_LEN;
+        let mut bytes = Vec::with_capacity(total_len.next_multiple_of(PAGE));
         bytes.extend_from_slice(MAGIC);
         bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(&len.to_le_bytes());
@@ -112,13 +112,13 @@ impl Record {
         bytes.extend_from_slice(&self.changes);
         let sum = checksum(&[&bytes]);
         bytes.extend_from_slice(&sum.to_le_bytes());
-        bytes.resize(whole.next_multiple_of(PAGE), 0);
+        bytes.resize(total_len.next_multiple_of(PAGE), 0);
         bytes
     }
 
     /// Decodes a record from its bytes without padding. Returns `None` if it fails verification.
     pub(super) fn decode(bytes: &[u8], segment: &Uuid, offset: u64) -> Option<Self> {
-        let head = Head::decode(bytes, segment, offset)?;
+        let head = RecordHeader::decode(bytes, segment, offset)?;
         let (body, sum) = bytes.split_at_checked(HEAD_LEN + head.len as usize)?;
         if sum != checksum(&[body]).to_le_bytes() {
             return None;
@@ -194,7 +194,7 @@ mod tests {
         let (segment, record) = (Uuid::from_bytes([7; 16]), record());
         let bytes = record.encode(&segment, 8192);
         assert_eq!(bytes.len() % PAGE, 0);
-        let head = Head::decode(&bytes[..HEAD_LEN], &segment, 8192).unwrap();
+        let head = RecordHeader::decode(&bytes[..HEAD_LEN], &segment, 8192).unwrap();
         let bytes = &bytes[..head.record_len() as usize];
         assert_eq!(Record::decode(bytes, &segment, 8192).unwrap(), record);
         assert_eq!(Record::decode(bytes, &segment, 4096), None);

@@ -30,9 +30,9 @@ use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection};
 use uuid::Uuid;
 
 use super::Position;
-use super::lineage::Standing;
+use super::lineage::Lineage;
 use super::redo::{RedoError, redo};
-use super::survey::{Chain, Doubt, Survey, open_image};
+use super::survey::{Chain, Survey, Uncertainty, open_image};
 use super::terms;
 use crate::engine::sqlite::{free_space, reserve};
 use crate::error::OpenError;
@@ -242,11 +242,11 @@ async fn recover_now(recovery: Recovery) -> Result<Recovered, RecoverError> {
         shelves,
         permission,
     } = recovery;
-    reserve::make_room(&database).await;
+    reserve::release_if_full(&database).await;
     let survey = tokio::task::spawn_blocking(move || Survey::take(&shelves))
         .await
         .map_err(|error| RecoverError::Io(io::Error::other(error)))?;
-    for complaint in &survey.complaints {
+    for complaint in &survey.read_errors {
         tracing::warn!("metadata journal: {complaint}");
     }
     if !database.exists() {
@@ -257,11 +257,11 @@ async fn recover_now(recovery: Recovery) -> Result<Recovered, RecoverError> {
         };
     }
     let decision = decide(&survey, &database).await;
-    match or_no_room(decision, &database).await {
+    match or_disk_full(decision, &database).await {
         Ok(Decision::Keep) => Ok(Recovered::Kept),
         Ok(Decision::RollForward(connection, mark)) => {
             let done = roll_forward(&survey, connection, mark).await;
-            or_no_room(done, &database).await
+            or_disk_full(done, &database).await
         }
         Err(refused) if permission == Permission::RestoreFromDrives && !survey.is_empty() => {
             tracing::warn!("restoring from the drives as requested, despite this: {refused}");
@@ -273,7 +273,7 @@ async fn recover_now(recovery: Recovery) -> Result<Recovered, RecoverError> {
 
 /// Reports a full disk instead of damage. On a full disk an intact database can be neither opened
 /// nor rolled forward, and a replacement would have no space either.
-async fn or_no_room<T>(
+async fn or_disk_full<T>(
     result: Result<T, RecoverError>,
     database: &Path,
 ) -> Result<T, RecoverError> {
@@ -302,12 +302,15 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
         // Without a journal there is nothing to recover from, so report SQLite's error.
         Err(error) if survey.is_empty() => return Err(error.into()),
         Err(error) => {
-            let (database, what) = (name(), error.to_string());
+            let (database, problem) = (name(), error.to_string());
             return Err(match survey.prove_newest() {
-                Ok(()) => RecoverError::Damaged { database, what },
+                Ok(()) => RecoverError::Damaged {
+                    database,
+                    what: problem,
+                },
                 Err(doubt) => RecoverError::DamagedUnproven {
                     database,
-                    what,
+                    what: problem,
                     missing: doubt.drives(),
                 },
             });
@@ -317,7 +320,7 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
         connection.close().await?;
         return Err(RecoverError::Moved { epoch });
     }
-    if survey.may_hide_later_start(ours.epoch, starts) {
+    if survey.may_miss_later_start(ours.epoch, starts) {
         connection.close().await?;
         return Err(RecoverError::OldCopy { database: name() });
     }
@@ -340,13 +343,13 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
             ours: ours.group,
             theirs: theirs.group,
         };
-        match survey.standing(&ours, starts) {
-            Standing::Current => Ok(None),
-            Standing::Behind(marks) => match marks.as_slice() {
+        match survey.lineage(&ours, starts) {
+            Lineage::Current => Ok(None),
+            Lineage::Behind(marks) => match marks.as_slice() {
                 [mark] => Ok(Some(*mark)),
                 _ => Err(other(theirs)),
             },
-            Standing::Apart(theirs) => Err(other(theirs)),
+            Lineage::Diverged(theirs) => Err(other(theirs)),
         }
     };
     match decision {
@@ -365,7 +368,7 @@ async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverErr
 /// Opens the database, and returns its position and its number of starts. Checks the whole database
 /// if it was not closed cleanly.
 async fn inspect(database: &Path) -> Result<(SqliteConnection, Position, u64), sqlx::Error> {
-    let log = beside(database, "-wal");
+    let log = sibling_path(database, "-wal");
     let unclean = std::fs::metadata(log).is_ok_and(|found| found.len() > 0);
     let mut connection = SqliteConnectOptions::new()
         .filename(database)
@@ -374,18 +377,18 @@ async fn inspect(database: &Path) -> Result<(SqliteConnection, Position, u64), s
         .connect()
         .await?;
     if unclean {
-        let said: String = sqlx::query_scalar("PRAGMA quick_check(1)")
+        let check_result: String = sqlx::query_scalar("PRAGMA quick_check(1)")
             .fetch_one(&mut connection)
             .await?;
-        if said != "ok" {
-            return Err(sqlx::Error::Protocol(said));
+        if check_result != "ok" {
+            return Err(sqlx::Error::Protocol(check_result));
         }
     }
     let position = if has_meta(&mut connection).await? {
         Position::of_sqlite(&mut connection).await?
     } else {
         // The first start was interrupted, so the database has no position yet.
-        Position::of_nothing()
+        Position::of_empty_database()
     };
     let starts = terms::starts(&mut connection).await?;
     Ok((connection, position, starts))
@@ -464,8 +467,8 @@ async fn restore(
     if let Err(doubt) = survey.prove_newest() {
         if permission == Permission::Careful {
             return Err(match doubt {
-                Doubt::Missing(missing) => RecoverError::NotProven { missing },
-                Doubt::Unread { files, others } => RecoverError::Unread { files, others },
+                Uncertainty::Missing(missing) => RecoverError::NotProven { missing },
+                Uncertainty::Unread { files, others } => RecoverError::Unread { files, others },
             });
         }
         tracing::warn!(
@@ -485,8 +488,8 @@ async fn restore(
                 .ok_or(RecoverError::Impossible(reason))?
         }
     };
-    let fresh = beside(database, ".restoring");
-    let Made { to, rows, groups } = make(survey, &chain, &fresh).await?;
+    let fresh = sibling_path(database, ".restoring");
+    let Rebuilt { to, rows, groups } = rebuild(survey, &chain, &fresh).await?;
     if to != chain.end {
         return Err(RecoverError::Impossible(format!(
             "the journal records end at commit group {} instead of {}",
@@ -506,7 +509,7 @@ async fn restore(
 }
 
 /// A rebuilt database.
-struct Made {
+struct Rebuilt {
     to: Position,
     /// Number of rows in the image.
     rows: u64,
@@ -515,14 +518,14 @@ struct Made {
 }
 
 /// Builds a database at `fresh` from the chain.
-async fn make(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Made, RecoverError> {
+async fn rebuild(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Rebuilt, RecoverError> {
     let mut last = RecoverError::Impossible("there is no metadata image".to_owned());
     for (base, groups) in &chain.bases {
         let marks = chain.last(*groups);
         remove_database(fresh)?;
-        let (shelf, name) = (Arc::clone(&base.shelf), base.name.clone());
-        let made = async {
-            let image = tokio::task::spawn_blocking(move || open_image(&*shelf, &name))
+        let (file_store, name) = (Arc::clone(&base.file_store), base.name.clone());
+        let rebuilt = async {
+            let image = tokio::task::spawn_blocking(move || open_image(&*file_store, &name))
                 .await
                 .map_err(io::Error::other)??;
             let mut connection = create_unsynced(fresh).await?;
@@ -535,12 +538,12 @@ async fn make(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Made, Reco
             terms::begin_after(&mut connection, survey.newest_term(to.epoch)).await?;
             connection.close().await?;
             let groups = marks.len();
-            Ok(Made { to, rows, groups })
+            Ok(Rebuilt { to, rows, groups })
         };
-        match made.await {
-            Ok(made) => return Ok(made),
+        match rebuilt.await {
+            Ok(rebuilt) => return Ok(rebuilt),
             Err(error) => {
-                let drive = base.shelf.drive();
+                let drive = base.file_store.drive();
                 tracing::warn!(%drive, image = base.name, "can't restore from it: {error}");
                 last = error;
             }
@@ -549,9 +552,9 @@ async fn make(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Made, Reco
     Err(last)
 }
 
-fn beside(database: &Path, ending: &str) -> PathBuf {
+fn sibling_path(database: &Path, suffix: &str) -> PathBuf {
     let mut name = database.as_os_str().to_owned();
-    name.push(ending);
+    name.push(suffix);
     name.into()
 }
 
@@ -572,8 +575,8 @@ pub(crate) async fn create_unsynced(fresh: &Path) -> sqlx::Result<SqliteConnecti
 
 /// Removes a database and its auxiliary files.
 pub(crate) fn remove_database(database: &Path) -> io::Result<()> {
-    for ending in FILES {
-        durable::remove_if_exists(&beside(database, ending))?;
+    for suffix in FILES {
+        durable::remove_if_exists(&sibling_path(database, suffix))?;
     }
     Ok(())
 }
@@ -593,10 +596,10 @@ pub(crate) fn put_in_place(fresh: &Path, database: &Path) -> io::Result<Option<P
 /// # Errors
 /// The error from the file system.
 pub fn set_aside(database: &Path) -> io::Result<Option<PathBuf>> {
-    let aside = beside(database, &format!(".set-aside-{}", Uuid::now_v7().simple()));
+    let aside = sibling_path(database, &format!(".set-aside-{}", Uuid::now_v7().simple()));
     let mut set_aside = None;
-    for ending in FILES {
-        match std::fs::rename(beside(database, ending), beside(&aside, ending)) {
+    for suffix in FILES {
+        match std::fs::rename(sibling_path(database, suffix), sibling_path(&aside, suffix)) {
             Ok(()) => set_aside = Some(aside.clone()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),

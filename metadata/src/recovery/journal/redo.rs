@@ -20,15 +20,15 @@ pub(crate) enum RedoError {
     Database(#[from] sqlx::Error),
 }
 
-/// Replays `record`, whose tables are `theirs`, within the current transaction of `connection`.
+/// Replays `record`, whose tables are `record_schema`, within the current transaction of `connection`.
 pub(crate) async fn redo(
     connection: &mut SqliteConnection,
-    theirs: &Schema,
+    record_schema: &Schema,
     record: &Record,
 ) -> Result<(), RedoError> {
-    let does_not_fit = |what: String| RedoError::DoesNotFit {
+    let does_not_fit = |problem: String| RedoError::DoesNotFit {
         group: record.position.group,
-        what,
+        what: problem,
     };
     let changes = record
         .changes()
@@ -38,7 +38,7 @@ pub(crate) async fn redo(
             Change::Insert { table, row } | Change::Update { table, row } => (*table, row.len()),
             Change::Delete { table, key } => (*table, key.len()),
         };
-        let table = theirs
+        let table = record_schema
             .tables
             .get(number)
             .ok_or_else(|| does_not_fit("it has no such table".to_owned()))?;
@@ -72,7 +72,7 @@ pub(crate) async fn redo(
 fn where_key(table: &Table, first: usize) -> String {
     let conditions: Vec<String> = (first..)
         .zip(&table.key)
-        .map(|(place, column)| format!("\"{column}\" IS ${place}"))
+        .map(|(position, column)| format!("\"{column}\" IS ${position}"))
         .collect();
     conditions.join(" AND ")
 }
@@ -84,7 +84,7 @@ async fn update(
 ) -> Result<u64, sqlx::Error> {
     let sets: Vec<String> = (1..)
         .zip(&table.columns)
-        .map(|(place, column)| format!("\"{column}\" = ${place}"))
+        .map(|(position, column)| format!("\"{column}\" = ${position}"))
         .collect();
     let sql = format!(
         "UPDATE \"{}\" SET {} WHERE {}",
@@ -92,8 +92,8 @@ async fn update(
         sets.join(", "),
         where_key(table, row.len() + 1)
     );
-    let key = table.key_places();
-    let cells = row.iter().chain(key.iter().map(|place| &row[*place]));
+    let key = table.key_indexes();
+    let cells = row.iter().chain(key.iter().map(|position| &row[*position]));
     let done = sqlx::query_with(AssertSqlSafe(sql), arguments(cells)?)
         .execute(connection)
         .await?;

@@ -13,11 +13,11 @@ use holdfast_types::{ClusterId, DriveId};
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 use sqlx::{Connection as _, PgConnection, SqliteConnection};
 
-use super::base::{self, Pace};
+use super::base::{self, ImageSpeed};
 use super::names::Name;
 use super::notice::Notice;
 use super::record::Record;
-use super::segment::{About, SegmentWriter};
+use super::segment::{SegmentHeader, SegmentWriter};
 use super::{
     Capture, FileReader, FileStore, FileWriter, Permission, Position, Recovered, Recovery, recover,
 };
@@ -118,7 +118,7 @@ async fn connect(database: &Path) -> SqliteConnection {
 async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
     let options = SqliteConnectOptions::new().filename(database);
     let pool = SqlitePoolOptions::new().connect_lazy_with(options);
-    let about = image::About {
+    let info = image::HeaderInfo {
         cluster: Some(CLUSTER),
         backup: None,
         taken_ms: 0,
@@ -130,7 +130,7 @@ async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
         Box::pin(snapshot) as futures::future::BoxFuture<'static, _>
     });
     let shelves = vec![Arc::clone(drive) as Arc<dyn FileStore>];
-    let done = base::write(snapshots, about, shelves, Pace::Full).await;
+    let done = base::write(snapshots, info, shelves, ImageSpeed::Full).await;
     done.map(|done| done.name).unwrap()
 }
 
@@ -160,7 +160,7 @@ async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
         count: captured.count,
         changes: captured.changes,
     };
-    let about = About {
+    let info = SegmentHeader {
         cluster: CLUSTER,
         drive: DRIVE,
         epoch: before.epoch,
@@ -168,7 +168,7 @@ async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
         schema: capture.schema().clone(),
     };
     let name = Name::segment(TERM, &before).to_string();
-    let mut segment = SegmentWriter::create(drive.create().unwrap(), &name, &about).unwrap();
+    let mut segment = SegmentWriter::create(drive.create().unwrap(), &name, &info).unwrap();
     segment.append(&record).unwrap();
 }
 
@@ -204,7 +204,7 @@ async fn a_journal_leads_through_the_steps_of_the_schema() {
     put_image(&database, &drive).await;
     let notice = Notice {
         cluster: CLUSTER,
-        epoch: Position::of_nothing().epoch,
+        epoch: Position::of_empty_database().epoch,
         term: TERM,
         may_lose: 0,
         needed: 1,

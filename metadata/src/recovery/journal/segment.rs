@@ -20,7 +20,7 @@ use std::sync::Arc;
 use holdfast_types::{ClusterId, DriveId, FileReader, FileWriter};
 use uuid::Uuid;
 
-use super::record::{HEAD_LEN, Head, PAGE, Record};
+use super::record::{HEAD_LEN, PAGE, Record, RecordHeader};
 use crate::recovery::image::{CellReader, Schema, checksum};
 
 const MAGIC: &[u8; 8] = b"HFJOURNL";
@@ -34,7 +34,7 @@ const MAX_RECORD_BYTES: u64 = 1 << 30;
 
 /// The fields of a segment's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct About {
+pub(super) struct SegmentHeader {
     pub(super) cluster: ClusterId,
     pub(super) drive: DriveId,
     pub(super) epoch: u64,
@@ -54,10 +54,10 @@ impl SegmentWriter {
     pub(super) fn create(
         mut file: Box<dyn FileWriter>,
         name: &str,
-        about: &About,
+        header: &SegmentHeader,
     ) -> io::Result<Self> {
         let id = Uuid::new_v4();
-        let head = encode_head(about, &id);
+        let head = encode_head(header, &id);
         file.append(&head)?;
         file.publish(name)?;
         Ok(Self {
@@ -77,17 +77,17 @@ impl SegmentWriter {
     }
 }
 
-fn encode_head(about: &About, id: &Uuid) -> Vec<u8> {
-    let schema = serde_json::to_vec(&about.schema).expect("a schema is plain data");
+fn encode_head(header: &SegmentHeader, id: &Uuid) -> Vec<u8> {
+    let schema = serde_json::to_vec(&header.schema).expect("a schema is plain data");
     let mut bytes = Vec::with_capacity(2 * PAGE);
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(&VERSION.to_le_bytes());
     bytes.extend_from_slice(&[0; 6]);
-    bytes.extend_from_slice(about.cluster.as_bytes());
-    bytes.extend_from_slice(about.drive.as_bytes());
+    bytes.extend_from_slice(header.cluster.as_bytes());
+    bytes.extend_from_slice(header.drive.as_bytes());
     bytes.extend_from_slice(id.as_bytes());
-    bytes.extend_from_slice(&about.epoch.to_le_bytes());
-    bytes.extend_from_slice(&about.term.to_le_bytes());
+    bytes.extend_from_slice(&header.epoch.to_le_bytes());
+    bytes.extend_from_slice(&header.term.to_le_bytes());
     bytes.extend_from_slice(&(schema.len() as u32).to_le_bytes());
     bytes.extend_from_slice(&schema);
     let sum = checksum(&[&bytes]);
@@ -100,15 +100,15 @@ fn encode_head(about: &About, id: &Uuid) -> Vec<u8> {
 #[derive(Clone)]
 pub(super) struct Segment {
     pub(super) file: Arc<dyn FileReader>,
-    pub(super) about: About,
+    pub(super) header: SegmentHeader,
     id: Uuid,
     first: u64,
 }
 
 /// A record's header and its offset in the segment.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
-    pub(super) head: Head,
+pub(super) struct RecordPosition {
+    pub(super) head: RecordHeader,
     offset: u64,
 }
 
@@ -139,18 +139,18 @@ impl Segment {
         if schema_len > MAX_SCHEMA_BYTES {
             return Err("its header is damaged".to_owned());
         }
-        let whole = FIXED_LEN + schema_len + 8;
-        bytes.resize(whole, 0);
+        let total_len = FIXED_LEN + schema_len + 8;
+        bytes.resize(total_len, 0);
         let read = file.read_at(&mut bytes, 0).map_err(failed)?;
-        let (body, sum) = bytes.split_at(whole - 8);
-        if read != whole || sum != checksum(&[body]).to_le_bytes() {
+        let (body, sum) = bytes.split_at(total_len - 8);
+        if read != total_len || sum != checksum(&[body]).to_le_bytes() {
             return Err("its header is damaged".to_owned());
         }
         let schema = serde_json::from_slice(&body[FIXED_LEN..])
             .map_err(|_| "its schema can't be read".to_owned())?;
         Ok(Self {
             file: file.into(),
-            about: About {
+            header: SegmentHeader {
                 cluster,
                 drive,
                 epoch,
@@ -158,14 +158,14 @@ impl Segment {
                 schema,
             },
             id,
-            first: whole.next_multiple_of(PAGE) as u64,
+            first: total_len.next_multiple_of(PAGE) as u64,
         })
     }
 
     /// Returns all records that pass verification, in order, and the number of damaged pages
     /// between them.
-    pub(super) fn scan(&self) -> io::Result<(Vec<Place>, u64)> {
-        let (mut places, mut damaged, mut doubtful) = (Vec::new(), 0, 0);
+    pub(super) fn scan(&self) -> io::Result<(Vec<RecordPosition>, u64)> {
+        let (mut locations, mut damaged, mut doubtful) = (Vec::new(), 0, 0);
         let len = self.file.len_bytes()?;
         let (mut offset, mut written_to) = (self.first, 0);
         while offset < len {
@@ -178,7 +178,7 @@ impl Segment {
                 }
                 Some((head, _)) => {
                     damaged += std::mem::take(&mut doubtful);
-                    places.push(Place { head, offset });
+                    locations.push(RecordPosition { head, offset });
                     offset += head.record_len().next_multiple_of(PAGE as u64);
                 }
                 None => {
@@ -187,25 +187,25 @@ impl Segment {
                 }
             }
         }
-        Ok((places, damaged))
+        Ok((locations, damaged))
     }
 
     /// Reads a record again.
-    pub(super) fn read(&self, place: &Place) -> io::Result<Option<Record>> {
-        Ok(self.record_at(place.offset)?.map(|(_, record)| record))
+    pub(super) fn read(&self, location: &RecordPosition) -> io::Result<Option<Record>> {
+        Ok(self.record_at(location.offset)?.map(|(_, record)| record))
     }
 
-    fn record_at(&self, offset: u64) -> io::Result<Option<(Head, Record)>> {
+    fn record_at(&self, offset: u64) -> io::Result<Option<(RecordHeader, Record)>> {
         let mut bytes = vec![0; HEAD_LEN];
         if self.file.read_at(&mut bytes, offset)? < HEAD_LEN {
             return Ok(None);
         }
-        let Some(head) = Head::decode(&bytes, &self.id, offset) else {
+        let Some(head) = RecordHeader::decode(&bytes, &self.id, offset) else {
             return Ok(None);
         };
         // A damaged length must not cause a huge allocation.
-        let room = self.file.len_bytes()?.saturating_sub(offset);
-        if head.record_len() > room.min(MAX_RECORD_BYTES) {
+        let remaining_len = self.file.len_bytes()?.saturating_sub(offset);
+        if head.record_len() > remaining_len.min(MAX_RECORD_BYTES) {
             return Ok(None);
         }
         bytes.resize(head.record_len() as usize, 0);

@@ -23,14 +23,14 @@ use super::check::CheckPace;
 use super::names::Name;
 use super::notice::{MAX_LEN, Notice};
 use super::record::Record;
-use super::segment::{Place, Segment};
+use super::segment::{RecordPosition, Segment};
 use super::terms::start_of;
 use crate::recovery::image::{ImageError, ImageReader, Schema};
 
 /// An image on a drive.
 #[derive(Clone)]
 pub(super) struct Base {
-    pub(super) shelf: Arc<dyn FileStore>,
+    pub(super) file_store: Arc<dyn FileStore>,
     pub(super) name: String,
     pub(super) position: Position,
     pub(super) term: u64,
@@ -43,7 +43,7 @@ struct RecordLocation {
     /// The segment is shared, because there may be a million records and each segment carries its
     /// schema.
     segment: Arc<Segment>,
-    place: Place,
+    location: RecordPosition,
 }
 
 /// The journal files found on the available drives.
@@ -68,12 +68,12 @@ pub(super) struct Survey {
     /// The newest readable segment on each drive.
     newest_read: BTreeMap<DriveId, Name>,
     /// Messages about the drives and files that could not be read.
-    pub(super) complaints: Vec<String>,
+    pub(super) read_errors: Vec<String>,
 }
 
 /// Why the state that was found may not be the newest.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(super) enum Uncertainty {
     /// These drives are missing, and may have a newer state.
     Missing(Vec<DriveId>),
     /// The newest changes may be in unreadable files, of which other drives had copies.
@@ -85,7 +85,7 @@ pub(super) enum Doubt {
     },
 }
 
-impl Doubt {
+impl Uncertainty {
     /// Returns the drives whose return could resolve the doubt.
     pub(super) fn drives(self) -> Vec<DriveId> {
         match self {
@@ -95,7 +95,7 @@ impl Doubt {
 }
 
 /// The sort key of a position: epoch, term and group.
-type Newness = (u64, u64, u64);
+type PositionOrder = (u64, u64, u64);
 
 /// The images and records that lead to the end of the history.
 pub(super) struct Chain {
@@ -126,40 +126,46 @@ impl Survey {
     }
 
     /// Reads the journal files in `shelves`. Blocks on the disks. An unreadable drive is recorded
-    /// in `complaints`.
+    /// in `read_errors`.
     pub(super) fn take(shelves: &[Arc<dyn FileStore>]) -> Self {
         let mut survey = Self::default();
-        for shelf in shelves {
-            if let Err(error) = survey.read(shelf) {
-                survey.unlisted.insert(shelf.drive());
-                survey
-                    .complaints
-                    .push(format!("drive {} can't be read: {error}", shelf.drive()));
+        for file_store in shelves {
+            if let Err(error) = survey.read(file_store) {
+                survey.unlisted.insert(file_store.drive());
+                survey.read_errors.push(format!(
+                    "drive {} can't be read: {error}",
+                    file_store.drive()
+                ));
             }
         }
         survey
     }
 
-    fn read(&mut self, shelf: &Arc<dyn FileStore>) -> io::Result<()> {
-        let names = shelf.list()?;
+    fn read(&mut self, file_store: &Arc<dyn FileStore>) -> io::Result<()> {
+        let names = file_store.list()?;
         for name in names {
             let parsed = Name::parse(&name);
             self.named.extend(parsed.map(Name::begun_in));
             let read = match parsed {
                 None => continue,
-                Some(Name::Notice { .. }) => self.read_notice(shelf, &name),
-                Some(Name::Base { term, .. }) => self.read_base(shelf, &name, term),
-                Some(segment @ Name::Segment { .. }) => self.read_segment(shelf, &name).map(|()| {
-                    let newest = self.newest_read.entry(shelf.drive()).or_insert(segment);
-                    *newest = segment.max(*newest);
-                }),
+                Some(Name::Notice { .. }) => self.read_notice(file_store, &name),
+                Some(Name::Base { term, .. }) => self.read_base(file_store, &name, term),
+                Some(segment @ Name::Segment { .. }) => {
+                    self.read_segment(file_store, &name).map(|()| {
+                        let newest = self
+                            .newest_read
+                            .entry(file_store.drive())
+                            .or_insert(segment);
+                        *newest = segment.max(*newest);
+                    })
+                }
             };
-            if let Err(what) = read {
-                let drive = shelf.drive();
+            if let Err(problem) = read {
+                let drive = file_store.drive();
                 let records = parsed.filter(|name| matches!(name, Name::Segment { .. }));
                 self.unread.extend(records.map(|name| (drive, name)));
-                self.complaints
-                    .push(format!("{name} on drive {drive} is unusable: {what}"));
+                self.read_errors
+                    .push(format!("{name} on drive {drive} is unusable: {problem}"));
             }
         }
         Ok(())
@@ -175,11 +181,11 @@ impl Survey {
         }
     }
 
-    fn read_notice(&mut self, shelf: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
-        let notice = read_notice(&**shelf, name)?;
+    fn read_notice(&mut self, file_store: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
+        let notice = read_notice(&**file_store, name)?;
         self.check_cluster(notice.cluster)?;
-        self.present.insert(shelf.drive());
-        let newest = self.notices.entry(shelf.drive());
+        self.present.insert(file_store.drive());
+        let newest = self.notices.entry(file_store.drive());
         newest
             .and_modify(|known| {
                 if (known.epoch, known.term) < (notice.epoch, notice.term) {
@@ -192,11 +198,11 @@ impl Survey {
 
     fn read_base(
         &mut self,
-        shelf: &Arc<dyn FileStore>,
+        file_store: &Arc<dyn FileStore>,
         name: &str,
         term: u64,
     ) -> Result<(), String> {
-        let image = open_image(&**shelf, name).map_err(|error| error.to_string())?;
+        let image = open_image(&**file_store, name).map_err(|error| error.to_string())?;
         let header = image.header();
         let position = Position {
             epoch: header.epoch,
@@ -206,7 +212,7 @@ impl Survey {
         let cluster = header.cluster.ok_or("it has no cluster id")?;
         self.check_cluster(cluster)?;
         self.bases.push(Base {
-            shelf: Arc::clone(shelf),
+            file_store: Arc::clone(file_store),
             name: name.to_owned(),
             position,
             term,
@@ -215,28 +221,28 @@ impl Survey {
         Ok(())
     }
 
-    fn read_segment(&mut self, shelf: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
-        let file = shelf.open(name).map_err(|error| error.to_string())?;
+    fn read_segment(&mut self, file_store: &Arc<dyn FileStore>, name: &str) -> Result<(), String> {
+        let file = file_store.open(name).map_err(|error| error.to_string())?;
         let segment = Segment::open(file)?;
-        if segment.about.drive != shelf.drive() {
-            return Err(format!("it belongs to drive {}", segment.about.drive));
+        if segment.header.drive != file_store.drive() {
+            return Err(format!("it belongs to drive {}", segment.header.drive));
         }
-        self.check_cluster(segment.about.cluster)?;
-        let (places, damaged) = segment.scan().map_err(|error| error.to_string())?;
+        self.check_cluster(segment.header.cluster)?;
+        let (locations, damaged) = segment.scan().map_err(|error| error.to_string())?;
         if damaged > 0 {
-            let drive = shelf.drive();
-            self.complaints.push(format!(
+            let drive = file_store.drive();
+            self.read_errors.push(format!(
                 "{name} on drive {drive} has {damaged} damaged pages"
             ));
         }
         let segment = Arc::new(segment);
-        let marks = self.on_drive.entry(shelf.drive()).or_default();
-        for place in places {
-            let mark = place.head.position.mark;
+        let marks = self.on_drive.entry(file_store.drive()).or_default();
+        for location in locations {
+            let mark = location.head.position.mark;
             marks.insert(mark);
             self.records.entry(mark).or_default().push(RecordLocation {
                 segment: Arc::clone(&segment),
-                place,
+                location,
             });
         }
         Ok(())
@@ -268,7 +274,7 @@ impl Survey {
             .iter()
             .map(|base| (base.position.epoch, base.term));
         let records = self.records.values().flatten().map(|found| {
-            let head = &found.place.head;
+            let head = &found.location.head;
             (head.position.epoch, head.term)
         });
         notices
@@ -282,31 +288,39 @@ impl Survey {
     /// because its name must not be reused.
     pub(super) fn newest_term(&self, epoch: u64) -> u64 {
         let named = self.named.range((epoch, 0)..=(epoch, u64::MAX));
-        let (_, told) = self.newest();
-        named.map(|(_, term)| *term).max().unwrap_or(0).max(told)
+        let (_, highest_term) = self.newest();
+        named
+            .map(|(_, term)| *term)
+            .max()
+            .unwrap_or(0)
+            .max(highest_term)
     }
 
     /// Returns the newest position of any image or record.
-    fn newest_end(&self) -> Option<(Newness, Position)> {
+    fn newest_end(&self) -> Option<(PositionOrder, Position)> {
         let ends = self.ends();
         let newest = ends.iter().max_by_key(|(newness, _)| *newness);
-        newest.map(|newest| *further(&ends, newest).unwrap_or(newest))
+        newest.map(|newest| *longer_history(&ends, newest).unwrap_or(newest))
     }
 
-    /// Returns whether the newest term has older groups than an earlier term. See [`further`].
-    fn went_back(&self) -> bool {
+    /// Returns whether the newest term has older groups than an earlier term. See [`longer_history`].
+    fn has_term_regression(&self) -> bool {
         let ends = self.ends();
         let newest = ends.iter().max_by_key(|(newness, _)| *newness);
-        newest.is_some_and(|newest| further(&ends, newest).is_some())
+        newest.is_some_and(|newest| longer_history(&ends, newest).is_some())
     }
 
     /// Returns the positions of all images and records.
-    pub(super) fn ends(&self) -> Vec<(Newness, Position)> {
-        let of = |position: Position, term| ((position.epoch, term, position.group), position);
-        let bases = self.bases.iter().map(|base| of(base.position, base.term));
+    pub(super) fn ends(&self) -> Vec<(PositionOrder, Position)> {
+        let with_order =
+            |position: Position, term| ((position.epoch, term, position.group), position);
+        let bases = self
+            .bases
+            .iter()
+            .map(|base| with_order(base.position, base.term));
         let records = self.records.values().flatten().map(|found| {
-            let head = &found.place.head;
-            of(head.position, head.term)
+            let head = &found.location.head;
+            with_order(head.position, head.term)
         });
         bases.chain(records).collect()
     }
@@ -331,13 +345,13 @@ impl Survey {
         let (mut bases, mut marks) = (Vec::new(), Vec::new());
         let mut mark = end.mark;
         loop {
-            let here = self.bases.iter().filter(|base| base.position.mark == mark);
-            bases.extend(here.map(|base| (base.clone(), marks.len())));
+            let available = self.bases.iter().filter(|base| base.position.mark == mark);
+            bases.extend(available.map(|base| (base.clone(), marks.len())));
             let Some(found) = self.records.get(&mark).and_then(|found| found.first()) else {
                 break;
             };
             marks.push(mark);
-            mark = found.place.head.before;
+            mark = found.location.head.before;
         }
         let Some((_, longest)) = bases.last() else {
             return Err(format!(
@@ -354,13 +368,13 @@ impl Survey {
     /// Returns the marks of all records, each with the mark of the previous group.
     pub(super) fn links(&self) -> impl Iterator<Item = (Uuid, Uuid)> {
         let records = self.records.iter();
-        records.filter_map(|(mark, found)| Some((*mark, found.first()?.place.head.before)))
+        records.filter_map(|(mark, found)| Some((*mark, found.first()?.location.head.before)))
     }
 
     /// Returns the mark of the group before `mark`, if the record of `mark` was found.
     pub(super) fn before(&self, mark: Uuid) -> Option<Uuid> {
         let found = self.records.get(&mark)?.first()?;
-        Some(found.place.head.before)
+        Some(found.location.head.before)
     }
 
     /// Returns the newest position.
@@ -371,8 +385,8 @@ impl Survey {
     /// Reads a record from any drive on which it is readable.
     pub(super) fn record(&self, mark: Uuid) -> Result<(Record, Schema), String> {
         for found in self.records.get(&mark).into_iter().flatten() {
-            if let Ok(Some(record)) = found.segment.read(&found.place) {
-                return Ok((record, found.segment.about.schema.clone()));
+            if let Ok(Some(record)) = found.segment.read(&found.location) {
+                return Ok((record, found.segment.header.schema.clone()));
             }
         }
         Err(format!("the record {} can't be read", mark.simple()))
@@ -383,7 +397,8 @@ impl Survey {
         let none = BTreeSet::new();
         let marks = self.on_drive.get(&drive).unwrap_or(&none);
         loop {
-            let is_base = |base: &Base| base.shelf.drive() == drive && base.position.mark == mark;
+            let is_base =
+                |base: &Base| base.file_store.drive() == drive && base.position.mark == mark;
             if self.bases.iter().any(is_base) {
                 return true;
             }
@@ -391,14 +406,14 @@ impl Survey {
                 return false;
             }
             match self.records.get(&mark).and_then(|found| found.first()) {
-                Some(found) => mark = found.place.head.before,
+                Some(found) => mark = found.location.head.before,
                 None => return false,
             }
         }
     }
 
     /// Checks that no newer state can exist on other drives.
-    pub(super) fn prove_newest(&self) -> Result<(), Doubt> {
+    pub(super) fn prove_newest(&self) -> Result<(), Uncertainty> {
         let Some(newest) = self.newest_notice() else {
             return Ok(());
         };
@@ -413,7 +428,7 @@ impl Survey {
         // lose.
         let present = newest.drives.len() - missing.len();
         if !missing.is_empty() && present <= missing.len().max(newest.may_lose) {
-            return Err(Doubt::Missing(missing));
+            return Err(Uncertainty::Missing(missing));
         }
         let end = self.end();
         // A group that is only on drives that were still joining was never acknowledged. A drive
@@ -427,20 +442,22 @@ impl Survey {
         // If the terms went back, the newest notice names the wrong holders. If all holders failed,
         // it names none. In both cases the newest state may be on any drive, so all drives must be
         // present.
-        if self.went_back() || newest.holders.is_empty() {
-            let whole = |drive: &DriveId| has_all(drive) && self.unread_on(*drive).is_empty();
+        if self.has_term_regression() || newest.holders.is_empty() {
+            let is_complete = |drive: &DriveId| has_all(drive) && self.unread_on(*drive).is_empty();
             let is_read = |drive: &DriveId| self.unread_on(*drive).is_empty();
             let all_are_read = !newest.holders.is_empty() || self.present.iter().all(is_read);
-            if missing.is_empty() && all_are_read && self.present.iter().any(whole) {
+            if missing.is_empty() && all_are_read && self.present.iter().any(is_complete) {
                 return Ok(());
             }
-            return Err(Doubt::Missing(missing_or(missing, newest)));
+            return Err(Uncertainty::Missing(missing_or(missing, newest)));
         }
         // A later change of holders would be recorded on `needed` drives, so at least one of them
         // must be present. One of the known holders must also be present with all its records.
-        let here: Vec<&DriveId> = newest.holders.iter().filter(|d| has_all(d)).collect();
-        let is_whole = here.iter().any(|drive| self.unread_on(**drive).is_empty());
-        if missing.len() < newest.needed && is_whole {
+        let available: Vec<&DriveId> = newest.holders.iter().filter(|d| has_all(d)).collect();
+        let has_complete_holder = available
+            .iter()
+            .any(|drive| self.unread_on(**drive).is_empty());
+        if missing.len() < newest.needed && has_complete_holder {
             return Ok(());
         }
         let unread = newest.holders.iter().flat_map(|d| self.unread_on(*d));
@@ -448,12 +465,12 @@ impl Survey {
         if missing.len() < newest.needed && !files.is_empty() {
             let others = newest.holders.iter();
             let others = others.filter(|drive| self.unread_on(**drive).is_empty());
-            return Err(Doubt::Unread {
+            return Err(Uncertainty::Unread {
                 files,
                 others: others.copied().collect(),
             });
         }
-        Err(Doubt::Missing(missing_or(missing, newest)))
+        Err(Uncertainty::Missing(missing_or(missing, newest)))
     }
 
     /// Returns the unreadable files on `drive` that may hold its newest records, because no later
@@ -488,10 +505,10 @@ fn missing_or(missing: Vec<DriveId>, newest: &Notice) -> Vec<DriveId> {
 /// terms that began before starts were counted (see `terms`), drives that had been offline could
 /// get a higher term than the drives that had continued without them. In that case the history with
 /// more groups is the newer one.
-fn further<'a>(
-    ends: &'a [(Newness, Position)],
-    newest: &(Newness, Position),
-) -> Option<&'a (Newness, Position)> {
+fn longer_history<'a>(
+    ends: &'a [(PositionOrder, Position)],
+    newest: &(PositionOrder, Position),
+) -> Option<&'a (PositionOrder, Position)> {
     let ((epoch, term, group), _) = newest;
     if start_of(*term) > 0 {
         return None;
@@ -502,9 +519,9 @@ fn further<'a>(
 }
 
 /// Reads a notice.
-pub(super) fn read_notice(shelf: &dyn FileStore, name: &str) -> Result<Notice, String> {
+pub(super) fn read_notice(file_store: &dyn FileStore, name: &str) -> Result<Notice, String> {
     let failed = |error: io::Error| error.to_string();
-    let file = shelf.open(name).map_err(failed)?;
+    let file = file_store.open(name).map_err(failed)?;
     let mut bytes = vec![0; MAX_LEN + 1];
     let read = file.read_at(&mut bytes, 0).map_err(failed)?;
     if read > MAX_LEN {
@@ -515,23 +532,26 @@ pub(super) fn read_notice(shelf: &dyn FileStore, name: &str) -> Result<Notice, S
 }
 
 /// Opens an image on a drive.
-pub(super) fn open_image(shelf: &dyn FileStore, name: &str) -> Result<ImageReader, ImageError> {
-    open_image_with(shelf, name, &CheckPace::default())
+pub(super) fn open_image(
+    file_store: &dyn FileStore,
+    name: &str,
+) -> Result<ImageReader, ImageError> {
+    open_image_with(file_store, name, &CheckPace::default())
 }
 
-/// Opens an image on a drive, with reads throttled by `pace`.
+/// Opens an image on a drive, with reads throttled by `throttle`.
 pub(super) fn open_image_with(
-    shelf: &dyn FileStore,
+    file_store: &dyn FileStore,
     name: &str,
-    pace: &CheckPace,
+    throttle: &CheckPace,
 ) -> Result<ImageReader, ImageError> {
-    let file = shelf.open(name)?;
+    let file = file_store.open(name)?;
     ImageReader::new(Box::new(io::BufReader::with_capacity(
         READ_BYTES,
         Sequential {
             file,
             at: 0,
-            pace: pace.clone(),
+            throttle: throttle.clone(),
         },
     )))
 }
@@ -542,14 +562,14 @@ const READ_BYTES: usize = 1 << 20;
 struct Sequential {
     file: Box<dyn FileReader>,
     at: u64,
-    pace: CheckPace,
+    throttle: CheckPace,
 }
 
 impl io::Read for Sequential {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let began = Instant::now();
         let count = self.file.read_at(buffer, self.at)?;
-        self.pace.rest(began)?;
+        self.throttle.pause_after_read(began)?;
         self.at += count as u64;
         Ok(count)
     }

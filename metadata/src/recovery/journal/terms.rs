@@ -20,7 +20,7 @@ const TERMS_PER_START: u64 = 1 << 20;
 
 /// Number of starts that are skipped after a database was rebuilt from the drives. Offline drives
 /// may record starts that the available drives do not.
-const STARTS_UNHEARD_OF: u64 = 1000;
+const STARTS_SKIPPED_AFTER_REBUILD: u64 = 1000;
 
 /// Returns the start that began `term`, or 0 for terms of releases that did not count starts.
 pub(super) const fn start_of(term: u64) -> u64 {
@@ -61,7 +61,7 @@ pub(super) async fn begin_after(
     connection: &mut SqliteConnection,
     newest: u64,
 ) -> Result<(), sqlx::Error> {
-    set_starts(connection, start_of(newest) + STARTS_UNHEARD_OF).await
+    set_starts(connection, start_of(newest) + STARTS_SKIPPED_AFTER_REBUILD).await
 }
 
 async fn set_starts(connection: &mut SqliteConnection, starts: u64) -> Result<(), sqlx::Error> {

@@ -17,7 +17,7 @@ use crate::recovery::row_journal::{SegmentId, Survey, rfc3339};
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 /// How long a point is kept after the operator's choice. If a weekly job finds its data missing, a
 /// day is left to recover it.
-const KEPT_MS: u64 = 8 * DAY_MS;
+const RETENTION_MS: u64 = 8 * DAY_MS;
 /// An ended point is remembered this long, so that an older record on a returning drive does not revive it.
 const REMEMBERED_MS: u64 = 90 * DAY_MS;
 /// Maximum lag of a standby. A database that is further behind counts as an old database.
@@ -113,7 +113,7 @@ impl Ledger {
             {
                 point.is_open = false;
                 point.keep_until(
-                    point.expires_ms.max(now_ms + self.lead_ms + KEPT_MS),
+                    point.expires_ms.max(now_ms + self.lead_ms + RETENTION_MS),
                     now_ms,
                 );
             }
@@ -121,7 +121,7 @@ impl Ledger {
         self.points
             .retain(|it| it.is_kept(now_ms.saturating_sub(REMEMBERED_MS)));
         self.last_break
-            .take_if(|it| !self.is_pending && it.seconds * 1000 + KEPT_MS < now_ms);
+            .take_if(|it| !self.is_pending && it.seconds * 1000 + RETENTION_MS < now_ms);
     }
 
     /// Adds a point for a truncation, and returns whether it is new. Every region reports the same
@@ -249,7 +249,7 @@ impl Ledger {
             last,
             taken_ms,
             is_open: true,
-            expires_ms: self.now_ms + self.lead_ms + KEPT_MS,
+            expires_ms: self.now_ms + self.lead_ms + RETENTION_MS,
             changed_ms: self.now_ms,
         }
     }

@@ -20,7 +20,7 @@ use crate::recovery::row_journal::{RegionJournal, state};
 use crate::sql::{Tx, values};
 
 /// The id of the row in `backups`.
-pub(crate) const PIN: Uuid = Uuid::max();
+pub(crate) const BACKUP_ROW_ID: Uuid = Uuid::max();
 /// The row of `meta` with the time of the state that was last restored.
 pub(crate) const RESTORED_ROW: &str = "restored_state_ms";
 /// The row of `meta` with the timeline that has only asynchronous standbys, or with [`PROMOTED`].
@@ -60,13 +60,18 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
     set(tx, "holds_writes", &ledger.holds_writes().to_string()).await?;
     let Some(expires_ms) = ledger.kept().iter().map(|it| it.expires_ms).max() else {
         return tx
-            .execute("DELETE FROM backups WHERE backup_id = $1", values![&PIN])
+            .execute(
+                "DELETE FROM backups WHERE backup_id = $1",
+                values![&BACKUP_ROW_ID],
+            )
             .await
             .map(drop);
     };
     let sql = "INSERT INTO backups (backup_id, taken_ms, expires_ms, place, bytes) VALUES ($1, 0, $2, 'restore points', 0) \
                ON CONFLICT (backup_id) DO UPDATE SET expires_ms = excluded.expires_ms";
-    tx.execute(sql, values![&PIN, expires_ms]).await.map(drop)
+    tx.execute(sql, values![&BACKUP_ROW_ID, expires_ms])
+        .await
+        .map(drop)
 }
 
 /// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim has changed. Only for PostgreSQL.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use sqlx::{AssertSqlSafe, PgConnection, Postgres, QueryBuilder};
 
-use super::LEFT_OUT;
+use super::UNJOURNALLED_TABLE;
 use crate::recovery::image::{
     Cell, CellReader, Malformed, Schema, Table, quoted_names, schema_of_postgres,
 };
@@ -75,7 +75,7 @@ impl Catalog {
             name, columns, key, ..
         } in &self.schema.tables
         {
-            if name.as_str() < from_table || name == LEFT_OUT {
+            if name.as_str() < from_table || name == UNJOURNALLED_TABLE {
                 continue;
             }
             let (columns, key) = (quoted_names(columns), quoted_names(key));
@@ -120,7 +120,7 @@ pub(crate) fn key_of(table: &Table, row: &[Cell]) -> Result<Vec<Cell>, Malformed
     let cells = table
         .key
         .iter()
-        .map(|column| row.get(table.place(column)?).cloned());
+        .map(|column| row.get(table.column_index(column)?).cloned());
     cells
         .collect::<Option<_>>()
         .ok_or(Malformed("a row lacks a column of its key"))

@@ -13,7 +13,7 @@ use crate::recovery::image::{Cell, Header, Table, checksum};
 
 /// A unique index: its table, its columns and, for a partial index, the column values of its
 /// condition.
-struct Unique(
+struct UniqueIndex(
     &'static str,
     &'static [&'static str],
     &'static [(&'static str, i64)],
@@ -21,20 +21,20 @@ struct Unique(
 
 /// All unique indexes that don't include their table's primary key.
 #[rustfmt::skip]
-const UNIQUE: &[Unique] = &[
-    Unique("accounts", &["canonical_id"], &[]),
-    Unique("accounts", &["folded_name"], &[]),
-    Unique("buckets", &["name"], &[]),
-    Unique("drives", &["drive_id"], &[]),
-    Unique("group_writes", &["group_id", "key"], &[]),
-    Unique("iam_entities", &["account_id", "kind", "folded_name"], &[]),
-    Unique("iam_entities", &["arn"], &[]),
-    Unique("parts", &["uid"], &[]),
-    Unique("reencode_jobs", &["bucket_id"], &[("is_open", 1)]),
-    Unique("versions", &["bucket_id", "is_current", "is_marker", "key"], &[("is_current", 1), ("is_marker", 0)]),
-    Unique("versions", &["bucket_id", "key", "sequence"], &[]),
-    Unique("versions", &["bucket_id", "key", "version_id"], &[]),
-    Unique("webhooks", &["name"], &[]),
+const UNIQUE_INDEXES: &[UniqueIndex] = &[
+    UniqueIndex("accounts", &["canonical_id"], &[]),
+    UniqueIndex("accounts", &["folded_name"], &[]),
+    UniqueIndex("buckets", &["name"], &[]),
+    UniqueIndex("drives", &["drive_id"], &[]),
+    UniqueIndex("group_writes", &["group_id", "key"], &[]),
+    UniqueIndex("iam_entities", &["account_id", "kind", "folded_name"], &[]),
+    UniqueIndex("iam_entities", &["arn"], &[]),
+    UniqueIndex("parts", &["uid"], &[]),
+    UniqueIndex("reencode_jobs", &["bucket_id"], &[("is_open", 1)]),
+    UniqueIndex("versions", &["bucket_id", "is_current", "is_marker", "key"], &[("is_current", 1), ("is_marker", 0)]),
+    UniqueIndex("versions", &["bucket_id", "key", "sequence"], &[]),
+    UniqueIndex("versions", &["bucket_id", "key", "version_id"], &[]),
+    UniqueIndex("webhooks", &["name"], &[]),
 ];
 
 /// Hashes are sorted in batches of 32 MiB, so that they are inserted in the order of the file.
@@ -45,11 +45,11 @@ const MAX_NAMED: usize = 100;
 /// Resolves all conflicts, and returns messages about the rows that were removed or changed.
 pub(super) fn resolve(staging: &Connection, header: &Header) -> Result<Vec<String>, JournalError> {
     let mut messages = Vec::new();
-    for (place, table) in (0_u32..).zip(&header.schema.tables) {
-        if UNIQUE.iter().any(|it| it.0 == table.name) {
+    for (table_index, table) in (0_u32..).zip(&header.schema.tables) {
+        if UNIQUE_INDEXES.iter().any(|it| it.0 == table.name) {
             let rows = StagedTable {
                 staging,
-                place,
+                table_index,
                 table,
             };
             rows.resolve(header.taken_ms, &mut messages)?;
@@ -64,17 +64,17 @@ pub(super) fn resolve(staging: &Connection, header: &Header) -> Result<Vec<Strin
 
 struct StagedTable<'a> {
     staging: &'a Connection,
-    place: u32,
+    table_index: u32,
     table: &'a Table,
 }
 
 /// The stamp, number, key and cells of an entry.
-type Staged = (i64, i64, Vec<u8>, Vec<Cell>);
+type StagedRow = (i64, i64, Vec<u8>, Vec<Cell>);
 
 impl StagedTable<'_> {
     fn resolve(&self, taken_ms: u64, messages: &mut Vec<String>) -> Result<(), JournalError> {
         let mut taken: HashSet<Vec<u8>> = HashSet::new();
-        for (_, _, key, row) in self.suspects()?.into_iter().rev() {
+        for (_, _, key, row) in self.conflict_candidates()?.into_iter().rev() {
             let fits = |row: &Vec<Cell>| !self.index_keys(row).iter().any(|it| taken.contains(it));
             if fits(&row) {
                 taken.extend(self.index_keys(&row));
@@ -83,8 +83,10 @@ impl StagedTable<'_> {
             let kept = self.as_noncurrent(&row, taken_ms).filter(fits);
             taken.extend(kept.iter().flat_map(|it| self.index_keys(it)));
             let sql = "UPDATE entries SET cells = ?3 WHERE place = ?1 AND key = ?2";
-            self.staging
-                .execute(sql, (self.place, key, kept.as_deref().map(encode_cells)))?;
+            self.staging.execute(
+                sql,
+                (self.table_index, key, kept.as_deref().map(encode_cells)),
+            )?;
             let outcome = if kept.is_some() {
                 "made noncurrent"
             } else {
@@ -100,8 +102,8 @@ impl StagedTable<'_> {
     }
 
     /// Returns the rows that share the hash of an index key with another row, oldest first.
-    fn suspects(&self) -> Result<Vec<Staged>, JournalError> {
-        let hashes = |row: &Staged| {
+    fn conflict_candidates(&self) -> Result<Vec<StagedRow>, JournalError> {
+        let hashes = |row: &StagedRow| {
             self.index_keys(&row.3)
                 .into_iter()
                 .map(|it| checksum(&[&it]).cast_signed())
@@ -111,7 +113,7 @@ impl StagedTable<'_> {
         let mut insert = self
             .staging
             .prepare("INSERT OR IGNORE INTO hashes VALUES (?1)")?;
-        let (mut batch, mut repeated, mut suspects) = (Vec::new(), HashSet::new(), Vec::new());
+        let (mut batch, mut repeated, mut candidates) = (Vec::new(), HashSet::new(), Vec::new());
         let mut flush = |batch: &mut Vec<i64>| {
             batch.sort_unstable();
             for hash in batch.drain(..) {
@@ -133,23 +135,23 @@ impl StagedTable<'_> {
         if !repeated.is_empty() {
             self.scan(&mut |row| {
                 if hashes(&row).any(|it| repeated.contains(&it)) {
-                    suspects.push(row);
+                    candidates.push(row);
                 }
                 Ok(())
             })?;
         }
-        suspects.sort_unstable();
-        Ok(suspects)
+        candidates.sort_unstable();
+        Ok(candidates)
     }
 
     fn scan(
         &self,
-        visit: &mut dyn FnMut(Staged) -> rusqlite::Result<()>,
+        visit: &mut dyn FnMut(StagedRow) -> rusqlite::Result<()>,
     ) -> Result<(), JournalError> {
         let sql =
             "SELECT stamp, number, key, cells FROM entries WHERE place = ?1 AND cells IS NOT NULL";
         let mut select = self.staging.prepare(sql)?;
-        let mut rows = select.query([self.place])?;
+        let mut rows = select.query([self.table_index])?;
         while let Some(row) = rows.next()? {
             let (stamp, number, key, cells): (i64, i64, Vec<u8>, Vec<u8>) = row.try_into()?;
             visit((stamp, number, key, decode_cells(&cells)?))?;
@@ -161,11 +163,11 @@ impl StagedTable<'_> {
     /// key with a NULL is omitted, because it can't conflict.
     fn index_keys(&self, row: &[Cell]) -> Vec<Vec<u8>> {
         let cell = |column: &str| {
-            row.get(self.table.place(column)?)
+            row.get(self.table.column_index(column)?)
                 .filter(|it| **it != Cell::Null)
                 .cloned()
         };
-        let key = |(number, Unique(table, columns, condition)): (u8, &Unique)| {
+        let key = |(number, UniqueIndex(table, columns, condition)): (u8, &UniqueIndex)| {
             if *table != self.table.name
                 || condition
                     .iter()
@@ -178,21 +180,25 @@ impl StagedTable<'_> {
             key.push(number);
             Some(key)
         };
-        (0..).zip(UNIQUE).filter_map(key).collect()
+        (0..).zip(UNIQUE_INDEXES).filter_map(key).collect()
     }
 
     /// Converts a version's row to a noncurrent version, because a versioned bucket keeps replaced
     /// versions.
     fn as_noncurrent(&self, row: &[Cell], since_ms: u64) -> Option<Vec<Cell>> {
         let mut row = row.to_vec();
-        row[self.table.place("is_current")?] = Cell::Integer(0);
-        row[self.table.place("noncurrent_since_ms")?] = Cell::Integer(since_ms.cast_signed());
+        row[self.table.column_index("is_current")?] = Cell::Integer(0);
+        row[self.table.column_index("noncurrent_since_ms")?] =
+            Cell::Integer(since_ms.cast_signed());
         Some(row)
     }
 
     fn label(&self, row: &[Cell]) -> String {
-        let place = self.table.place("key").or(self.table.place("name"));
-        match place.map(|it| &row[it]) {
+        let name_column = self
+            .table
+            .column_index("key")
+            .or(self.table.column_index("name"));
+        match name_column.map(|it| &row[it]) {
             Some(Cell::Text(name)) => format!(" for {name:?}"),
             Some(Cell::Bytes(key)) => format!(" for {:?}", String::from_utf8_lossy(key)),
             _ => String::new(),
@@ -222,7 +228,7 @@ mod tests {
             .await
             .unwrap();
         found.retain(|it| !own_tables::DERIVED.contains(&it.0.as_str()));
-        let listed = UNIQUE
+        let listed = UNIQUE_INDEXES
             .iter()
             .map(|it| (it.0.to_owned(), it.1.join(","), !it.2.is_empty()));
         assert_eq!(found, Vec::from_iter(listed));

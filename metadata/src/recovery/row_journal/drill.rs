@@ -14,7 +14,7 @@ use holdfast_types::{DriveId, JournalStore};
 use super::catalog::{Catalog, decode_record, table_of};
 use super::file::{Trailer, WALKED};
 use super::replay::ChainReader;
-use super::segment::ask;
+use super::segment::query_raw;
 use super::staging::{Change, blocking};
 use super::{JournalError, RegionJournal, Survey};
 use crate::Metadata;
@@ -41,7 +41,7 @@ impl PostgresSource {
     ) -> Result<Self, DrillError> {
         let start = complete_journal(&metadata).await?;
         let mut reader = metadata.journal_snapshot().await?;
-        let catalog = ask(&mut reader, (), |it, ()| Box::pin(Catalog::read(it))).await?;
+        let catalog = query_raw(&mut reader, (), |it, ()| Box::pin(Catalog::read(it))).await?;
         Ok(Self {
             metadata,
             store,
@@ -100,7 +100,7 @@ impl Source for PostgresSource {
         limit: usize,
     ) -> Result<Vec<(usize, Vec<Cell>)>, DrillError> {
         let mut reader = self.metadata.journal_snapshot().await?;
-        let page = ask(
+        let page = query_raw(
             &mut reader,
             (&self.catalog, after, limit),
             |it, (catalog, after, limit)| {

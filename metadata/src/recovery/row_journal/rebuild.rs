@@ -164,8 +164,8 @@ impl Rows {
         )?;
         let mut rows = select.query([])?;
         while let Some(row) = rows.next()? {
-            let (place, cells): (u32, Vec<u8>) = row.try_into()?;
-            writer.row(place as usize, &decode_cells(&cells)?);
+            let (table_index, cells): (u32, Vec<u8>) = row.try_into()?;
+            writer.row(table_index as usize, &decode_cells(&cells)?);
             if let Some(chunk) = writer.chunk() {
                 image.write_all(&chunk)?;
             }

@@ -118,7 +118,7 @@ impl Trailer {
         else {
             return Ok(None);
         };
-        let (place, table) = table_of(&self.header.schema, table)?;
+        let (table_index, table) = table_of(&self.header.schema, table)?;
         let mut cells = decode_cells(cells)?;
         let (key, row) = if is_deleted {
             (cells, None)
@@ -137,7 +137,7 @@ impl Trailer {
             number
         };
         Ok(Some(Change {
-            place,
+            table_index,
             key,
             row,
             stamp,

@@ -96,17 +96,17 @@ impl SegmentWriter {
         walk_rows: usize,
     ) -> Result<Option<Confirmation>, JournalError> {
         let mut reader = self.metadata.journal_snapshot().await?;
-        let (moment, all) = read_state(&mut reader).await?;
+        let (snapshot_info, all) = read_state(&mut reader).await?;
         if self.checks_cluster {
-            self.check_cluster(&moment)?;
+            self.check_cluster(&snapshot_info)?;
         }
         let newest_stamp = all.iter().map(|it| it.stamp).max().unwrap_or(0);
-        let seen = all.into_iter().find(|it| it.region == self.region);
-        if let Some(last) = seen.clone().filter(|it| it.is_current) {
-            let name = self.name(&last, &moment, newest_stamp);
+        let recorded = all.into_iter().find(|it| it.region == self.region);
+        if let Some(last) = recorded.clone().filter(|it| it.is_current) {
+            let name = self.name(&last, &snapshot_info, newest_stamp);
             let catalog = match self.catalog.take() {
-                Some(known) if known.schema.version == moment.schema_version => known,
-                _ => ask(&mut reader, (), |it, ()| Box::pin(Catalog::read(it))).await?,
+                Some(known) if known.schema.version == snapshot_info.schema_version => known,
+                _ => query_raw(&mut reader, (), |it, ()| Box::pin(Catalog::read(it))).await?,
             };
             let catalog = self.catalog.insert(catalog);
             let segment = Segment {
@@ -118,7 +118,10 @@ impl SegmentWriter {
                 entries: Vec::new(),
                 stored_bytes: 0,
             };
-            match segment.write(last, moment, self.cluster, walk_rows).await {
+            match segment
+                .write(last, snapshot_info, self.cluster, walk_rows)
+                .await
+            {
                 Ok(mut written) => {
                     written.next.progress.writer = self.id;
                     return Ok(Some(written));
@@ -135,7 +138,7 @@ impl SegmentWriter {
             .begin_chain(BeginChain {
                 region,
                 writer,
-                seen,
+                expected: recorded,
             })
             .await?;
         Ok(None)
@@ -147,7 +150,7 @@ impl SegmentWriter {
         sink: &mut dyn FileSink,
     ) -> Result<(), JournalError> {
         let mut reader = self.metadata.journal_snapshot().await?;
-        let (mut moment, all) = read_state(&mut reader).await?;
+        let (mut snapshot_info, all) = read_state(&mut reader).await?;
         if all.is_empty() {
             return self.keep_unrecorded_chain(reader, sink).await;
         }
@@ -160,8 +163,11 @@ impl SegmentWriter {
             return Ok(());
         };
         if let Some(catalog) = self.catalog.as_ref().filter(|_| last.is_current) {
-            moment.taken_ms = trace.began_ms.max(last.stamp + 1).min(moment.taken_ms);
-            let name = self.name(&last, &moment, last.stamp);
+            snapshot_info.taken_ms = trace
+                .began_ms
+                .max(last.stamp + 1)
+                .min(snapshot_info.taken_ms);
+            let name = self.name(&last, &snapshot_info, last.stamp);
             let segment = Segment {
                 reader,
                 catalog,
@@ -171,7 +177,7 @@ impl SegmentWriter {
                 entries: Vec::new(),
                 stored_bytes: 0,
             };
-            match segment.write(last, moment, self.cluster, 0).await {
+            match segment.write(last, snapshot_info, self.cluster, 0).await {
                 Ok(_never_confirmed) => end = name.segment,
                 Err(JournalError::Interrupted(_)) => {}
                 Err(error) => return Err(error),
@@ -204,12 +210,12 @@ impl SegmentWriter {
     /// set up as a new cluster by the first process that starts. A running worker can still write
     /// to the drives until it next compares their marks. A recovery would then choose the newer,
     /// empty state.
-    fn check_cluster(&self, moment: &SnapshotInfo) -> Result<()> {
+    fn check_cluster(&self, snapshot_info: &SnapshotInfo) -> Result<()> {
         #[derive(serde::Deserialize)]
         struct Setting {
             cluster: ClusterId,
         }
-        match serde_json::from_str::<Setting>(&moment.cluster_setting) {
+        match serde_json::from_str::<Setting>(&snapshot_info.cluster_setting) {
             Ok(setting) if setting.cluster == self.cluster => Ok(()),
             _ => Err(MetadataError::Unavailable(format!(
                 "the database does not belong to cluster {}",
@@ -218,15 +224,20 @@ impl SegmentWriter {
         }
     }
 
-    fn name(&self, last: &RegionJournal, moment: &SnapshotInfo, newest_stamp: u64) -> FileName {
+    fn name(
+        &self,
+        last: &RegionJournal,
+        snapshot_info: &SnapshotInfo,
+        newest_stamp: u64,
+    ) -> FileName {
         FileName {
             segment: SegmentId {
-                epoch: moment.position.epoch,
-                stamp: moment.taken_ms.max(newest_stamp + 1),
+                epoch: snapshot_info.position.epoch,
+                stamp: snapshot_info.taken_ms.max(newest_stamp + 1),
                 random: Uuid::new_v4().as_u64_pair().1,
             },
             parent: last.head().map_or(0, |it| it.random),
-            taken_ms: moment.taken_ms,
+            taken_ms: snapshot_info.taken_ms,
             region: checksum(&[self.region.as_str().as_bytes()]),
             ..FileName::default()
         }
@@ -248,11 +259,16 @@ struct SnapshotInfo {
 
 async fn read_state(reader: &mut Reader) -> Result<(SnapshotInfo, Vec<RegionJournal>)> {
     let (bounds, mut tx) = (reader.bounds(), reader.tx());
-    let both = pin!(async { Ok((read_moment(&mut tx).await?, state::all(&mut tx).await?)) });
+    let both = pin!(async {
+        Ok((
+            read_snapshot_info(&mut tx).await?,
+            state::all(&mut tx).await?,
+        ))
+    });
     bounds.keep(both).await
 }
 
-async fn read_moment(tx: &mut Tx<'_>) -> Result<SnapshotInfo> {
+async fn read_snapshot_info(tx: &mut Tx<'_>) -> Result<SnapshotInfo> {
     let sql = concat!(
         "SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT), \
         CAST(ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())) AS TEXT), (SELECT last_value FROM journal_numbers), \
@@ -282,7 +298,7 @@ async fn read_moment(tx: &mut Tx<'_>) -> Result<SnapshotInfo> {
 }
 
 /// Runs generated statements within the reader's time limit, which also ends with a failover.
-pub(super) async fn ask<A: Send + Sync, T>(
+pub(super) async fn query_raw<A: Send + Sync, T>(
     reader: &mut Reader,
     arguments: A,
     query: for<'c> fn(&'c mut PgConnection, &'c A) -> BoxFuture<'c, Result<T, sqlx::Error>>,
@@ -314,20 +330,20 @@ impl Segment<'_> {
     async fn write(
         mut self,
         last: RegionJournal,
-        moment: SnapshotInfo,
+        snapshot_info: SnapshotInfo,
         cluster: ClusterId,
         walk_rows: usize,
     ) -> Result<Confirmation, JournalError> {
         let id = self.name.segment;
         let mut next = RegionJournal {
             stamp: id.stamp,
-            snapshot: moment.snapshot.clone(),
+            snapshot: snapshot_info.snapshot.clone(),
             pending_ms: None,
             ..last.clone()
         };
         // The queue may lack some of the changes before a chain's first snapshot, and the walk needs none of them.
         if last.head().is_some() {
-            if moment.snapshot.change_number > last.snapshot.change_number + MAX_LAG_ROWS {
+            if snapshot_info.snapshot.change_number > last.snapshot.change_number + MAX_LAG_ROWS {
                 return Err(JournalError::Interrupted("it is too far behind"));
             }
             self.add_changes(&last.snapshot).await?;
@@ -335,7 +351,7 @@ impl Segment<'_> {
         let (progress, mut is_walk_finished) = (&mut next.progress, false);
         (progress.head, progress.queue_file) = (Some(id), Some(last.queue_file));
         progress.walk.take_if(|walk| walk.start.stamp < last.gap);
-        if walk_rows > 0 && last.needs_walk(moment.now_ms) {
+        if walk_rows > 0 && last.needs_walk(snapshot_info.now_ms) {
             let walk = progress.walk.get_or_insert_with(|| Walk {
                 start: id,
                 ..Walk::default()
@@ -346,17 +362,17 @@ impl Segment<'_> {
                 next.base = walk.start.stamp;
             }
         }
-        self.finish(&moment, cluster, next.base).await?;
+        self.finish(&snapshot_info, cluster, next.base).await?;
         match &mut progress.walk {
             Some(walk) => walk.bytes += self.stored_bytes,
             None => progress.change_bytes += self.stored_bytes,
         }
         if let Some(walk) = progress.walk.take_if(|_| is_walk_finished) {
-            progress.finish_walk(&walk, moment.now_ms);
+            progress.finish_walk(&walk, snapshot_info.now_ms);
         }
         Ok(Confirmation {
             parent_stamp: last.stamp,
-            server: moment.server,
+            server: snapshot_info.server,
             next,
         })
     }
@@ -397,7 +413,7 @@ impl Segment<'_> {
                 }
                 // A walk reads the row again, so a change that can't be decoded does not block the journal.
                 self.add_change(row).map_err(|error| match error {
-                    JournalError::Damaged(why) => JournalError::Interrupted(why),
+                    JournalError::Damaged(reason) => JournalError::Interrupted(reason),
                     other => other,
                 })?;
                 self.store_if_full().await?;
@@ -439,7 +455,7 @@ impl Segment<'_> {
         let began = Instant::now();
         loop {
             let limit = rows_left.min(PAGE_ROWS);
-            let page = ask(
+            let page = query_raw(
                 &mut self.reader,
                 (self.catalog, &*walk, limit),
                 |it, (catalog, walk, limit)| {
@@ -482,21 +498,21 @@ impl Segment<'_> {
     /// Stores the last file. The others are durable by now, so a last file without them means that they were lost.
     async fn finish(
         &mut self,
-        moment: &SnapshotInfo,
+        snapshot_info: &SnapshotInfo,
         cluster: ClusterId,
         base: u64,
     ) -> Result<(), JournalError> {
-        let counters = ask(&mut self.reader, self.catalog, |it, catalog| {
+        let counters = query_raw(&mut self.reader, self.catalog, |it, catalog| {
             Box::pin(catalog.counters(it))
         });
-        let Position { epoch, group, mark } = moment.position;
+        let Position { epoch, group, mark } = snapshot_info.position;
         let trailer = Trailer {
             counters: counters.await?,
             defaults: self.catalog.defaults.clone(),
             header: Header {
                 cluster: Some(cluster),
                 backup: None,
-                taken_ms: moment.taken_ms,
+                taken_ms: snapshot_info.taken_ms,
                 source: Source::Postgresql,
                 epoch,
                 term: 0,

@@ -13,7 +13,7 @@ use crate::recovery::image::Cell;
 /// One entry of a journal.
 pub(crate) struct Change {
     /// The position of its table in the schema.
-    pub(crate) place: usize,
+    pub(crate) table_index: usize,
     pub(crate) key: Vec<Cell>,
     /// `None` for a deletion.
     pub(crate) row: Option<Vec<Cell>>,
@@ -59,7 +59,7 @@ pub(crate) fn put(
     let (stamp, number) = (change.stamp.cast_signed(), change.number.cast_signed());
     upsert
         .execute((
-            change.place as u32,
+            change.table_index as u32,
             sort_key(&change.key),
             stamp,
             number,

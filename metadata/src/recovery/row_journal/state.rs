@@ -237,12 +237,12 @@ impl Snapshot {
     }
 }
 
-/// Begins a chain, unless the region's record has changed since `seen`. From then on, the queue
+/// Begins a chain, unless the region's record has changed since `expected`. From then on, the queue
 /// keeps its rows for this chain.
 pub(crate) struct BeginChain {
     pub(super) region: Region,
     pub(super) writer: Uuid,
-    pub(super) seen: Option<RegionJournal>,
+    pub(super) expected: Option<RegionJournal>,
 }
 
 #[boxed]
@@ -254,8 +254,8 @@ impl Apply for BeginChain {
         let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
                        CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
         tx.execute(foreign, values![]).await?;
-        let seen = self.seen.as_ref();
-        let earlier = seen.map(|it| it.progress.clone()).unwrap_or_default();
+        let expected = self.expected.as_ref();
+        let earlier = expected.map(|it| it.progress.clone()).unwrap_or_default();
         let progress = json(&Progress {
             head: None,
             queue_file: None,
@@ -271,7 +271,7 @@ impl Apply for BeginChain {
              change_number = excluded.change_number, stamp = own.stamp + 1, base = 0, gap = 0, progress = $3, \
              since_ms = CASE WHEN own.base > 0 AND own.source <> '' THEN $2 ELSE own.since_ms END WHERE own.stamp = $4"
         );
-        let (now_ms, stamp) = (tx.now_ms(), seen.map_or(0, |it| it.stamp));
+        let (now_ms, stamp) = (tx.now_ms(), expected.map_or(0, |it| it.stamp));
         tx.execute(sql, values![self.region.as_str(), now_ms, &progress, stamp])
             .await?;
         Ok(())

@@ -50,10 +50,10 @@ pub struct Plan {
 }
 
 /// A segment of which all parts are listed.
-struct Whole {
+struct CompleteSegment {
     last: FileName,
     /// The stamp of its oldest ancestor that can be reached without a gap.
-    reaches: u64,
+    oldest_ancestor: u64,
     /// `u64::MAX` if the parent is missing.
     parent_stamp: u64,
 }
@@ -97,11 +97,11 @@ impl Survey {
 
     /// Returns the files of `head` and of its ancestors up to the first gap, newest first.
     pub fn chain(&self, head: SegmentId) -> Vec<FileName> {
-        let (whole, mut files) = (self.whole_segments(), Vec::new());
-        let mut next = whole.get(&head.random);
-        while let Some(Whole { last, .. }) = next {
+        let (complete, mut files) = (self.complete_segments(), Vec::new());
+        let mut next = complete.get(&head.random);
+        while let Some(CompleteSegment { last, .. }) = next {
             files.extend(self.parts(last).rev());
-            next = whole.get(&last.parent).filter(|it| it.last < *last);
+            next = complete.get(&last.parent).filter(|it| it.last < *last);
         }
         files
     }
@@ -265,36 +265,38 @@ impl Survey {
 
     /// Returns the last files of the segments whose chains reach the start of a finished walk.
     fn recovery_points(&self) -> Vec<FileName> {
-        let whole = self.whole_segments().into_values();
-        whole
-            .filter(|it| it.reaches <= it.last.base)
+        let complete = self.complete_segments().into_values();
+        complete
+            .filter(|it| it.oldest_ancestor <= it.last.base)
             .map(|it| it.last)
             .collect()
     }
 
     /// Returns the segments whose parts are all listed, keyed by their random ids.
-    fn whole_segments(&self) -> HashMap<u64, Whole> {
-        let mut whole: HashMap<u64, Whole> = HashMap::new();
+    fn complete_segments(&self) -> HashMap<u64, CompleteSegment> {
+        let mut complete: HashMap<u64, CompleteSegment> = HashMap::new();
         for &last in self.files.keys().filter(|it| it.is_last) {
             if self.parts(&last).map(|it| it.part).eq(0..=last.part) {
-                let parent = whole.get(&last.parent);
-                let reaches = parent.map_or(last.segment.stamp, |it| it.reaches);
+                let parent = complete.get(&last.parent);
+                let oldest_ancestor = parent.map_or(last.segment.stamp, |it| it.oldest_ancestor);
                 let parent_stamp = parent.map_or(u64::MAX, |it| it.last.segment.stamp);
                 // A merged file has the id of the last segment that it replaces, and an earlier parent.
-                let other = whole.get(&last.segment.random);
-                if other.is_none_or(|it| (reaches, parent_stamp) < (it.reaches, it.parent_stamp)) {
-                    whole.insert(
+                let other = complete.get(&last.segment.random);
+                if other.is_none_or(|it| {
+                    (oldest_ancestor, parent_stamp) < (it.oldest_ancestor, it.parent_stamp)
+                }) {
+                    complete.insert(
                         last.segment.random,
-                        Whole {
+                        CompleteSegment {
                             last,
-                            reaches,
+                            oldest_ancestor,
                             parent_stamp,
                         },
                     );
                 }
             }
         }
-        whole
+        complete
     }
 
     fn parts(&self, last: &FileName) -> impl DoubleEndedIterator<Item = FileName> {

@@ -16,13 +16,13 @@ const PAGE_ROWS: u64 = 50_000;
 
 /// The row that a truncation leaves in the queue.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Trace {
+pub(super) struct TruncationRow {
     pub(super) change_number: u64,
     table: String,
     pub(super) began_ms: u64,
 }
 
-impl Trace {
+impl TruncationRow {
     /// Converts the row into a truncation whose restore point ends with the segment `last`.
     pub(super) fn after(self, last: SegmentId) -> Truncation {
         Truncation {
@@ -40,7 +40,7 @@ impl Trace {
 /// Returns the truncations that the snapshot `last` does not cover. A queue overflow leaves the
 /// same kind of row, but only directly after a change whose number is a multiple of 1,000 and above
 /// the queue's limit.
-pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeSet<Trace>> {
+pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeSet<TruncationRow>> {
     let sql = "SELECT transaction_id, change_number, table_name, began_ms, place, CAST(CAST(is_blank \
         AND (transaction_id >= $3 OR transaction_id = ANY (CAST($4 AS BIGINT[]))) \
         AND transaction_id < CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT) \
@@ -64,7 +64,7 @@ pub(super) async fn since(reader: &mut Reader, last: &Snapshot) -> Result<BTreeS
         let rows = bounds.keep(reader.tx().fetch(sql, values).as_mut()).await?;
         for row in rows {
             if row.truth(5)? {
-                traces.insert(Trace {
+                traces.insert(TruncationRow {
                     change_number: row.number(1)?,
                     table: row.text(2)?,
                     began_ms: row.number(3)?,

@@ -34,7 +34,7 @@ const STEPS: [&str; 7] = [
 ];
 
 /// Renumbers the change log, in the current transaction of `connection`.
-pub(super) async fn number_anew(connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+pub(super) async fn renumber(connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
     let highest: i64 = sqlx::query_scalar(
         "SELECT MAX((SELECT COALESCE(MAX(seq), 0) FROM sqlite_sequence WHERE name = 'changes'), \
          (SELECT COALESCE(MAX(change_number), 0) FROM changes))",

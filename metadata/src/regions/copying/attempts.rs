@@ -33,13 +33,13 @@ pub(crate) struct LockedBlob {
     /// The highest generation of any attempt for the blob, or of any copy on demand that the region
     /// has dropped. An earlier attempt may settle after a later one has begun.
     pub(crate) highest_generation: u32,
-    pub(crate) strays: Vec<NotedStray>,
+    pub(crate) strays: Vec<StrayRow>,
     /// The buckets whose recovery point objective this copy has missed, each with the deadline.
     overdue: Vec<(i64, u64)>,
 }
 
 #[derive(PartialEq, Eq)]
-pub(crate) struct NotedStray {
+pub(crate) struct StrayRow {
     pub(crate) generation: Generation,
     pub(crate) index: FragmentIndex,
     pub(crate) drive: u32,
@@ -60,7 +60,7 @@ impl<'r> Batch<'r> {
             Dialect::Postgres => &STRAYS,
             Dialect::Sqlite => &STRAYS_ON_SQLITE,
         };
-        let [placed, pending, strays] = [&PLACED, &PENDING, strays]
+        let [placed, pending, strays] = [&PLACEMENTS, &PENDING, strays]
             .map(|sql| reads.add(sql.with(tx, values![&listed, region.as_str()])));
         let dropped = reads.add(Statement::new(
             "SELECT MAX(last_generation) FROM demand_totals WHERE region = $1 GROUP BY region",
@@ -109,7 +109,7 @@ impl<'r> Batch<'r> {
         for row in rows.take(strays) {
             let (blob, generation) = (batch.blob_of(&row)?, Generation(row.small(1)?));
             blob.highest_generation = blob.highest_generation.max(generation.0);
-            blob.strays.push(NotedStray {
+            blob.strays.push(StrayRow {
                 generation,
                 index: FragmentIndex(row.small(2)?),
                 drive: row.small(3)?,
@@ -176,7 +176,7 @@ static LOCK: ListSql = ListSql::new(
 );
 
 // In this file, `|| ''` keeps the planner from using the region as an index condition: it would read all of its rows.
-static PLACED: ListSql = ListSql::new(
+static PLACEMENTS: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id FROM placements WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
@@ -232,7 +232,7 @@ pub(crate) static TAKE_RESERVED: ListSql =
     ListSql::new(strays::KEY, "DELETE FROM strays WHERE {ROW_IN_LIST strays}");
 
 /// Inserts the first placement of each blob in the region.
-pub(crate) static PLACE: ListSql = ListSql::new(
+pub(crate) static INSERT_PLACEMENTS: ListSql = ListSql::new(
     &[
         Bytes("blob_id"),
         Number("generation"),
@@ -245,5 +245,5 @@ pub(crate) static PLACE: ListSql = ListSql::new(
 );
 
 /// Clears the blobs' lost state. The source region may have been forgotten during the copy.
-pub(crate) static END_LOSS: ListSql =
+pub(crate) static CLEAR_LOST: ListSql =
     ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");

@@ -24,7 +24,7 @@ use crate::placement::placements::numbers;
 use crate::placement::reencode::{Begun, SwitchOutcome};
 use crate::placement::strays::{self, Reservation};
 use crate::placement::{blob_list, blobs, debts};
-use crate::regions::copying::attempts::{self, Batch, NotedStray};
+use crate::regions::copying::attempts::{self, Batch, StrayRow};
 use crate::regions::{BeginCopy, SettleCopy};
 use crate::sql::{Statement, Tx, list, values};
 
@@ -101,7 +101,12 @@ impl BeginCopies {
         let mut writes = batch.end_pending(tx, &needless, &ended);
         for blob in retried {
             // The fragments of earlier attempts need not wait until their reservations expire.
-            writes.push(strays::hasten_beyond(tx, blob, batch.region, Generation(0)));
+            writes.push(strays::expire_later_generations(
+                tx,
+                blob,
+                batch.region,
+                Generation(0),
+            ));
         }
         for (generation, blobs) in &begun {
             writes.push(attempts::SET_GENERATION.with(tx, values![blobs, region, *generation]));
@@ -157,7 +162,7 @@ impl SettleCopies {
             let written = || numbers(&packed).filter(|(_, drive)| *drive != 0);
             let is_reserved = |(index, drive)| {
                 // A doomed stray is about to be deleted, so it is no reservation.
-                let stray = NotedStray {
+                let stray = StrayRow {
                     generation,
                     index,
                     drive,
@@ -196,8 +201,8 @@ impl SettleCopies {
         let (ended, taken, placed) = (blob_list(&settled)?, list(taken)?, list(placed)?);
         let mut writes = vec![
             attempts::TAKE_RESERVED.with(tx, values![&taken]),
-            attempts::PLACE.with(tx, values![&placed, region]),
-            attempts::END_LOSS.with(tx, values![&ended]),
+            attempts::INSERT_PLACEMENTS.with(tx, values![&placed, region]),
+            attempts::CLEAR_LOST.with(tx, values![&ended]),
         ];
         writes.extend(batch.end_pending(tx, &settled, &ended));
         writes.push(debts::INSERT_ALL.with(tx, values![&unwritten, tx.now_ms()]));

@@ -42,7 +42,7 @@ impl Metadata {
         let floor = self.time_floors().owed_copies;
         let mut unpacked = Vec::with_capacity(pages.len());
         for page in run_query!(self.reader, queries::pages(region, floor, pages, limit))? {
-            unpacked.push(self.unpack_owed(page).await?);
+            unpacked.push(self.unpack_queued_copies(page).await?);
         }
         Ok(unpacked)
     }
@@ -56,16 +56,19 @@ impl Metadata {
     ) -> Result<Vec<OwedCopy>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
         let page = run_query!(self.reader, queries::for_next_point(region, bucket, limit))?;
-        self.unpack_owed(page).await
+        self.unpack_queued_copies(page).await
     }
 
-    async fn unpack_owed(&self, mut page: Vec<queries::PackedOwed>) -> Result<Vec<OwedCopy>> {
-        for (owed, places) in &mut page {
-            for place in &*places {
-                match self.named(|numbers| unpack_blob(numbers, place)).await {
+    async fn unpack_queued_copies(
+        &self,
+        mut page: Vec<queries::PackedQueuedCopy>,
+    ) -> Result<Vec<OwedCopy>> {
+        for (copy, placements) in &mut page {
+            for placement in &*placements {
+                match self.named(|numbers| unpack_blob(numbers, placement)).await {
                     // One damaged row must not hold up the other blobs.
                     Err(MetadataError::Corrupt(_)) => {}
-                    place => owed.places.push(place?),
+                    placement => copy.places.push(placement?),
                 }
             }
         }

@@ -27,7 +27,7 @@ use crate::snapshots::safe_points::awaited;
 use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, list, values};
 
 /// A pending copy, with its `places` still packed.
-pub(crate) type PackedOwed = (OwedCopy, Vec<PackedBlob>);
+pub(crate) type PackedQueuedCopy = (OwedCopy, Vec<PackedBlob>);
 
 /// Matches a slice that covers a whole unencrypted blob and the whole of its owner `whole`, which
 /// has a `size` column.
@@ -39,7 +39,7 @@ macro_rules! is_whole_blob {
 }
 
 /// Selects a row for each placement of each blob that `$owed` selects for the bucket `$2`.
-macro_rules! owed_rows {
+macro_rules! pending_copy_rows {
     ($region:literal, $owed:literal) => {
         concat!(
             "SELECT owed.blob_id, owed.len, owed.policy, owed.since_ms, CAST(CASE WHEN ",
@@ -121,9 +121,9 @@ pub(crate) async fn lists(
         let Some(since_ms) = row.optional_number(2)? else {
             continue;
         };
-        let turn = Turn::ALL[row.small::<usize>(1)?];
-        lists.push((BucketId(row.signed(0)?), turn));
-        if turn != Turn::Awaited {
+        let priority = Turn::ALL[row.small::<usize>(1)?];
+        lists.push((BucketId(row.signed(0)?), priority));
+        if priority != Turn::Awaited {
             first_ms = first_ms.min(since_ms);
         }
     }
@@ -138,7 +138,7 @@ pub(crate) async fn pages(
     floor: u64,
     pages: &[OwedPage],
     limit: usize,
-) -> Result<Vec<Vec<PackedOwed>>> {
+) -> Result<Vec<Vec<PackedQueuedCopy>>> {
     let page = |it| page(tx, region, floor, it, limit);
     let pages = Vec::from_iter(pages.iter().map(|it| (it.list.0, page(it))));
     read_pages(tx, region, pages).await
@@ -151,11 +151,11 @@ pub(crate) async fn for_next_point(
     region: &Region,
     bucket: BucketId,
     limit: usize,
-) -> Result<Vec<PackedOwed>> {
+) -> Result<Vec<PackedQueuedCopy>> {
     // The expressions keep the planner from reading the bucket's whole backlog.
     static OWED: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
-        owed_rows!(
+        pending_copy_rows!(
             "$3",
             "SELECT blob_id, len, policy, since_ms FROM owed_copies \
              WHERE blob_id IN (SELECT blob_id FROM slices WHERE owner {IN_LIST}) \
@@ -167,7 +167,7 @@ pub(crate) async fn for_next_point(
         return Ok(Vec::new());
     };
     // A backfill can take days, and must not hold up new writes.
-    let last_turn = match awaited.is_whole_bucket {
+    let last_priority = match awaited.is_whole_bucket {
         true => Turn::Written,
         false => Turn::Older,
     };
@@ -175,7 +175,13 @@ pub(crate) async fn for_next_point(
     let uids = list(uids.map(|it| [hex::encode(it.uid.as_bytes())]))?;
     let page = OWED.with(
         tx,
-        values![&uids, bucket.0, region.as_str(), last_turn.number(), limit],
+        values![
+            &uids,
+            bucket.0,
+            region.as_str(),
+            last_priority.number(),
+            limit
+        ],
     );
     let mut pages = read_pages(tx, region, vec![(bucket, page)]).await?;
     Ok(pages.remove(0))
@@ -185,7 +191,7 @@ async fn read_pages(
     tx: &mut Tx<'_>,
     region: &Region,
     pages: Vec<(BucketId, Statement<'_>)>,
-) -> Result<Vec<Vec<PackedOwed>>> {
+) -> Result<Vec<Vec<PackedQueuedCopy>>> {
     let (mut reads, mut lists) = (Reads::new(), Vec::with_capacity(pages.len()));
     for (id, page) in pages {
         let sql = concat!(
@@ -199,7 +205,7 @@ async fn read_pages(
     }
     let mut rows = tx.fetch_batch(&reads).await?;
     let mut shared = BTreeSet::new();
-    let mut pages: Vec<Vec<PackedOwed>> = lists
+    let mut pages: Vec<Vec<PackedQueuedCopy>> = lists
         .into_iter()
         .map(|(id, bucket, page)| {
             let is_named = rows.row(bucket).is_some_and(|row| names(&row, region));
@@ -213,10 +219,10 @@ async fn read_pages(
         .map(|it| &mut it.0)
         .collect();
     if !needed.is_empty() {
-        let blobs: Vec<_> = needed.iter().map(|owed| owed.blob).collect();
+        let blobs: Vec<_> = needed.iter().map(|copy| copy.blob).collect();
         let owners = owners::of_blobs(tx, &blobs).await?;
-        for (owed, owners) in needed.into_iter().zip(owners) {
-            owed.owners = owners;
+        for (copy, owners) in needed.into_iter().zip(owners) {
+            copy.owners = owners;
         }
     }
     Ok(pages)
@@ -241,20 +247,20 @@ fn page<'v>(
     page: &'v OwedPage,
     limit: usize,
 ) -> Statement<'v> {
-    let (bucket, turn) = page.list;
+    let (bucket, priority) = page.list;
     let (since_ms, blob): (u64, &[u8]) = match &page.after {
         Some((since_ms, blob)) => (*since_ms, blob.as_bytes()),
-        None if turn == Turn::Awaited => (0, &[]),
+        None if priority == Turn::Awaited => (0, &[]),
         None => (floor, &[]),
     };
-    let until_ms = match (tx.dialect(), turn) {
+    let until_ms = match (tx.dialect(), priority) {
         // SQLite has a single writer.
         (Dialect::Sqlite, _) => i64::MAX as u64,
         (Dialect::Postgres, Turn::Awaited) => tx.now_ms().saturating_sub(200),
         (Dialect::Postgres, _) => tx.now_ms().saturating_sub(2000),
     };
     Statement::new(
-        owed_rows!(
+        pending_copy_rows!(
             "$1",
             "SELECT blob_id, len, policy, since_ms FROM owed_copies \
              WHERE region = $1 AND bucket_id = $2 AND turn = $3 \
@@ -264,7 +270,7 @@ fn page<'v>(
         values![
             region.as_str(),
             bucket.0,
-            turn.number(),
+            priority.number(),
             since_ms,
             blob,
             until_ms,
@@ -281,12 +287,12 @@ fn read_page(
     is_named_by_bucket: bool,
     rows: &[Row],
     shared: &mut BTreeSet<BlobId>,
-) -> Result<Vec<PackedOwed>> {
-    let mut page: Vec<PackedOwed> = Vec::new();
+) -> Result<Vec<PackedQueuedCopy>> {
+    let mut page: Vec<PackedQueuedCopy> = Vec::new();
     for row in rows {
         let blob = row.blob(0)?;
-        if page.last().is_none_or(|(owed, _)| owed.blob != blob) {
-            let owed = OwedCopy {
+        if page.last().is_none_or(|(copy, _)| copy.blob != blob) {
+            let copy = OwedCopy {
                 blob,
                 len: row.number(1)?,
                 bucket,
@@ -299,17 +305,19 @@ fn read_page(
                 checksum: checksum(row),
                 places: Vec::new(),
             };
-            page.push((owed, Vec::new()));
+            page.push((copy, Vec::new()));
             if row.truth(12)? {
                 shared.insert(blob);
             }
         }
-        if let Some((owed, places)) = page.last_mut()
+        if let Some((copy, placements)) = page.last_mut()
             && let Ok(region) = read_region(row, 8)
-            && places.last().is_none_or(|newer| newer.2.region != region)
+            && placements
+                .last()
+                .is_none_or(|newer| newer.2.region != region)
             && let Ok(placement) = placements::read(row, 9, &region)
         {
-            places.push((blob, owed.len, placement));
+            placements.push((blob, copy.len, placement));
         }
     }
     Ok(page)

@@ -49,11 +49,11 @@ pub(crate) struct Policies(Vec<Policy>);
 impl Policies {
     /// Selects all policies. Returns `None` if the store has no regions to copy to.
     pub(crate) fn all(tx: &Tx<'_>) -> Option<Statement<'static>> {
-        tx.has_regions().then(Self::all_in_any_case)
+        tx.has_regions().then(Self::all_even_without_regions)
     }
 
     /// Selects all policies, even if the store has no regions.
-    pub(crate) fn all_in_any_case() -> Statement<'static> {
+    pub(crate) fn all_even_without_regions() -> Statement<'static> {
         Statement::new("SELECT detail FROM policies", values![])
     }
 
@@ -119,14 +119,14 @@ impl Policies {
     /// Whether `region` is a destination of a stored object.
     pub(crate) fn selects(&self, bucket: &Bucket, object: &Version, region: &Region) -> bool {
         let candidate = Candidate::new(&object.key, &object.attributes, object.size);
-        let owed = self.owed(bucket, &candidate.written_at(object.last_modified_ms));
-        owed.to.iter().any(|it| it.region == *region)
+        let copy_plan = self.owed(bucket, &candidate.written_at(object.last_modified_ms));
+        copy_plan.to.iter().any(|it| it.region == *region)
     }
 
     /// Returns the destinations of uncommitted bytes. These copies have their own queue and no
     /// deadline.
-    pub(crate) fn owed_early(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
-        Owed {
+    pub(crate) fn early_destinations(&self, bucket: &Bucket, object: &Candidate<'_>) -> CopyPlan {
+        CopyPlan {
             bucket: early_queue(bucket.id),
             class: None,
             ..self.owed(bucket, object)
@@ -135,13 +135,13 @@ impl Policies {
 
     /// Returns an object's destinations under the policies of its storage class and its bucket. The
     /// class's policy, if any, determines how it is stored.
-    pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
+    pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> CopyPlan {
         let of_class = self.named(&class_of(object.attributes));
         let of_bucket = self.named(&bucket.policy);
         let stored_by = self.storing(bucket, object.attributes);
         let to = destinations(of_class.into_iter().chain(of_bucket), bucket, object);
         let class = of_class.filter(|class| to.iter().any(|it| class.names(&it.region)));
-        Owed {
+        CopyPlan {
             bucket: bucket.id,
             class: class.map(|it| it.name.clone()),
             policy: stored_by.map(|it| it.name.clone()).unwrap_or_default(),
@@ -161,9 +161,9 @@ pub(crate) fn class_of(attributes: &Attributes) -> String {
 const STANDARD: &str = "standard";
 
 /// Queues copies of the blobs and lengths that `$select` yields, with the parameters of
-/// [`Owed::statements`]. A blob that is already queued keeps the higher priority and the earlier
+/// [`CopyPlan::statements`]. A blob that is already queued keeps the higher priority and the earlier
 /// deadline.
-macro_rules! owe {
+macro_rules! queue_blobs {
     ($select:expr) => {
         concat!(
             "INSERT INTO owed_copies (region, bucket_id, policy, turn, since_ms, due_ms, blob_id, len) \
@@ -181,11 +181,11 @@ macro_rules! owe {
     };
 }
 
-/// Like `owe!`, for the blobs of `$owners` that the region lacks. Inserts in blob order to avoid
+/// Like `queue_blobs!`, for the blobs of `$owners` that the region lacks. Inserts in blob order to avoid
 /// deadlocks.
-macro_rules! owe_slices {
+macro_rules! queue_slices {
     ($owners:literal) => {
-        owe!(concat!(
+        queue_blobs!(concat!(
             "blobs.blob_id, blobs.len FROM slices JOIN blobs ON blobs.blob_id = slices.blob_id \
              WHERE slices.owner ",
             $owners,
@@ -199,7 +199,7 @@ macro_rules! owe_slices {
 
 /// The destination regions of some bytes, with the bucket and policy under which the copies are
 /// queued.
-pub(crate) struct Owed {
+pub(crate) struct CopyPlan {
     pub(crate) bucket: BucketId,
     pub(crate) policy: String,
     pub(crate) to: Vec<Destination>,
@@ -207,35 +207,38 @@ pub(crate) struct Owed {
     pub(crate) class: Option<String>,
 }
 
-impl Owed {
+impl CopyPlan {
     /// Queues copies of a blob that this transaction commits, except to the regions that it was
     /// written to.
     pub(crate) fn new_blob<'v>(&'v self, blob: &'v NewBlob, now_ms: u64) -> Vec<Statement<'v>> {
-        let turn = if is_early_queue(self.bucket) {
+        let priority = if is_early_queue(self.bucket) {
             Turn::Older
         } else {
             Turn::Written
         };
         let lacks = |to: &&Destination| placed_in(blob).all(|region| *region != to.region);
-        let (sql, bytes) = (owe!("$7, $8 WHERE true"), values![&blob.id, blob.len]);
-        self.statements(self.to.iter().filter(lacks), sql, bytes, turn, now_ms)
+        let (sql, bytes) = (
+            queue_blobs!("$7, $8 WHERE true"),
+            values![&blob.id, blob.len],
+        );
+        self.statements(self.to.iter().filter(lacks), sql, bytes, priority, now_ms)
     }
 
     /// Queues copies of bytes that are already stored, except to the regions that have them.
     pub(crate) fn stored<'v>(
         &'v self,
         bytes: &'v StoredBytes,
-        turn: Turn,
+        priority: Turn,
         now_ms: u64,
     ) -> Vec<Statement<'v>> {
         let (sql, id) = match bytes {
-            StoredBytes::Version(uid) => (owe_slices!("= $7"), uid),
+            StoredBytes::Version(uid) => (queue_slices!("= $7"), uid),
             StoredBytes::Upload(id) => (
-                owe_slices!("IN (SELECT uid FROM parts WHERE upload_id = $7)"),
+                queue_slices!("IN (SELECT uid FROM parts WHERE upload_id = $7)"),
                 id,
             ),
         };
-        self.statements(self.to.iter(), sql, values![id], turn, now_ms)
+        self.statements(self.to.iter(), sql, values![id], priority, now_ms)
     }
 
     fn statements<'v>(
@@ -243,39 +246,39 @@ impl Owed {
         to: impl Iterator<Item = &'v Destination>,
         sql: &'static str,
         bytes: &[Value<'v>],
-        turn: Turn,
+        priority: Turn,
         now_ms: u64,
     ) -> Vec<Statement<'v>> {
-        let debts = to.map(|to| {
+        let plans = to.map(|to| {
             // An objective applies only to acknowledged writes, so neither a backfill nor a waiting
             // request can miss it.
-            let objective = to.objective_seconds.filter(|_| turn == Turn::Written);
+            let objective = to.objective_seconds.filter(|_| priority == Turn::Written);
             let due_ms =
                 objective.map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1000)));
             let debt = values![
                 to.region.as_str(),
                 self.bucket.0,
                 &self.policy,
-                turn.number(),
+                priority.number(),
                 now_ms,
                 due_ms
             ];
             Statement::new(sql, &[&debt[..], bytes].concat())
         });
         let class = self.class.iter().map(|it| classes::record(self.bucket, it));
-        class.chain(debts).collect()
+        class.chain(plans).collect()
     }
 }
 
 /// Queues copies of the stored bytes of many objects, in one round trip.
-pub(crate) async fn owe_all(
+pub(crate) async fn queue_all(
     tx: &mut Tx<'_>,
-    debts: &[(Owed, StoredBytes)],
-    turn: Turn,
+    plans: &[(CopyPlan, StoredBytes)],
+    priority: Turn,
 ) -> Result<()> {
     let mut writes = Vec::new();
-    for (owed, bytes) in debts {
-        writes.extend(owed.stored(bytes, turn, tx.now_ms()));
+    for (copy_plan, bytes) in plans {
+        writes.extend(copy_plan.stored(bytes, priority, tx.now_ms()));
     }
     if !writes.is_empty() {
         tx.fetch_in_turn(&writes).await?;
@@ -331,7 +334,7 @@ pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v>
 
 /// Deletes the pending copies of a list of dead blobs. The caller must have recorded the objectives
 /// that they missed.
-pub(crate) fn forget_dead<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Statement<'v>; 3] {
+pub(crate) fn cancel_for_dead_blobs<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Statement<'v>; 3] {
     static OWED: ListSql = ListSql::new(BLOB, "DELETE FROM owed_copies WHERE blob_id {IN_LIST}");
     static LOST: ListSql = ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");
     [&OWED, &LOST, &demand::table::END_DEAD].map(|sql| sql.with(tx, values![blobs]))
@@ -391,7 +394,7 @@ pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<()> {
     );
     if tx.execute(sql, values![blob]).await? > 0 {
         // No copies of the blob were queued while it was lost.
-        backfill::begin_anew(tx).await?;
+        backfill::restart_all(tx).await?;
     }
     Ok(())
 }
@@ -418,7 +421,11 @@ pub(crate) async fn has_lost(tx: &mut Tx<'_>, owner: &Uuid) -> Result<bool> {
 /// Uses the current policies and not those that the caller read, because a backfill may have queued
 /// the blob again. The caller must have locked the blob's row. A write that reuses the blob takes
 /// the same lock in shared mode.
-pub(crate) async fn forget_needless(tx: &mut Tx<'_>, blob: &BlobId, region: &Region) -> Result<()> {
+pub(crate) async fn cancel_if_unneeded(
+    tx: &mut Tx<'_>,
+    blob: &BlobId,
+    region: &Region,
+) -> Result<()> {
     let needless = Statement::new(
         concat!(
             "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (",
@@ -435,7 +442,7 @@ pub(crate) async fn forget_needless(tx: &mut Tx<'_>, blob: &BlobId, region: &Reg
     writes.push(objectives::record_missed(blob, tx.now_ms()));
     let needless = writes.add(needless);
     if tx.execute_batch(&writes).await?.take(needless) == 0 {
-        forget_unwanted_between(tx, region, blob, blob).await?;
+        cancel_unwanted_between(tx, region, blob, blob).await?;
     }
     Ok(())
 }
@@ -460,14 +467,14 @@ pub(crate) async fn forget_unwanted(
         return Ok(None);
     };
     let (first, last) = (first.blob(0)?, last.blob(0)?);
-    forget_unwanted_between(tx, region, &first, &last).await?;
+    cancel_unwanted_between(tx, region, &first, &last).await?;
     Ok(Some(last))
 }
 
 /// Cancels the unwanted copies from `first` to `last`. The caller holds a lock and therefore has a
 /// transaction id. If the region is named again after this has read the policies, the resulting
 /// backfill waits for this transaction and queues the copies again.
-async fn forget_unwanted_between(
+async fn cancel_unwanted_between(
     tx: &mut Tx<'_>,
     region: &Region,
     first: &BlobId,

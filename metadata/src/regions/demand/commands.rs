@@ -176,7 +176,7 @@ impl Apply for DropCopies {
         }
         let mut rows = tx.fetch_batch(&reads).await?;
         let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
-        let (mut fragments, mut damaged) = (strays::Left::new(), Vec::new());
+        let (mut fragments, mut damaged) = (strays::Leftovers::new(), Vec::new());
         for (blob, placed) in copies {
             let placed = rows.take(placed);
             let Some(first) = placed.first() else {
@@ -202,7 +202,7 @@ impl Apply for DropCopies {
                 }
             }
         }
-        strays::leave_all(tx, &fragments).await?;
+        strays::record_all(tx, &fragments).await?;
         writes.push(totals.write(region, policy));
         tx.fetch_in_turn(&writes).await?;
         for blob in damaged {

@@ -22,12 +22,12 @@ impl Metadata {
         let limit = limit.min(MAX_ROWS);
         let packed = run_query!(self.reader, queries::coldest(self.region(), policy, limit))?;
         let mut copies = Vec::with_capacity(packed.len());
-        for (mut copy, places) in packed {
-            for place in &places {
-                match self.named(|numbers| unpack_blob(numbers, place)).await {
+        for (mut copy, placements) in packed {
+            for placement in &placements {
+                match self.named(|numbers| unpack_blob(numbers, placement)).await {
                     // One damaged row must not hold up the other copies.
                     Err(MetadataError::Corrupt(_)) => {}
-                    place => copy.full_copies.push(place?),
+                    placement => copy.full_copies.push(placement?),
                 }
             }
             copies.push(copy);

@@ -51,7 +51,7 @@ macro_rules! is_queued {
 #[query]
 pub async fn demand_usage(tx: &mut Tx<'_>) -> Result<Vec<DemandUsage>> {
     let mut reads = Reads::new();
-    let policies = reads.add(Policies::all_in_any_case());
+    let policies = reads.add(Policies::all_even_without_regions());
     let totals = reads.add(Statement::new(
         "SELECT region, policy, blobs, bytes, dropped, (SELECT COUNT(*) FROM owed_copies AS owed \
          WHERE owed.region = totals.region AND owed.bucket_id = 0 AND owed.policy = totals.policy), \
@@ -174,12 +174,12 @@ pub(crate) async fn coldest(
             page.push((copy, Vec::new()));
         }
         // No placement, or a damaged row: neither allows a drop.
-        if let Some((_, places)) = page.last_mut()
+        if let Some((_, placements)) = page.last_mut()
             && row.optional_text(3)?.is_some()
             && let Ok(holder) = read_region(&row, 3)
             && let Ok(placement) = placements::read(&row, 4, &holder)
         {
-            places.push((blob, len, placement));
+            placements.push((blob, len, placement));
         }
     }
     Ok(page)

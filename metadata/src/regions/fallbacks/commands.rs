@@ -9,7 +9,7 @@ use crate::objects::versions::drop_bytes;
 use crate::regions::fallbacks;
 use crate::snapshots::kept;
 use crate::sql::{Tx, values};
-use crate::uploads::release::Place;
+use crate::uploads::release::KeyOrigin;
 
 /// A fallback that is due for review.
 #[derive(Debug, Clone)]
@@ -57,16 +57,16 @@ pub(crate) async fn review_fallback(tx: &mut Tx<'_>, due: DueFallback) -> Result
         values![bucket.0, key],
     )
     .await?;
-    if let Some(need) = fallbacks::need(tx, uid).await? {
-        return fallbacks::postpone(tx, uid, need, *replaced_ms).await;
+    if let Some(keep_reason) = fallbacks::keep_reason(tx, uid).await? {
+        return fallbacks::postpone(tx, uid, keep_reason, *replaced_ms).await;
     }
     fallbacks::pass_on_age(tx, uid).await?;
     let is_kept = kept::keep_fallback(tx, uid).await?;
-    let gone = tx
+    let deleted = tx
         .execute("DELETE FROM fallbacks WHERE uid = $1", values![uid])
         .await?;
-    if gone > 0 && !is_kept {
-        drop_bytes::drop_or_queue(tx, uid, Place::AtKey(*bucket, key)).await?;
+    if deleted > 0 && !is_kept {
+        drop_bytes::drop_or_queue(tx, uid, KeyOrigin::AtKey(*bucket, key)).await?;
     }
     Ok(())
 }

@@ -82,26 +82,26 @@ macro_rules! damaged_among {
     };
 }
 
-/// Finds damaged copies, examining up to `most` candidates from each source. Must run in a database
+/// Finds damaged copies, examining up to `limit` candidates from each source. Must run in a database
 /// snapshot.
-pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage> {
+pub(super) async fn all(tx: &mut Tx<'_>, limit: u64) -> Result<Damage> {
     let mut damage = Damage::default();
     let sql = "SELECT region, COUNT(*) FROM (SELECT region FROM debts ORDER BY blob_id LIMIT $1) AS front \
                GROUP BY region";
     let (mut debts, mut with_debts) = (0, BTreeSet::new());
-    for row in tx.fetch(sql, values![most + 1]).await? {
+    for row in tx.fetch(sql, values![limit + 1]).await? {
         with_debts.insert(region(&row, 0)?);
         debts += row.number(1)?;
     }
     if debts == 0 {
         return Ok(damage);
     }
-    if debts > most {
+    if debts > limit {
         let added = regions::queries::regions(tx).await?;
         if added.is_empty() {
             return Ok(damage);
         }
-        if damage.add_from_index(tx, most).await? {
+        if damage.add_from_index(tx, limit).await? {
             return Ok(damage);
         }
         damage.incomplete.extend(with_debts);
@@ -112,7 +112,7 @@ pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage> {
     let sql = damaged_among!(
         "SELECT DISTINCT blob_id, region FROM (SELECT blob_id, region FROM debts ORDER BY blob_id LIMIT $1) AS front"
     );
-    damage.add(&tx.fetch(sql, values![most]).await?)?;
+    damage.add(&tx.fetch(sql, values![limit]).await?)?;
     Ok(damage)
 }
 
@@ -161,11 +161,11 @@ impl Damage {
 
     /// Adds the damage found through the placement index. Returns `false` if the index is
     /// incomplete or far behind.
-    async fn add_from_index(&mut self, tx: &mut Tx<'_>, most: u64) -> Result<bool> {
+    async fn add_from_index(&mut self, tx: &mut Tx<'_>, limit: u64) -> Result<bool> {
         let sql = "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM changed_blobs ORDER BY change_number LIMIT $1) \
                    AS front) FROM placement_index WHERE backfill_after IS NULL";
-        match tx.fetch_one(sql, values![most + 1]).await? {
-            Some(row) if row.number(0)? <= most => {}
+        match tx.fetch_one(sql, values![limit + 1]).await? {
+            Some(row) if row.number(0)? <= limit => {}
             _ => return Ok(false),
         }
         let sql = concat!(
@@ -174,8 +174,8 @@ impl Damage {
             spare_fragments!("sets"),
             " ORDER BY region, urgency, set_id LIMIT $1"
         );
-        let sets = tx.fetch(sql, values![most + 1]).await?;
-        if sets.len() as u64 > most {
+        let sets = tx.fetch(sql, values![limit + 1]).await?;
+        if sets.len() as u64 > limit {
             return Ok(false);
         }
         let mut reads = Reads::new();
@@ -183,18 +183,18 @@ impl Damage {
             "SELECT DISTINCT debts.blob_id, debts.region FROM (SELECT blob_id FROM changed_blobs \
              ORDER BY change_number LIMIT $2) AS changed JOIN debts ON debts.blob_id = changed.blob_id"
         );
-        let mut handles = vec![reads.add(Statement::new(changed, values![u64::MAX, most]))];
+        let mut handles = vec![reads.add(Statement::new(changed, values![u64::MAX, limit]))];
         let members = damaged_among!(
             "SELECT blob_id, (SELECT region FROM placement_sets WHERE set_id = $2) AS region \
              FROM set_members WHERE set_id = $2 ORDER BY blob_id LIMIT $1"
         );
-        let mut left = most;
+        let mut left = limit;
         for set in &sets {
             let blobs = set.number(2)?;
-            if blobs > left || handles.len() > MOST_SETS {
+            if blobs > left || handles.len() > MAX_SETS {
                 self.incomplete.insert(region(set, 1)?);
             }
-            if left > 0 && handles.len() <= MOST_SETS {
+            if left > 0 && handles.len() <= MAX_SETS {
                 handles.push(reads.add(Statement::new(members, values![left, set.signed(0)?])));
                 left = left.saturating_sub(blobs);
             }
@@ -209,8 +209,8 @@ impl Damage {
     fn add(&mut self, rows: &[Row]) -> Result<()> {
         for row in rows {
             let copy = (region(row, 0)?, row.text(1)?, row.blob(2)?);
-            let place = (copy.0.clone(), BucketId(row.signed(8)?));
-            let of_bucket = self.versions.entry(place).or_default();
+            let region_bucket = (copy.0.clone(), BucketId(row.signed(8)?));
+            let of_bucket = self.versions.entry(region_bucket).or_default();
             let version = of_bucket.entry(row.uuid(9)?).or_default();
             version.key = row.bytes(10)?;
             version.lacks_source |= !row.truth(7)?;
@@ -227,6 +227,6 @@ impl Damage {
 }
 
 /// Maximum number of placement sets to examine. Each costs a statement.
-const MOST_SETS: usize = 200;
+const MAX_SETS: usize = 200;
 
 const KEYS_AT_ONCE: usize = 1000;

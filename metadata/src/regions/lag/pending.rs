@@ -13,10 +13,10 @@ use crate::regions::queries::region;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 
 /// The values of `owed_copies.turn`. The last is the backfill's.
-const TURNS: [u64; 3] = [0, 1, 2];
+const PRIORITIES: [u64; 3] = [0, 1, 2];
 
 /// Minimum number of entries read from each queue, regardless of the number of queues.
-const LEAST_READ: u64 = 100;
+const MIN_ROWS_PER_QUEUE: u64 = 100;
 
 /// About how many rows of `owed_copies` fit on a page.
 const ROWS_PER_PAGE: u64 = 64;
@@ -40,20 +40,20 @@ pub(super) struct Pending {
     pub(super) queues: [Amount; 3],
     /// The backfill scan's `found_bytes`, `began_ms`, `is_done` and `versions`, followed by the
     /// bucket's version count.
-    pub(super) search: Row,
+    pub(super) backfill_row: Row,
 }
 
-/// Counts all queues, which share a budget of `most` rows. Must run in a database snapshot.
-pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Vec<Pending>> {
+/// Counts all queues, which share a budget of `max_rows` rows. Must run in a database snapshot.
+pub(super) async fn all(tx: &mut Tx<'_>, max_rows: u64) -> Result<Vec<Pending>> {
     let mut all = buckets(tx).await?;
     if all.is_empty() {
         return Ok(all);
     }
-    let limit = (most / all.len() as u64).max(LEAST_READ.min(most));
+    let limit = (max_rows / all.len() as u64).max(MIN_ROWS_PER_QUEUE.min(max_rows));
     let mut reads = Reads::new();
     let handles: Vec<_> = all
         .iter()
-        .map(|pending| TURNS.map(|turn| reads.add(front(pending, turn, limit + 1))))
+        .map(|pending| PRIORITIES.map(|priority| reads.add(front(pending, priority, limit + 1))))
         .collect();
     let mut rows = tx.fetch_batch(&reads).await?;
     for (pending, handles) in all.iter_mut().zip(handles) {
@@ -66,7 +66,7 @@ pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Vec<Pending>> {
     }
     let is_cut = all.iter().flat_map(|it| it.queues).any(|it| it.is_estimate);
     if is_cut && tx.dialect() == Dialect::Postgres {
-        estimate(tx, most, &mut all).await?;
+        estimate(tx, max_rows, &mut all).await?;
     }
     Ok(all)
 }
@@ -90,28 +90,28 @@ async fn buckets(tx: &mut Tx<'_>) -> Result<Vec<Pending>> {
             bucket: row.text(1)?,
             bucket_id: row.signed(2)?,
             queues: Default::default(),
-            search: row.without(3),
+            backfill_row: row.without(3),
         })
     };
     let rows = tx.fetch(sql, values![]).await?;
     rows.into_iter().map(read).collect()
 }
 
-fn front(pending: &Pending, turn: u64, limit: u64) -> Statement<'_> {
+fn front(pending: &Pending, priority: u64, limit: u64) -> Statement<'_> {
     Statement::new(
         "SELECT COUNT(*), CAST(COALESCE(SUM(len), 0) AS BIGINT), MIN(since_ms), MIN(due_ms) \
          FROM (SELECT len, since_ms, due_ms FROM owed_copies WHERE region = $1 AND bucket_id = $2 AND turn = $3 \
          ORDER BY since_ms LIMIT $4) AS front",
-        values![pending.region.as_str(), pending.bucket_id, turn, limit],
+        values![pending.region.as_str(), pending.bucket_id, priority, limit],
     )
 }
 
-/// Raises the amounts of the queues that were not read to their end, from a sample of about `most` rows.
-async fn estimate(tx: &mut Tx<'_>, most: u64, all: &mut [Pending]) -> Result<()> {
+/// Raises the amounts of the queues that were not read to their end, from a sample of about `limit` rows.
+async fn estimate(tx: &mut Tx<'_>, limit: u64, all: &mut [Pending]) -> Result<()> {
     let sql =
         "SELECT pg_relation_size('owed_copies') / CAST(current_setting('block_size') AS BIGINT)";
     let pages = tx.number_or_zero(sql, values![]).await?;
-    let one_in = (pages * ROWS_PER_PAGE).div_ceil(most.max(1)).max(1);
+    let one_in = (pages * ROWS_PER_PAGE).div_ceil(limit.max(1)).max(1);
     // The fixed seed keeps the figures stable while the table is unchanged.
     let sql = "SELECT region, bucket_id, turn, COUNT(*) * $1, CAST(SUM(len) * $1 AS BIGINT), MIN(since_ms), MIN(due_ms) \
                FROM owed_copies TABLESAMPLE SYSTEM (100.0 / $1) REPEATABLE (0) GROUP BY region, bucket_id, turn";
@@ -121,8 +121,8 @@ async fn estimate(tx: &mut Tx<'_>, most: u64, all: &mut [Pending]) -> Result<()>
         sampled.insert(queue, read_amount(&row.without(3))?);
     }
     for pending in all {
-        for (queue, turn) in pending.queues.iter_mut().zip(TURNS) {
-            let sample = sampled.get(&(pending.region.clone(), pending.bucket_id, turn));
+        for (queue, priority) in pending.queues.iter_mut().zip(PRIORITIES) {
+            let sample = sampled.get(&(pending.region.clone(), pending.bucket_id, priority));
             if let Some(sample) = sample.filter(|_| queue.is_estimate) {
                 queue.blobs = queue.blobs.max(sample.blobs);
                 queue.bytes = queue.bytes.max(sample.bytes);

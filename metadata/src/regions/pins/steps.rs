@@ -82,7 +82,7 @@ impl PinJob {
             },
             added: Vec::new(),
             marked: Vec::new(),
-            gone: Vec::new(),
+            unused: Vec::new(),
         }
     }
 }
@@ -124,7 +124,7 @@ pub(crate) struct PinStep {
     /// Blobs whose copies are marked as pinned.
     marked: Vec<BlobId>,
     /// Blobs that no current object uses any more.
-    gone: Vec<BlobId>,
+    unused: Vec<BlobId>,
 }
 
 /// Lists the next objects. Must run in a database snapshot.
@@ -217,7 +217,7 @@ impl PinWindow {
             self.step.marked.extend(self.absent.iter().map(|it| it.0));
         }
         let is_same =
-            self.step.job == *job && self.step.marked.is_empty() && self.step.gone.is_empty();
+            self.step.job == *job && self.step.marked.is_empty() && self.step.unused.is_empty();
         (!is_same).then_some(self.step)
     }
 }
@@ -268,7 +268,7 @@ pub async fn pin_window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
     for row in &rows {
         let (blob, len, state) = (row.blob(0)?, row.number(1)?, row.number(2)?);
         match state {
-            GONE => step.gone.push(blob),
+            GONE => step.unused.push(blob),
             PRESENT => {}
             LOST => progress.has_lost = true,
             ABSENT => absent.push((blob, len)),
@@ -290,7 +290,7 @@ pub async fn pin_window(tx: &mut Tx<'_>, job: &PinJob) -> Result<PinWindow> {
         }
     }
     progress.missing_bytes = progress.unchecked_bytes.saturating_sub(behind_gap_bytes);
-    progress.has_changed |= !step.gone.is_empty();
+    progress.has_changed |= !step.unused.is_empty();
     let has_more = !has_gap && rows.len() == WINDOW;
     progress.state = match (has_gap || has_more, progress.has_lost) {
         (true, _) => PinState::Copying,
@@ -325,7 +325,7 @@ async fn awaits_backfill(tx: &mut Tx<'_>, job: &PinJob) -> Result<bool> {
         return Ok(false);
     };
     let sql = "SELECT 1 FROM region_searches WHERE region = $1 AND bucket_id = $2 AND is_done = 1";
-    let classes = classes::of(tx, bucket.id).await?;
+    let classes = classes::of_bucket(tx, bucket.id).await?;
     Ok(Policies::fetch(tx)
         .await?
         .replicates(bucket, &classes, &job.region)
@@ -375,16 +375,16 @@ impl Apply for PinStep {
         {
             return Ok(None);
         }
-        let (added, marked, gone) = (
+        let (added, marked, unused) = (
             blob_list(&self.added)?,
             blob_list(&self.marked)?,
-            blob_list(&self.gone)?,
+            blob_list(&self.unused)?,
         );
         let writes = [
             PIN.with(tx, values![&added, &job.id, region]),
             MARK.with(tx, values![&marked, region, PINNED_MS]),
-            UNPIN.with(tx, values![&gone, &job.id]),
-            MARK_RELEASED.with(tx, values![&gone, region, RELEASED_MS]),
+            UNPIN.with(tx, values![&unused, &job.id]),
+            MARK_RELEASED.with(tx, values![&unused, region, RELEASED_MS]),
         ];
         tx.fetch_in_turn(&writes).await?;
         Ok(Some(PinJob {

@@ -78,7 +78,7 @@ impl Metadata {
             for drive in drives {
                 if let NamedDrive::Unknown(number) = *drive {
                     if !std::mem::replace(&mut is_refreshed, true) {
-                        self.learn_drives().await?;
+                        self.reload_drive_numbers().await?;
                     }
                     *drive = queries::named(&self.inner.drives, number);
                 }
@@ -97,7 +97,7 @@ impl Metadata {
         let number = match self.inner.drives.number(drive) {
             Some(number) => number,
             None => {
-                self.learn_drives().await?;
+                self.reload_drive_numbers().await?;
                 // No row names a drive that has no number.
                 self.inner.drives.number(drive).unwrap_or(0)
             }

@@ -28,7 +28,7 @@ use crate::snapshots::kept::in_history;
 use crate::sql::{Row, Tx, values};
 
 /// An upper bound that sorts after every id.
-const BEHIND_ALL: [u8; 17] = [0xFF; 17];
+const AFTER_ALL_IDS: [u8; 17] = [0xFF; 17];
 
 pub(super) fn span(row: &Row, column: usize) -> Result<Span> {
     Ok(Span {
@@ -38,11 +38,11 @@ pub(super) fn span(row: &Row, column: usize) -> Result<Span> {
     })
 }
 
-/// Like `audit_size`, but counts no more than about `most` versions and blobs.
+/// Like `audit_size`, but counts no more than about `limit` versions and blobs.
 ///
-/// Above `most` versions or blobs, the result is estimated from the usage counters.
+/// Above `limit` versions or blobs, the result is estimated from the usage counters.
 #[query]
-pub async fn audit_size_up_to(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
+pub async fn audit_size_up_to(tx: &mut Tx<'_>, limit: u64) -> Result<AuditSize> {
     let row = tx
         .fetch_one(
             "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM versions ORDER BY uid LIMIT $1) AS front), COUNT(*), \
@@ -50,7 +50,7 @@ pub async fn audit_size_up_to(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
              (SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT) FROM usage), \
              (SELECT CAST(COALESCE(SUM(bytes), 0) AS BIGINT) FROM usage) \
              FROM (SELECT state, len FROM blobs ORDER BY blob_id LIMIT $1) AS front",
-            values![most + 1],
+            values![limit + 1],
         )
         .await?;
     let row = row.ok_or_else(|| MetadataError::Corrupt("no sizes".to_owned()))?;
@@ -61,10 +61,10 @@ pub async fn audit_size_up_to(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize> {
         false => Ok(counted),
     };
     Ok(AuditSize {
-        versions: raised(versions, versions > most, 3)?,
-        blobs: raised(blobs, blobs > most, 3)?,
-        bytes: raised(bytes, blobs > most, 4)?,
-        is_estimate: versions.max(blobs) > most,
+        versions: raised(versions, versions > limit, 3)?,
+        blobs: raised(blobs, blobs > limit, 3)?,
+        bytes: raised(bytes, blobs > limit, 4)?,
+        is_estimate: versions.max(blobs) > limit,
     })
 }
 
@@ -77,13 +77,13 @@ pub async fn audit_database(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<String>
         .dialect()
         .pick("PRAGMA integrity_check(100)", "SELECT 'ok'");
     let rows = tx.fetch(sql, values![]).await?;
-    let mut said = rows
+    let mut messages = rows
         .iter()
         .map(|row| row.text(0))
         .collect::<Result<Vec<_>, _>>()?;
-    said.retain(|line| line != "ok");
-    said.truncate(limit);
-    Ok(said)
+    messages.retain(|line| line != "ok");
+    messages.truncate(limit);
+    Ok(messages)
 }
 
 /// Returns the next bucket id after `after` that occurs in `versions`.
@@ -271,9 +271,12 @@ pub(crate) async fn blobs(
     limit: usize,
 ) -> Result<(Vec<BlobAudit>, Option<BlobId>)> {
     let (from, to): (Vec<u8>, Vec<u8>) = match ids {
-        Ids::After(None) => (Vec::new(), BEHIND_ALL.to_vec()),
+        Ids::After(None) => (Vec::new(), AFTER_ALL_IDS.to_vec()),
         // The smallest byte string that sorts after the id.
-        Ids::After(Some(after)) => ([after.as_bytes(), &[0][..]].concat(), BEHIND_ALL.to_vec()),
+        Ids::After(Some(after)) => (
+            [after.as_bytes(), &[0][..]].concat(),
+            AFTER_ALL_IDS.to_vec(),
+        ),
         Ids::Only(blob) => (blob.as_bytes().to_vec(), blob.as_bytes().to_vec()),
     };
     let rows = tx
@@ -331,7 +334,9 @@ pub(crate) async fn blobs(
                 .map_err(|error| format!("layout `{layout}`: {error}")),
             drives: numbers.map(|it| named(tx.drives(), it)).collect(),
         };
-        of(&mut page, row.blob(0)?).placements.push(placement);
+        entry_for(&mut page, row.blob(0)?)
+            .placements
+            .push(placement);
     }
     let rows = tx
         .fetch(
@@ -348,7 +353,7 @@ pub(crate) async fn blobs(
             drive: named(tx.drives(), row.small(3)?),
             kind: kind(&row.text(4)?)?,
         };
-        of(&mut page, row.blob(0)?).debts.push(debt);
+        entry_for(&mut page, row.blob(0)?).debts.push(debt);
     }
     Ok((page, end))
 }
@@ -367,7 +372,7 @@ pub(crate) fn named(numbers: &DriveNumbers, number: u32) -> NamedDrive {
 }
 
 /// Returns the page's entry for `blob`. Inserts an orphan entry in id order if there is none.
-fn of(page: &mut Vec<BlobAudit>, blob: BlobId) -> &mut BlobAudit {
+fn entry_for(page: &mut Vec<BlobAudit>, blob: BlobId) -> &mut BlobAudit {
     let at = match page.binary_search_by(|found| found.blob.cmp(&blob)) {
         Ok(at) => at,
         Err(at) => {
@@ -394,8 +399,8 @@ pub(crate) async fn found(
     Ok(FragmentAudit {
         state,
         placed: placed.map(|it| named(tx.drives(), it)),
-        is_stray: strays::is_noted(tx, number, fragment).await?,
-        is_owed_there: debts::meant_for(tx, fragment).await? == Some(number) && number != 0,
+        is_stray: strays::is_recorded_stray(tx, number, fragment).await?,
+        is_owed_there: debts::intended_drive(tx, fragment).await? == Some(number) && number != 0,
     })
 }
 

@@ -29,7 +29,7 @@ use crate::sql::{Row, Tx, values};
 pub(crate) type After = Option<(Uuid, u64)>;
 
 /// Converts [`After`] to query parameters. `None` sorts before all rows.
-fn place(after: &After) -> (&[u8], i64) {
+fn cursor_values(after: &After) -> (&[u8], i64) {
     match after {
         Some((id, number)) => (id.as_bytes(), number.cast_signed()),
         None => (&[], -1),
@@ -54,7 +54,7 @@ pub async fn audit_ownerless_slices(
     limit: usize,
 ) -> Result<(Vec<(Uuid, BlobId)>, Option<(Uuid, u64)>)> {
     let limit = limit.clamp(1, MAX_ROWS);
-    let (owner, start) = place(&after);
+    let (owner, start) = cursor_values(&after);
     let rows = tx
         .fetch(
             "SELECT s.owner, s.start, s.blob_id, CAST(CASE WHEN \
@@ -86,7 +86,7 @@ pub async fn audit_ownerless_parts(
     limit: usize,
 ) -> Result<(Vec<Uuid>, Option<(Uuid, u64)>)> {
     let limit = limit.clamp(1, MAX_ROWS);
-    let (owner, part) = place(&after);
+    let (owner, part) = cursor_values(&after);
     let rows = tx
         .fetch(
             "SELECT o.owner, o.part_number, CAST(CASE WHEN \
@@ -118,7 +118,7 @@ pub async fn audit_bad_parts(
     limit: usize,
 ) -> Result<(Vec<PartAudit>, Option<(Uuid, u64)>)> {
     let limit = limit.clamp(1, MAX_ROWS);
-    let (upload, part) = place(&after);
+    let (upload, part) = cursor_values(&after);
     let rows = tx
         .fetch(
             "SELECT p.upload_id, p.part_number, p.size, u.state, \
@@ -346,12 +346,12 @@ pub async fn audit_limits(
         )
         .await?;
     // The log is trimmed in steps, so it may briefly exceed its limit.
-    let most = log.rows.saturating_add(log.rows / 10);
-    if span > most {
+    let max_rows = log.rows.saturating_add(log.rows / 10);
+    if span > max_rows {
         found.push(LimitAudit {
             what: "the change log".to_owned(),
             found: span,
-            limit: most,
+            limit: max_rows,
         });
     }
     Ok(found)

@@ -39,12 +39,18 @@ impl Apply for PostTasks {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<u64>> {
-        let (by, tasks) = (&self.0, list(self.1.iter().enumerate())?);
+        let (poster, tasks) = (&self.0, list(self.1.iter().enumerate())?);
         let sql = POST.text(tx.dialect());
         let rows = tx
             .fetch(
                 sql,
-                values![&tasks, &by.queue, by.worker, &by.lease, by.generation],
+                values![
+                    &tasks,
+                    &poster.queue,
+                    poster.worker,
+                    &poster.lease,
+                    poster.generation
+                ],
             )
             .await?;
         let numbers = rows.iter().map(|row| row.number(0));
@@ -80,7 +86,7 @@ impl Apply for CollectTasks {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<CollectedTasks> {
-        let (by, now_ms) = (&self.0, tx.now_ms());
+        let (poster, now_ms) = (&self.0, tx.now_ms());
         let sql = tx
             .dialect()
             .pick(collect!(""), collect!(" FOR UPDATE SKIP LOCKED"));
@@ -90,9 +96,9 @@ impl Apply for CollectTasks {
             .fetch(
                 sql,
                 values![
-                    &by.lease,
-                    by.generation,
-                    by.worker,
+                    &poster.lease,
+                    poster.generation,
+                    poster.worker,
                     now_ms,
                     latest_ms,
                     self.1
@@ -108,7 +114,10 @@ impl Apply for CollectTasks {
         let sql = "SELECT task_number, claimed_until_ms FROM move_tasks \
                    WHERE lease = $1 AND generation = $2 AND worker = $3";
         let left = tx
-            .fetch(sql, values![&by.lease, by.generation, by.worker])
+            .fetch(
+                sql,
+                values![&poster.lease, poster.generation, poster.worker],
+            )
             .await?;
         for row in left {
             match row.number(1)? {

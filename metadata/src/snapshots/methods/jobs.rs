@@ -132,7 +132,7 @@ impl Metadata {
             by_bucket.entry(bucket).or_default().push(work);
         }
         let outcomes = stream::iter(by_bucket)
-            .map(|(bucket, works)| self.work_in_turn(bucket, works))
+            .map(|(bucket, works)| self.work_sequentially(bucket, works))
             .buffer_unordered(BUCKETS_AT_ONCE);
         let (mut done, mut failure) = (0, None);
         for outcome in outcomes.concat().await {
@@ -147,7 +147,7 @@ impl Metadata {
 
     /// Runs a bucket's work sequentially. Pruning must not overlap the bucket's review, which may
     /// drop a cut whose writers the pruning has not waited for.
-    async fn work_in_turn(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
+    async fn work_sequentially(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
         let mut outcomes = Vec::new();
         for work in works {
             let outcome = self.do_history_work(work, bucket).await;

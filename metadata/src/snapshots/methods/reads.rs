@@ -145,15 +145,15 @@ impl Metadata {
         query: &ListQuery,
         page: &Listing,
     ) {
-        let turn = Arc::clone(&self.inner.storing_ranges).try_lock_owned();
-        let (Ok(turn), None) = (turn, &self.replica) else {
+        let guard = Arc::clone(&self.inner.storing_ranges).try_lock_owned();
+        let (Ok(guard), None) = (guard, &self.replica) else {
             return;
         };
         let (metadata, mut page) = (self.without_assumption(), page.clone());
         let (bucket, point, query) = (bucket.clone(), point.cloned(), query.clone());
         page.may_be_short = false;
         tokio::spawn(async move {
-            let _turn = turn;
+            let _guard = guard;
             if let Err(error) = metadata
                 .read_page(&bucket, point.as_ref(), &query, page)
                 .await

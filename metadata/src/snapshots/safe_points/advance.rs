@@ -146,7 +146,7 @@ impl Apply for BeginPoints {
             " RETURNING bucket_id, cut"
         );
         let listed = list(self.0.iter().map(|it| [it.0]))?;
-        let (now_ms, apart_ms) = (tx.now_ms(), tx.dates_apart_ms());
+        let (now_ms, max_skew_ms) = (tx.now_ms(), tx.max_clock_skew_ms());
         let mut reads = Reads::new();
         reads.extend([&LOCK, &COUNT].map(|sql| sql.with(tx, values![&listed])));
         let inserted = reads.add(INSERT.with(tx, values![&listed]));
@@ -159,7 +159,7 @@ impl Apply for BeginPoints {
                     " END WHERE bucket_id = $3 AND ",
                     needs_cut!("$1", "$4")
                 ),
-                values![now_ms, apart_ms, bucket.0, INTERVAL_MS],
+                values![now_ms, max_skew_ms, bucket.0, INTERVAL_MS],
             ));
         }
         let mut cuts = Vec::new();
@@ -216,7 +216,7 @@ static LACKING: ListSql = ListSql::new(
 
 /// Selects the objects that were deleted or replaced and that no other region can read. An outage
 /// records no damage, so it does not count.
-static HOPELESS: ListSql = ListSql::new(
+static UNRECOVERABLE: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(
         "SELECT uid FROM listed WHERE (SELECT 1 FROM versions WHERE versions.uid = listed.uid AND is_current = 1) IS NULL \
@@ -257,7 +257,7 @@ pub(crate) async fn check(
     // If nothing sends this bucket's objects to the region, every cut would look complete. The
     // first test saves most buckets the round trip for their storage classes.
     if !policies.replicates(&bucket, &[], region)
-        && !policies.replicates(&bucket, &classes::of(tx, id).await?, region)
+        && !policies.replicates(&bucket, &classes::of_bucket(tx, id).await?, region)
     {
         return Ok(None);
     }
@@ -287,7 +287,7 @@ pub(crate) async fn check(
         {
             let waits_for = Some(first.key.clone());
             step.after = Some(Progress { at, waits_for });
-            let hopeless = copies::selected_by(tx, &HOPELESS, region, lacking.clone()).await?;
+            let hopeless = copies::selected_by(tx, &UNRECOVERABLE, region, lacking.clone()).await?;
             step.is_abandoned = !hopeless.is_empty();
             step.unqueued = copies::selected_by(tx, &UNQUEUED, region, lacking).await?;
             return Ok(Some(step));
@@ -341,9 +341,9 @@ impl Apply for CheckStep {
             let sql = update!(
                 "cut = next_cut, next_cut = NULL, progress = NULL, is_outdated = 0, as_of_ms = begun_ms - $6"
             );
-            let apart_ms = tx.dates_apart_ms();
+            let max_skew_ms = tx.max_clock_skew_ms();
             return tx
-                .execute(sql, &[&row[..], values![apart_ms]].concat())
+                .execute(sql, &[&row[..], values![max_skew_ms]].concat())
                 .await
                 .map(drop);
         };

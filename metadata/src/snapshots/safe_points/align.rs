@@ -27,13 +27,13 @@ use crate::sql::{Tx, values};
 /// which objects the region gets, so that a change of the policies is noticed.
 type Selections = BTreeMap<Region, String>;
 
-/// Returns the rows that a bucket should have, given its existing rows `found`.
+/// Returns the rows that a bucket should have, given its existing rows `existing`.
 fn wanted(
     bucket: &Bucket,
     classes: &[String],
     policies: &Policies,
     reach: &Reach,
-    found: &Selections,
+    existing: &Selections,
 ) -> Result<Selections> {
     let mut wanted = Selections::new();
     if bucket.replication.has_no_safe_points
@@ -43,7 +43,11 @@ fn wanted(
         return Ok(wanted);
     }
     if !reach.offline.is_empty() {
-        wanted.extend(found.keys().map(|region| (region.clone(), String::new())));
+        wanted.extend(
+            existing
+                .keys()
+                .map(|region| (region.clone(), String::new())),
+        );
     }
     for region in reach.regions.iter().filter(|_| reach.regions.len() > 1) {
         if policies.replicates(bucket, classes, region) {
@@ -78,7 +82,7 @@ async fn stored(tx: &mut Tx<'_>, first: i64, last: i64) -> Result<BTreeMap<Bucke
 }
 
 /// Returns a command for each bucket whose rows need to change.
-pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<Align>> {
+pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<AlignSafePoints>> {
     let (policies, mut classes) = (Policies::fetch(tx).await?, classes::all(tx).await?);
     let (mut stored, mut commands) = (stored(tx, 0, i64::MAX).await?, Vec::new());
     let sql = concat!(
@@ -93,10 +97,10 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<Align>> {
         .iter()
         .flat_map(buckets::commands::read)
     {
-        let found = stored.remove(&bucket.id).unwrap_or_default();
+        let existing = stored.remove(&bucket.id).unwrap_or_default();
         let classes = classes.remove(&bucket.id).unwrap_or_default();
-        if wanted(&bucket, &classes, &policies, reach, &found)? != found {
-            commands.push(Align {
+        if wanted(&bucket, &classes, &policies, reach, &existing)? != existing {
+            commands.push(AlignSafePoints {
                 bucket: bucket.id,
                 starts_history: !bucket.mode.has_history(),
                 reach: reach.clone(),
@@ -107,7 +111,7 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, reach: &Reach) -> Result<Vec<Align>> {
 }
 
 /// Adds, changes and removes the rows of one bucket.
-pub(crate) struct Align {
+pub(crate) struct AlignSafePoints {
     bucket: BucketId,
     /// Whether the command turns history on. Only then does it block the bucket's writes.
     starts_history: bool,
@@ -115,7 +119,7 @@ pub(crate) struct Align {
 }
 
 #[boxed]
-impl Apply for Align {
+impl Apply for AlignSafePoints {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
@@ -128,16 +132,19 @@ impl Apply for Align {
             return Ok(());
         };
         HistoryRow::lock(tx, id).await?;
-        let found = stored(tx, id.0, id.0)
+        let existing = stored(tx, id.0, id.0)
             .await?
             .remove(&id)
             .unwrap_or_default();
-        let (policies, classes) = (Policies::fetch(tx).await?, classes::of(tx, id).await?);
-        let wanted = wanted(&bucket, &classes, &policies, &self.reach, &found)?;
+        let (policies, classes) = (
+            Policies::fetch(tx).await?,
+            classes::of_bucket(tx, id).await?,
+        );
+        let wanted = wanted(&bucket, &classes, &policies, &self.reach, &existing)?;
         if self.starts_history && !wanted.is_empty() {
             histories::switch_on(tx, &bucket.name).await?;
         }
-        for region in found.keys().filter(|it| !wanted.contains_key(it)) {
+        for region in existing.keys().filter(|it| !wanted.contains_key(it)) {
             let sql = "DELETE FROM safe_points WHERE bucket_id = $1 AND region = $2";
             tx.execute(sql, values![id.0, region.as_str()]).await?;
         }

@@ -84,7 +84,7 @@ impl Metadata {
         }
         self.put_setting(recover::LAST_LOSS, &self.now_ms().to_string())
             .await?;
-        for (bucket, survivor) in run_query!(self.reader, recover::losing(region))? {
+        for (bucket, survivor) in run_query!(self.reader, recover::points_at_risk(region))? {
             run_command!(self, name_loss_point(bucket, survivor))?;
         }
         Ok(())

@@ -20,7 +20,7 @@ use holdfast_metadata_macros::query;
 use holdfast_types::Region;
 use uuid::Uuid;
 
-use super::give_name;
+use super::name_cut;
 use super::survivors::{self, Lookup, Survivor};
 use crate::buckets;
 use crate::cluster::settings;
@@ -273,7 +273,10 @@ pub(crate) async fn is_new_loss(tx: &mut Tx<'_>, region: &Region, since_ms: u64)
 ///
 /// A bucket's newest point is not enough, because its region may select other objects or be lost
 /// too.
-pub(crate) async fn losing(tx: &mut Tx<'_>, region: &Region) -> Result<Vec<(BucketId, Region)>> {
+pub(crate) async fn points_at_risk(
+    tx: &mut Tx<'_>,
+    region: &Region,
+) -> Result<Vec<(BucketId, Region)>> {
     macro_rules! would_be_lost {
         ($owner:literal) => {
             concat!(
@@ -317,7 +320,7 @@ pub(crate) async fn name_loss_point(
         return Ok(());
     };
     let (number, mut at_ms) = (row.number(0)?, tx.now_ms());
-    while !give_name(
+    while !name_cut(
         tx,
         Cut { bucket, number },
         &SnapshotName::timed("loss", at_ms),
@@ -395,7 +398,7 @@ pub(crate) struct RecoveryStep {
     protection: LaterProtection,
     keys: Vec<(Lookup, IfDeleted, Survivor)>,
     /// The result for all other keys.
-    found: Recovered,
+    recovered: Recovered,
 }
 
 /// Plans the recovery of the snapshot's next keys that are now lost or deleted. Must run in a
@@ -442,7 +445,7 @@ pub(crate) async fn plan(
         keys,
     )
     .await?;
-    step.found.next = written.next;
+    step.recovered.next = written.next;
     Ok(step)
 }
 
@@ -523,9 +526,9 @@ impl RecoveryStep {
         keys.sort_by(|a, b| a.0.key.cmp(&b.0.key));
         let (lookups, if_deleted): (Vec<_>, Vec<_>) = keys.into_iter().unzip();
         let survivors = survivors::newest(tx, &lookups).await?;
-        let (mut keys, mut found) = (Vec::new(), Recovered::default());
+        let (mut keys, mut recovered) = (Vec::new(), Recovered::default());
         for ((lookup, if_deleted), survivor) in lookups.into_iter().zip(if_deleted).zip(survivors) {
-            if let Some(survivor) = found.admit(&lookup.key, if_deleted, survivor) {
+            if let Some(survivor) = recovered.admit(&lookup.key, if_deleted, survivor) {
                 keys.push((lookup, if_deleted, survivor));
             }
         }
@@ -534,7 +537,7 @@ impl RecoveryStep {
             principal,
             protection,
             keys,
-            found,
+            recovered,
         })
     }
 
@@ -545,9 +548,9 @@ impl RecoveryStep {
     /// Returns the result that the step would have if no client writes in the meantime.
     pub(crate) fn preview(mut self) -> Recovered {
         for (.., survivor) in self.keys {
-            self.found.count(survivor);
+            self.recovered.count(survivor);
         }
-        self.found
+        self.recovered
     }
 
     /// Returns the attributes of the key's lost object or, for a deleted key, of its last object.
@@ -572,7 +575,12 @@ impl RecoveryStep {
     }
 
     /// Restores a survivor. The caller holds the key's lock.
-    async fn put_back(&self, tx: &mut Tx<'_>, bucket: &Bucket, survivor: &Survivor) -> Result<()> {
+    async fn restore_survivor(
+        &self,
+        tx: &mut Tx<'_>,
+        bucket: &Bucket,
+        survivor: &Survivor,
+    ) -> Result<()> {
         let old = &survivor.version;
         let read = match survivor.is_fallback {
             true => fallbacks::by_uid(&old.uid),
@@ -604,14 +612,14 @@ impl Apply for RecoveryStep {
         let bucket = buckets::commands::lock_by_id(tx, self.bucket).await?;
         let (bucket, mut done) = (
             bucket.ok_or(MetadataError::NoSuchBucket)?,
-            self.found.clone(),
+            self.recovered.clone(),
         );
         let mut restrictions = Restrictions::default();
         for (lookup, if_deleted, _) in &self.keys {
             write::lock_key(tx, bucket.id, &lookup.key).await?;
             // A client may have changed the key since the plan.
-            let mut found = survivors::newest(tx, std::slice::from_ref(lookup)).await?;
-            let Some(mut survivor) = done.admit(&lookup.key, *if_deleted, found.remove(0)) else {
+            let mut newest = survivors::newest(tx, std::slice::from_ref(lookup)).await?;
+            let Some(mut survivor) = done.admit(&lookup.key, *if_deleted, newest.remove(0)) else {
                 continue;
             };
             if let Some(later) = self.later_protection(tx, lookup).await?
@@ -622,7 +630,7 @@ impl Apply for RecoveryStep {
                 done.fail(&lookup.key, &ENCRYPTED_SINCE);
                 continue;
             }
-            match self.put_back(tx, &bucket, &survivor).await {
+            match self.restore_survivor(tx, &bucket, &survivor).await {
                 Ok(()) => done.count(survivor),
                 // These errors occur before the command has written anything.
                 Err(

@@ -49,7 +49,8 @@ pub(crate) async fn fetch_all(tx: &mut Tx<'_>, reads: &[&SharedRead]) -> Result<
     for (member, read) in reads.iter().enumerate() {
         distinct.entry(&read.values).or_default().push(member);
     }
-    let column = |place: usize| Vec::from_iter(distinct.keys().map(|it| it[place].borrowed()));
+    let column =
+        |position: usize| Vec::from_iter(distinct.keys().map(|it| it[position].borrowed()));
     let columns = Vec::from_iter((0..reads[0].values.len()).map(column));
     if distinct.len() == 1 {
         let found = tx.fetch_checkable(reads[0].sql, &columns.concat()).await?;

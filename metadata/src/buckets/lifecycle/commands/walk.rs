@@ -66,14 +66,14 @@ impl Apply for WalkLifecycle {
         let (Some(row), Some(rules)) = (row, rules_of(tx, &bucket).await?) else {
             return Ok(Some(nothing));
         };
-        let place = WalkCursor {
+        let cursor = WalkCursor {
             key: row.optional_bytes(1)?,
             sequence: row.optional_number(2)?,
             upload: row.optional_uuid(3)?,
         };
         let walked = match row.text(0)?.as_str() {
-            "versions" => self.versions(tx, id, &rules, place).await?,
-            _ => self.uploads(tx, id, &rules, place).await?,
+            "versions" => self.versions(tx, id, &rules, cursor).await?,
+            _ => self.uploads(tx, id, &rules, cursor).await?,
         };
         Ok(Some(LifecycleWalk { bucket: id, walked }))
     }
@@ -85,12 +85,12 @@ impl WalkLifecycle {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         rules: &LifecycleRules,
-        place: WalkCursor,
+        cursor: WalkCursor,
     ) -> Result<u64> {
         let prefix = rules.common_prefix().as_bytes();
         // Read one extra row: only the next row shows whether a delete marker is its key's only
         // version.
-        let rows = self.versions_after(tx, bucket, prefix, &place).await?;
+        let rows = self.versions_after(tx, bucket, prefix, &cursor).await?;
         let day = tx.rules().day();
         let mut walked = 0;
         let mut end = None;
@@ -101,8 +101,8 @@ impl WalkLifecycle {
                 break;
             }
             let next_key = rows.get(index + 1).map(|next| next.bytes(1)).transpose()?;
-            let alone = next_key.as_ref() != Some(&key);
-            if let Some(due_ms) = look_at(rules, row, &key, alone, day)? {
+            let is_only_version = next_key.as_ref() != Some(&key);
+            if let Some(due_ms) = next_due_ms(rules, row, &key, is_only_version, day)? {
                 dating::advance(tx, &row.uuid(0)?, due_ms).await?;
             }
             walked += 1;
@@ -127,10 +127,10 @@ impl WalkLifecycle {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         prefix: &[u8],
-        place: &WalkCursor,
+        cursor: &WalkCursor,
     ) -> Result<Vec<Row>> {
         let limit = self.limit + 1;
-        let (Some(key), Some(sequence)) = (&place.key, place.sequence) else {
+        let (Some(key), Some(sequence)) = (&cursor.key, cursor.sequence) else {
             return tx
                 .fetch(
                     "SELECT uid, key, sequence, is_current, is_marker, size, last_modified_ms, \
@@ -148,14 +148,14 @@ impl WalkLifecycle {
                 values![bucket.0, key, sequence, limit],
             )
             .await?;
-        let room = limit - rows.len();
-        if room > 0 {
+        let remaining = limit - rows.len();
+        if remaining > 0 {
             let later = tx
                 .fetch(
                     "SELECT uid, key, sequence, is_current, is_marker, size, last_modified_ms, \
                      noncurrent_since_ms FROM versions WHERE bucket_id = $1 AND key > $2 \
                      ORDER BY key, sequence DESC LIMIT $3",
-                    values![bucket.0, key, room],
+                    values![bucket.0, key, remaining],
                 )
                 .await?;
             rows.extend(later);
@@ -178,11 +178,11 @@ impl WalkLifecycle {
         tx: &mut Tx<'_>,
         bucket: BucketId,
         rules: &LifecycleRules,
-        place: WalkCursor,
+        cursor: WalkCursor,
     ) -> Result<u64> {
         let mut rows = Vec::new();
         if rules.abort_uploads() {
-            rows = self.uploads_after(tx, bucket, &place).await?;
+            rows = self.uploads_after(tx, bucket, &cursor).await?;
         }
         let day = tx.rules().day();
         for row in &rows {
@@ -220,9 +220,9 @@ impl WalkLifecycle {
         &self,
         tx: &mut Tx<'_>,
         bucket: BucketId,
-        place: &WalkCursor,
+        cursor: &WalkCursor,
     ) -> Result<Vec<Row>> {
-        let (key, upload): (&[u8], &[u8]) = match (&place.key, &place.upload) {
+        let (key, upload): (&[u8], &[u8]) = match (&cursor.key, &cursor.upload) {
             (Some(key), Some(upload)) => (key, upload.as_bytes()),
             _ => (&[], &[]),
         };
@@ -233,17 +233,17 @@ impl WalkLifecycle {
 }
 
 /// Returns the due time of a version that the walk has read.
-fn look_at(
+fn next_due_ms(
     rules: &LifecycleRules,
     row: &Row,
     key: &[u8],
-    alone: bool,
+    is_only_version: bool,
     day: LifecycleDay,
 ) -> Result<Option<u64>> {
     let written_ms = row.number(6)?;
     let standing = match (row.truth(3)?, row.truth(4)?) {
         (true, false) => Standing::Current { written_ms },
-        (true, true) if alone => Standing::LoneMarker { written_ms },
+        (true, true) if is_only_version => Standing::LoneMarker { written_ms },
         (true, true) => Standing::MarkerAbove,
         (false, _) => Standing::Noncurrent {
             since_ms: row.number(7)?,

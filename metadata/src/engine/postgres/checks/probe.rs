@@ -122,7 +122,7 @@ async fn query(options: &PgConnectOptions, probe: &mut ServerProbe) -> Result<()
             Err(error) => tracing::debug!(%error, "can't read PostgreSQL's vitals"),
         }
     }
-    let _already_answered = connection.close().await;
+    let _close_result = connection.close().await;
     Ok(())
 }
 

@@ -6,14 +6,14 @@ use sqlx::PgConnection;
 const OLDEST_SERVER: i64 = 13_00_00;
 
 /// Reads the settings, and the current time in milliseconds since 1970.
-const LOOK: &str = "SELECT current_setting('server_version_num'), current_setting('fsync'), \
+const READ_SETTINGS: &str = "SELECT current_setting('server_version_num'), current_setting('fsync'), \
      current_setting('full_page_writes'), current_setting('synchronous_commit'), \
      current_setting('server_encoding'), current_setting('synchronous_standby_names'), \
      CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT), \
      COALESCE(current_setting('holdfast.single_site', true), ''), \
      COALESCE(current_setting('holdfast.server', true), '')";
 
-/// A server's settings and time, in the column order of [`LOOK`].
+/// A server's settings and time, in the column order of [`READ_SETTINGS`].
 pub(crate) struct ServerSettings(
     (
         String,
@@ -30,7 +30,10 @@ pub(crate) struct ServerSettings(
 
 impl ServerSettings {
     pub(crate) async fn at(connection: &mut PgConnection) -> Result<Self, sqlx::Error> {
-        sqlx::query_as(LOOK).fetch_one(connection).await.map(Self)
+        sqlx::query_as(READ_SETTINGS)
+            .fetch_one(connection)
+            .await
+            .map(Self)
     }
 
     /// Returns the server's time, in milliseconds since 1970.

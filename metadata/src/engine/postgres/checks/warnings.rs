@@ -13,7 +13,7 @@ const LIMIT_LOCK: i32 = 0x6866_636e;
 
 /// Number of connections that a process has outside its pool: one that watches the leader, and one
 /// that tests whether standbys confirm commits.
-const BESIDE_POOL: u32 = 2;
+const OUTSIDE_POOL: u32 = 2;
 
 /// Connections left free for status probes and for a starting process.
 const SPARE: i64 = 2;
@@ -66,7 +66,7 @@ const FACTS: &str = concat!(
 type Facts = (i64, bool, bool, bool, String, i64, i64, i64, i64);
 
 /// The result of [`check`].
-pub(crate) struct Checked {
+pub(crate) struct SettingsReport {
     pub(crate) warnings: Vec<String>,
     /// No standby is connected, or a commit has waited for one for seconds: a frozen standby stays connected.
     pub(crate) lacks_standby: bool,
@@ -83,7 +83,7 @@ pub(crate) async fn announce_limit(
     connection: &mut PgConnection,
     pool_size: u32,
 ) -> Result<(), sqlx::Error> {
-    let limit = i32::try_from(pool_size.saturating_add(BESIDE_POOL)).unwrap_or(i32::MAX);
+    let limit = i32::try_from(pool_size.saturating_add(OUTSIDE_POOL)).unwrap_or(i32::MAX);
     let lock = sqlx::query("SELECT pg_try_advisory_lock_shared($1, $2)");
     let locked = lock.bind(LIMIT_LOCK).bind(limit).execute(connection);
     locked.await.map(drop)
@@ -95,7 +95,7 @@ pub(crate) async fn check(
     connection: &mut PgConnection,
     failover: Option<Failover>,
     pool_size: u32,
-) -> Result<Checked, sqlx::Error> {
+) -> Result<SettingsReport, sqlx::Error> {
     let facts = sqlx::query_as(FACTS).bind(i64::from(LIMIT_LOCK));
     let rows: Vec<Facts> = facts.fetch_all(connection).await?;
     let &(standbys, are_synchronous, is_commit_waiting, commits_wait, ..) =
@@ -118,17 +118,17 @@ pub(crate) async fn check(
         if wanted <= allowed {
             continue;
         }
-        let (of, setting) = match limit.as_str() {
+        let (scope, setting) = match limit.as_str() {
             "role" => (" from their role", "the role's CONNECTION LIMIT"),
             "database" => (" to their database", "the database's CONNECTION LIMIT"),
             _ => ("", "max_connections"),
         };
         warnings.push(format!(
             "Holdfast's processes ({processes}) may open {wanted} connections, but PostgreSQL accepts \
-             {allowed}{of}: each uses fewer, so requests may be slow or fail under load. Raise {setting}, or lower [metadata] connections"
+             {allowed}{scope}: each uses fewer, so requests may be slow or fail under load. Raise {setting}, or lower [metadata] connections"
         ));
     }
-    Ok(Checked {
+    Ok(SettingsReport {
         warnings,
         is_asynchronous,
         is_failover_settled,
@@ -143,7 +143,7 @@ fn pool_share(pool_size: u32, wanted: i64, available: i64) -> u32 {
     if wanted <= available {
         return pool_size;
     }
-    let beside = i64::from(BESIDE_POOL);
+    let beside = i64::from(OUTSIDE_POOL);
     let share = (i64::from(pool_size) + beside) * (available - SPARE) / wanted.max(1) - beside;
     u32::try_from(share).unwrap_or(0).max(MIN_SHARE)
 }

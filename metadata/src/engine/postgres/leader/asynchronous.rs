@@ -13,7 +13,7 @@ use super::hosts::LeaderIdentity;
 use crate::cluster::marks;
 use crate::config::Failover;
 use crate::engine::EngineContext;
-use crate::engine::postgres::checks::warnings::{self, Checked};
+use crate::engine::postgres::checks::warnings::{self, SettingsReport};
 use crate::error::{OpenError, Result};
 use crate::recovery::restore_points::rows::{ASYNCHRONOUS_ROW, PROMOTED};
 use crate::sql::{Connection, Tx};
@@ -48,9 +48,9 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new(leads: LeaderIdentity) -> Self {
+    pub(crate) fn new(identity: LeaderIdentity) -> Self {
         Self {
-            value: value_of(leads),
+            value: value_of(identity),
             may_exist: true,
         }
     }
@@ -60,14 +60,14 @@ impl Recorder {
     pub(super) async fn update(
         &mut self,
         connection: &mut PgConnection,
-        checked: &Checked,
+        checked: &SettingsReport,
     ) -> Result<(), sqlx::Error> {
         let sql = match checked {
-            Checked {
+            SettingsReport {
                 is_asynchronous: true,
                 ..
             } => INSERT,
-            Checked {
+            SettingsReport {
                 is_failover_settled: true,
                 ..
             } if self.may_exist => DELETE,
@@ -83,19 +83,19 @@ impl Recorder {
 /// Starts the hold if a new leader was an asynchronous standby. Returns whether the hold is in effect.
 pub(crate) async fn check(
     connection: &mut PgConnection,
-    leads: LeaderIdentity,
+    identity: LeaderIdentity,
     engine_context: &EngineContext,
 ) -> Result<bool> {
     let read = sqlx::query_scalar(READ).bind(ASYNCHRONOUS_ROW);
     let value: Option<String> = read.fetch_optional(&mut *connection).await?;
-    let Some(value) = value.filter(|it| *it != value_of(leads)) else {
+    let Some(value) = value.filter(|it| *it != value_of(identity)) else {
         return Ok(false);
     };
     if value == PROMOTED {
         return Ok(true);
     }
-    let timeline = value.strip_prefix(&format!("{}.", leads.system));
-    if timeline.is_none_or(|it| it.parse().is_ok_and(|it: i64| it > leads.timeline)) {
+    let timeline = value.strip_prefix(&format!("{}.", identity.system));
+    if timeline.is_none_or(|it| it.parse().is_ok_and(|it: i64| it > identity.timeline)) {
         // The row came from a dump or from a PostgreSQL upgrade.
         let delete = sqlx::query(DELETE).bind(ASYNCHRONOUS_ROW).bind(value);
         delete.execute(connection).await?;
@@ -118,6 +118,6 @@ pub(crate) async fn hold(tx: &mut Tx<'_>) -> Result<()> {
     marks::commands::set(tx, ASYNCHRONOUS_ROW, PROMOTED).await
 }
 
-fn value_of(leads: LeaderIdentity) -> String {
-    format!("{}.{}", leads.system, leads.timeline)
+fn value_of(identity: LeaderIdentity) -> String {
+    format!("{}.{}", identity.system, identity.timeline)
 }

@@ -8,7 +8,7 @@
 
 use sqlx::{AssertSqlSafe, PgConnection};
 
-use crate::engine::postgres::notices::hearing;
+use crate::engine::postgres::notices::with_warning;
 use crate::objects::outcomes::BARRIER;
 use crate::sql::buffer::{HIDE_WARNINGS, SHOW_WARNINGS};
 
@@ -16,6 +16,7 @@ use crate::sql::buffer::{HIDE_WARNINGS, SHOW_WARNINGS};
 /// the connection must be closed.
 pub(crate) async fn commit(connection: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
     let sql = format!("BEGIN; {HIDE_WARNINGS}{BARRIER}; {SHOW_WARNINGS}COMMIT");
-    let (committed, warning) = hearing(sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection)).await;
+    let (committed, warning) =
+        with_warning(sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection)).await;
     committed.map(|_| warning)
 }

@@ -31,10 +31,10 @@ use crate::error::OpenError;
 const STATEMENTS: usize = 256;
 
 /// How long a server may take to respond before it counts as offline.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval at which the other servers are checked for having become the leader.
-const EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to wait for the other hosts after one has responded as leader. The wait is needed
 /// because a former leader may still claim to lead. It is short because a dead machine never
@@ -43,7 +43,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// The hosts of a PostgreSQL URL.
 pub(crate) struct Hosts {
-    each: Vec<PgConnectOptions>,
+    options_by_host: Vec<PgConnectOptions>,
     /// The regions of the hosts and their standbys, if configured.
     servers: Vec<DatabaseServer>,
     /// The system identifier of the first leader, which its standbys share. Set only if several
@@ -65,30 +65,32 @@ pub(crate) struct LeaderIdentity {
 }
 
 /// The leader, and a connection to it.
-pub(crate) struct Found {
+pub(crate) struct FoundLeader {
     pub(crate) connection: PgConnection,
     pub(crate) options: PgConnectOptions,
     /// The leader's index among the hosts.
     host: usize,
-    pub(crate) leads: LeaderIdentity,
+    pub(crate) identity: LeaderIdentity,
 }
 
 /// Reads whether a server is a standby. If `$1` is true, also reads its timeline and system
 /// identifier.
-const WHO: &str = "SELECT pg_is_in_recovery(), \
+const READ_IDENTITY: &str = "SELECT pg_is_in_recovery(), \
      CASE WHEN pg_is_in_recovery() OR NOT $1 THEN 0 ELSE CAST(CAST('x' || \
      substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8) AS BIT(32)) AS BIGINT) END, \
      CASE WHEN $1 THEN (SELECT system_identifier FROM pg_control_system()) ELSE 0 END";
 
 /// Queries a server's identity. Returns `None` for a standby.
-async fn who(
+async fn query_identity(
     connection: &mut PgConnection,
     in_full: bool,
 ) -> Result<Option<LeaderIdentity>, NoLeader> {
-    let asked = sqlx::query_as(WHO).bind(in_full).fetch_one(connection);
-    let answer = timeout(PATIENCE, asked).await;
+    let querying = sqlx::query_as(READ_IDENTITY)
+        .bind(in_full)
+        .fetch_one(connection);
+    let response = timeout(RESPONSE_TIMEOUT, querying).await;
     let (is_standby, timeline, system): (bool, i64, i64) =
-        answer.map_err(|_| NoLeader::Silent)??;
+        response.map_err(|_| NoLeader::Silent)??;
     Ok((!is_standby).then_some(LeaderIdentity { timeline, system }))
 }
 
@@ -96,13 +98,17 @@ impl Hosts {
     /// Parses the hosts of a URL.
     pub(crate) fn parse(url: &str) -> Result<Self, OpenError> {
         let options = postgres_url::options(url);
-        let each = options.ok_or_else(|| OpenError::Address(postgres_url::shown(url)))?;
-        let each = postgres_url::with_tls(url, each).map_err(OpenError::Unsafe)?;
-        let each = each.into_iter().map(|one| one.disable_statement_logging());
+        let options_by_host =
+            options.ok_or_else(|| OpenError::Address(postgres_url::shown(url)))?;
+        let options_by_host =
+            postgres_url::with_tls(url, options_by_host).map_err(OpenError::Unsafe)?;
+        let options_by_host = options_by_host
+            .into_iter()
+            .map(|one| one.disable_statement_logging());
         Ok(Self {
-            failover: (each.len() > 1).then_some(Failover::Standbys),
+            failover: (options_by_host.len() > 1).then_some(Failover::Standbys),
             timelines: Mutex::default(),
-            each: each.collect(),
+            options_by_host: options_by_host.collect(),
             servers: Vec::new(),
             system: OnceLock::new(),
         })
@@ -111,8 +117,10 @@ impl Hosts {
     /// Adds the session settings for connections that run commands and queries.
     pub(crate) fn with_settings(mut self) -> Self {
         let deadline_ms = DEADLINE.as_millis().to_string();
-        let each = self.each.into_iter();
-        self.each = each.map(|one| with_settings(one, &deadline_ms)).collect();
+        let options_by_host = self.options_by_host.into_iter();
+        self.options_by_host = options_by_host
+            .map(|one| with_settings(one, &deadline_ms))
+            .collect();
         self
     }
 
@@ -139,22 +147,22 @@ impl Hosts {
     }
 
     /// Records that requests may use this leader: from now on no earlier timeline is followed.
-    pub(super) fn record_use(&self, leads: LeaderIdentity) {
+    pub(super) fn record_use(&self, identity: LeaderIdentity) {
         let mut timelines = self.timelines.lock();
-        let used = timelines.entry(leads.system).or_default();
-        *used = leads.timeline.max(*used);
+        let used = timelines.entry(identity.system).or_default();
+        *used = identity.timeline.max(*used);
     }
 
     /// Returns whether this leader may be a promoted standby of one that this process has used.
     /// This is assumed for a server that hides its timeline.
-    pub(super) fn may_be_promoted(&self, leads: LeaderIdentity) -> bool {
-        let used = self.timelines.lock().get(&leads.system).copied();
-        used.is_some_and(|used| used < leads.timeline || leads.timeline == 0)
+    pub(super) fn may_be_promoted(&self, identity: LeaderIdentity) -> bool {
+        let used = self.timelines.lock().get(&identity.system).copied();
+        used.is_some_and(|used| used < identity.timeline || identity.timeline == 0)
     }
 
     /// Adds the configured region of each server.
     pub(crate) fn with_servers(mut self, servers: &[DatabaseServer]) -> Result<Self, OpenError> {
-        servers::check(servers, &self.each).map_err(OpenError::Servers)?;
+        servers::check(servers, &self.options_by_host).map_err(OpenError::Servers)?;
         self.servers = servers.to_vec();
         Ok(self)
     }
@@ -166,8 +174,8 @@ impl Hosts {
     /// Returns the servers of which a new leader needs a majority. Empty if they are unknown, as
     /// with two servers and an external witness.
     pub(crate) fn voters(&self) -> &[PgConnectOptions] {
-        match self.has_servers() && self.each.len() > 2 {
-            true => &self.each,
+        match self.has_servers() && self.options_by_host.len() > 2 {
+            true => &self.options_by_host,
             false => &[],
         }
     }
@@ -176,7 +184,7 @@ impl Hosts {
     pub(crate) fn in_region(&self, region: &Region) -> Vec<(String, PgConnectOptions)> {
         // A query on a standby can hold up replay, and with it the leader's commits.
         let limits = ["statement_timeout", "idle_in_transaction_session_timeout"]
-            .map(|name| (name, PATIENCE.as_millis()));
+            .map(|name| (name, RESPONSE_TIMEOUT.as_millis()));
         let nearby = self
             .servers
             .iter()
@@ -185,7 +193,7 @@ impl Hosts {
             .filter_map(|server| {
                 Some((
                     server.name.clone(),
-                    server.options(&self.each)?.options(limits),
+                    server.options(&self.options_by_host)?.options(limits),
                 ))
             })
             .collect()
@@ -193,7 +201,13 @@ impl Hosts {
 
     /// See [`crate::Metadata::probe_database`].
     pub(crate) async fn probe(&self, limit: Duration) -> DatabaseProbe {
-        probe::probe(&self.each, &self.servers, self.needs_standby(), limit).await
+        probe::probe(
+            &self.options_by_host,
+            &self.servers,
+            self.needs_standby(),
+            limit,
+        )
+        .await
     }
 
     pub(crate) fn standby_rule(&self, leader: &PgConnectOptions) -> Option<StandbyRule> {
@@ -203,25 +217,25 @@ impl Hosts {
     /// Returns the reason why the settings of `leader` could lose commits, if there is one.
     pub(crate) fn trouble(
         &self,
-        look: &ServerSettings,
+        settings: &ServerSettings,
         leader: &PgConnectOptions,
     ) -> Option<String> {
         match self.standby_rule(leader) {
-            Some(rule) if rule.is_waived(look.single_site()) => look.trouble(false),
+            Some(rule) if rule.is_waived(settings.single_site()) => settings.trouble(false),
             // The other region has left the configuration, and no new standby has joined yet.
-            None if look.has_taken_over() => look.trouble(false),
-            rule => look
+            None if settings.has_taken_over() => settings.trouble(false),
+            rule => settings
                 .trouble(self.needs_standby())
-                .or_else(|| rule?.violation(look.standbys())),
+                .or_else(|| rule?.violation(settings.standbys())),
         }
     }
 
     const fn are_several(&self) -> bool {
-        self.each.len() > 1
+        self.options_by_host.len() > 1
     }
 
     /// Connects to the leader. Waits for a server that is starting, or for a new leader.
-    pub(crate) async fn wait_for_leader(&self) -> Result<Found, NoLeader> {
+    pub(crate) async fn wait_for_leader(&self) -> Result<FoundLeader, NoLeader> {
         tokio::select! {
             biased;
             found = self.find_repeatedly() => found,
@@ -229,11 +243,11 @@ impl Hosts {
         }
     }
 
-    async fn find_repeatedly(&self) -> Result<Found, NoLeader> {
+    async fn find_repeatedly(&self) -> Result<FoundLeader, NoLeader> {
         let deadline = Instant::now() + DEADLINE;
         loop {
             match self.find(|_| {}).await {
-                Err(error) if Instant::now() < deadline && self.may_come(&error) => {
+                Err(error) if Instant::now() < deadline && self.is_temporary(&error) => {
                     sleep(Duration::from_millis(100)).await;
                 }
                 found => return found,
@@ -254,7 +268,7 @@ impl Hosts {
         Ok((leader.connection, leader.options))
     }
 
-    fn may_come(&self, error: &NoLeader) -> bool {
+    fn is_temporary(&self, error: &NoLeader) -> bool {
         match error {
             // The server is starting or out of connections. Other errors, such as a wrong password,
             // are permanent.
@@ -297,23 +311,24 @@ impl Hosts {
     /// A distant or busy leader responds seconds after a nearby standby, so every host gets its
     /// full timeout. Meanwhile the others are queried again, and `report` is called each time that
     /// none of them leads.
-    pub(crate) async fn find(&self, report: impl Fn(&NoLeader)) -> Result<Found, NoLeader> {
-        let ask = |host: usize, pause: Option<Duration>| async move {
+    pub(crate) async fn find(&self, report: impl Fn(&NoLeader)) -> Result<FoundLeader, NoLeader> {
+        let query_after_pause = |host: usize, pause: Option<Duration>| async move {
             if let Some(pause) = pause {
                 sleep(pause).await;
             }
-            (host, self.ask(host).await)
+            (host, self.query_host(host).await)
         };
-        let hosts = 0..self.each.len();
+        let hosts = 0..self.options_by_host.len();
         let mut silent: HashSet<_> = hosts.clone().collect();
-        let mut asked: FuturesUnordered<_> = hosts.map(|host| ask(host, None)).collect();
+        let mut querying: FuturesUnordered<_> =
+            hosts.map(|host| query_after_pause(host, None)).collect();
         let (mut leaders, mut failed) = (Vec::new(), NoLeader::Silent);
-        let mut until = Instant::now() + 2 * PATIENCE;
+        let mut until = Instant::now() + 2 * RESPONSE_TIMEOUT;
         while !silent.is_empty()
-            && let Ok(Some((host, answer))) = timeout_at(until, asked.next()).await
+            && let Ok(Some((host, response))) = timeout_at(until, querying.next()).await
         {
             let is_repeated = !silent.remove(&host);
-            match answer {
+            match response {
                 Ok(found) => {
                     until = until.min(Instant::now() + GRACE);
                     leaders.push(found);
@@ -324,45 +339,47 @@ impl Hosts {
                 Err(error) => failed = error,
             }
             if leaders.is_empty() {
-                asked.push(ask(host, Some(EVERY)));
+                querying.push(query_after_pause(host, Some(POLL_INTERVAL)));
                 if is_repeated {
                     report(&failed);
                 }
             }
         }
-        leaders.sort_by_key(|found| found.leads.timeline);
+        leaders.sort_by_key(|found| found.identity.timeline);
         let leader = leaders.pop().ok_or(failed)?;
         // With a single host name, a major upgrade may change the system identifier.
         if self.are_several() {
-            let system = leader.leads.system;
-            if leaders.iter().any(|found| found.leads.system != system) {
-                return Err(NoLeader::Strangers);
+            let system = leader.identity.system;
+            if leaders.iter().any(|found| found.identity.system != system) {
+                return Err(NoLeader::DifferentSystems);
             }
             if *self.system.get_or_init(|| system) != system {
                 return Err(NoLeader::Replaced);
             }
         }
-        let used = self.timelines.lock().get(&leader.leads.system).copied();
-        let found = leader.leads.timeline;
+        let used = self.timelines.lock().get(&leader.identity.system).copied();
+        let found = leader.identity.timeline;
         if let Some(used) = used.filter(|used| *used > found) {
             return Err(NoLeader::OlderTimeline { found, used });
         }
         match leaders.pop() {
-            Some(other) if other.leads.timeline == leader.leads.timeline => Err(NoLeader::Two),
+            Some(other) if other.identity.timeline == leader.identity.timeline => {
+                Err(NoLeader::TwoLeaders)
+            }
             // Another process may read from the former leader until its next check.
             Some(_) => {
-                sleep(2 * EVERY).await;
+                sleep(2 * POLL_INTERVAL).await;
                 Ok(leader)
             }
             None => Ok(leader),
         }
     }
 
-    async fn ask(&self, host: usize) -> Result<Found, NoLeader> {
-        let options = &self.each[host];
-        let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
+    async fn query_host(&self, host: usize) -> Result<FoundLeader, NoLeader> {
+        let options = &self.options_by_host[host];
+        let connecting = timeout(RESPONSE_TIMEOUT, postgres_url::connect(options)).await;
         let mut connection = connecting.map_err(|_| NoLeader::Silent)??;
-        let leads = match who(&mut connection, true).await {
+        let identity = match query_identity(&mut connection, true).await {
             // Following a standby's promotion safely needs the timeline.
             Err(NoLeader::Failed(error)) if self.needs_standby() && refused::is_refusal(&error) => {
                 return Err(NoLeader::NoTimeline(error));
@@ -370,12 +387,12 @@ impl Hosts {
             Err(NoLeader::Failed(error))
                 if refused::skip("the timeline, which reveals a restored database", &error) =>
             {
-                who(&mut connection, false).await?
+                query_identity(&mut connection, false).await?
             }
-            leads => leads?,
+            identity => identity?,
         };
-        Ok(Found {
-            leads: leads.ok_or(NoLeader::Standbys)?,
+        Ok(FoundLeader {
+            identity: identity.ok_or(NoLeader::Standbys)?,
             connection,
             options: options.clone(),
             host,
@@ -384,52 +401,56 @@ impl Hosts {
 
     /// Returns a future that completes when another server becomes the leader. `leader` itself may
     /// be cut off without knowing it.
-    pub(super) fn rival(&self, leader: &Found) -> BoxFuture<'static, ()> {
-        let ours = leader.leads.timeline;
-        let others = self.each.iter().enumerate();
+    pub(super) fn await_other_leader(&self, leader: &FoundLeader) -> BoxFuture<'static, ()> {
+        let our_timeline = leader.identity.timeline;
+        let others = self.options_by_host.iter().enumerate();
         let others = others.filter(|(host, _)| *host != leader.host);
-        let mut rivals: Vec<BoxFuture<'static, ()>> = others
-            .map(|(_, options)| Box::pin(until_it_leads(options.clone(), ours)) as _)
+        let mut other_leaders: Vec<BoxFuture<'static, ()>> = others
+            .map(|(_, options)| Box::pin(await_promotion(options.clone(), our_timeline)) as _)
             .collect();
         if self.needs_standby() && !self.are_several() {
-            let moved = until_the_name_moves(leader.options.clone(), ours);
-            rivals.push(Box::pin(moved));
+            let moved = await_later_timeline(leader.options.clone(), our_timeline);
+            other_leaders.push(Box::pin(moved));
         }
-        if rivals.is_empty() || mutant::active(Mutant::StaleLease) {
+        if other_leaders.is_empty() || mutant::active(Mutant::StaleLease) {
             return Box::pin(std::future::pending());
         }
         Box::pin(async move {
-            select_all(rivals).await;
+            select_all(other_leaders).await;
         })
     }
 }
 
 /// Polls one server until it leads, reusing one connection for as long as that works.
-async fn until_it_leads(options: PgConnectOptions, after: i64) {
+async fn await_promotion(options: PgConnectOptions, after: i64) {
     loop {
-        if let Ok(Ok(mut connection)) = timeout(PATIENCE, postgres_url::connect(&options)).await {
-            while let Ok(leads) = who(&mut connection, true).await {
-                if leads.is_some_and(|leads| leads.timeline >= after) {
+        if let Ok(Ok(mut connection)) =
+            timeout(RESPONSE_TIMEOUT, postgres_url::connect(&options)).await
+        {
+            while let Ok(identity) = query_identity(&mut connection, true).await {
+                if identity.is_some_and(|identity| identity.timeline >= after) {
                     return;
                 }
-                sleep(EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
-        sleep(EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Polls the host name until it leads to a later timeline. Each poll uses a new connection, because
 /// a proxy leaves existing connections at the former leader.
-async fn until_the_name_moves(options: PgConnectOptions, ours: i64) {
+async fn await_later_timeline(options: PgConnectOptions, our_timeline: i64) {
     loop {
-        sleep(EVERY).await;
-        if let Ok(Ok(mut connection)) = timeout(PATIENCE, postgres_url::connect(&options)).await {
-            let leads = who(&mut connection, true).await;
-            if matches!(leads, Ok(Some(leads)) if leads.timeline > ours) {
+        sleep(POLL_INTERVAL).await;
+        if let Ok(Ok(mut connection)) =
+            timeout(RESPONSE_TIMEOUT, postgres_url::connect(&options)).await
+        {
+            let identity = query_identity(&mut connection, true).await;
+            if matches!(identity, Ok(Some(identity)) if identity.timeline > our_timeline) {
                 return;
             }
-            let _ = timeout(PATIENCE, connection.close()).await;
+            let _ = timeout(RESPONSE_TIMEOUT, connection.close()).await;
         }
     }
 }

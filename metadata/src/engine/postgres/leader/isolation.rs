@@ -14,8 +14,8 @@ use sqlx::Connection as _;
 use sqlx::postgres::PgConnectOptions;
 use tokio::time::{sleep, timeout};
 
-use super::Seen;
-use super::hosts::{Hosts, PATIENCE};
+use super::LeaderState;
+use super::hosts::{Hosts, RESPONSE_TIMEOUT};
 use crate::config::postgres_url;
 
 pub(super) const CUT_OFF: &str =
@@ -27,11 +27,11 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(2);
 
 /// Checks periodically whether the region is cut off. Runs until it is dropped.
-pub(crate) async fn watch(hosts: Arc<Hosts>, seen: Arc<Seen>) {
+pub(crate) async fn watch(hosts: Arc<Hosts>, leader_state: Arc<LeaderState>) {
     loop {
         sleep(CHECK_EVERY).await;
-        let is_cut_off = seen.misses_leader() && is_majority_silent(hosts.voters()).await;
-        seen.set_cut_off(is_cut_off);
+        let is_cut_off = leader_state.misses_leader() && is_majority_silent(hosts.voters()).await;
+        leader_state.set_cut_off(is_cut_off);
     }
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn watch(hosts: Arc<Hosts>, seen: Arc<Seen>) {
 pub(super) async fn detect(hosts: &Hosts) {
     sleep(FIRST_CHECK_AFTER).await;
     while !is_majority_silent(hosts.voters()).await {
-        sleep(PATIENCE).await;
+        sleep(RESPONSE_TIMEOUT).await;
     }
 }
 
@@ -49,7 +49,7 @@ async fn is_majority_silent(servers: &[PgConnectOptions]) -> bool {
 }
 
 async fn responds(server: &PgConnectOptions) -> bool {
-    match timeout(PATIENCE, postgres_url::connect(server)).await {
+    match timeout(RESPONSE_TIMEOUT, postgres_url::connect(server)).await {
         Ok(Ok(connection)) => {
             let _ = timeout(CHECK_EVERY, connection.close()).await;
             true

@@ -1,7 +1,7 @@
 //! The reasons why no PostgreSQL leader can be used, as reported in the log, to clients and at
 //! startup.
 
-use super::{AWAY, isolation};
+use super::{OFFLINE, isolation};
 use crate::config::postgres_url;
 use crate::engine::postgres::checks::pooler;
 use crate::engine::servers::ConnectFailure;
@@ -49,10 +49,10 @@ pub(crate) enum NoLeader {
     Standbys,
     /// Two servers claim to lead on the same timeline. One must be stopped.
     #[error("two PostgreSQL servers both claim to be the leader: stop one of them")]
-    Two,
+    TwoLeaders,
     /// The servers have different system identifiers. The URL must be corrected.
     #[error("the URL names PostgreSQL servers that do not belong to the same replication cluster")]
-    Strangers,
+    DifferentSystems,
     /// All servers were recreated since this process started.
     #[error(
         "PostgreSQL was replaced by another installation since this process started. If that has \
@@ -65,10 +65,12 @@ impl NoLeader {
     /// The reason for clients, which names no host or role.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Self::Failed(error) => ConnectFailure::of(error).map_or(AWAY, ConnectFailure::reason),
+            Self::Failed(error) => {
+                ConnectFailure::of(error).map_or(OFFLINE, ConnectFailure::reason)
+            }
             Self::Certificate(_) => ConnectFailure::Certificate.reason(),
             Self::Pooler => pooler::UNSUPPORTED,
-            _ => AWAY,
+            _ => OFFLINE,
         }
     }
 }

@@ -19,7 +19,7 @@ use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{SHARE, Seen, barrier, pin};
+use super::{LeaderState, SHARE, barrier, pin};
 use crate::config::postgres_url;
 use crate::engine::postgres::checks::settings::ServerSettings;
 use crate::engine::postgres::checks::standby_rule::StandbyRule;
@@ -37,19 +37,19 @@ const TAKE_SLOT: &str =
 /// Renews the lease on the server that has `marker`, until the future is dropped. `slot` is a lock
 /// number unique to this process.
 pub(crate) async fn keep(
-    seen: Arc<Seen>,
+    leader_state: Arc<LeaderState>,
     options: PgConnectOptions,
     rule: Option<StandbyRule>,
     marker: i64,
     slot: i64,
 ) {
-    let Some(rule) = rule.filter(|_| seen.needs_lease()) else {
+    let Some(rule) = rule.filter(|_| leader_state.needs_lease()) else {
         return;
     };
     loop {
         if let Ok(Ok(Some(mut connection))) = timeout(TERM, connect(&options, marker, slot)).await {
             renew(&mut connection, &rule, |until| {
-                seen.extend_lease(marker, until)
+                leader_state.extend_lease(marker, until)
             })
             .await;
             tracing::warn!(
@@ -100,11 +100,11 @@ async fn renew(
 /// Returns whether the settings satisfy `rule`. This is a separate statement, because a backend
 /// applies a reload only between the client's messages.
 async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> Option<bool> {
-    let look = timeout(TERM, ServerSettings::at(connection))
+    let settings = timeout(TERM, ServerSettings::at(connection))
         .await
         .ok()?
         .ok()?;
-    Some(rule.is_waived(look.single_site()) || rule.violation(look.standbys()).is_none())
+    Some(rule.is_waived(settings.single_site()) || rule.violation(settings.standbys()).is_none())
 }
 
 /// Commits a barrier and returns the new end of the lease. Returns `None` after a warning, because

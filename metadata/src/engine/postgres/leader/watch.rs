@@ -27,10 +27,10 @@ use uuid::Uuid;
 
 use super::acknowledged::Acknowledged;
 use super::asynchronous::{self, Recorder};
-use super::hosts::{Found, Hosts, LeaderIdentity, PATIENCE};
+use super::hosts::{FoundLeader, Hosts, LeaderIdentity, RESPONSE_TIMEOUT};
 use super::no_leader::NoLeader;
 use super::progress::RECORD_TIMELINE;
-use super::{AWAY, SHARE, Seen, barrier, pin, read_lease};
+use super::{LeaderState, OFFLINE, SHARE, barrier, pin, read_lease};
 use crate::config::postgres_url;
 use crate::engine::EngineContext;
 use crate::engine::postgres::checks::settings::ServerSettings;
@@ -40,7 +40,7 @@ use crate::engine::sole_server::{Claim, Sharing, SoleServer};
 use crate::error::OpenError;
 
 /// The interval between checks of the leader.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the warnings are brought up to date.
 const WARN_EVERY: Duration = Duration::from_secs(5);
@@ -55,18 +55,18 @@ const EMPTY: &str = "the database in PostgreSQL was replaced by an empty one, or
 const NO_TABLE: &str = "42P01";
 
 /// A request for the lock that a serving process needs, with the channel for the response.
-pub(crate) struct Ask {
+pub(crate) struct LockRequest {
     pub(crate) sharing: Sharing,
-    pub(crate) answer: oneshot::Sender<Result<SoleServer, OpenError>>,
+    pub(crate) response: oneshot::Sender<Result<SoleServer, OpenError>>,
 }
 
 /// The task that watches the leader.
 pub(crate) struct Watch {
     pub(crate) hosts: Arc<Hosts>,
-    pub(crate) seen: Arc<Seen>,
+    pub(crate) leader_state: Arc<LeaderState>,
     pub(crate) engine_context: EngineContext,
     pub(crate) acknowledged: Arc<Acknowledged>,
-    pub(crate) asks: mpsc::Receiver<Ask>,
+    pub(crate) lock_requests: mpsc::Receiver<LockRequest>,
     pub(crate) closed: CancellationToken,
     pub(crate) claim: Option<Claim>,
 }
@@ -74,14 +74,14 @@ pub(crate) struct Watch {
 /// Why the watch of a server ended.
 enum End {
     /// The leader must be searched for again.
-    Gone,
+    LeaderLost,
     /// The watch is no longer needed.
     Closed,
 }
 
 impl Watch {
     /// Runs until the engine is closed and the lock has been released.
-    pub(crate) async fn run(mut self, first: Found) {
+    pub(crate) async fn run(mut self, first: FoundLeader) {
         let (mut found, lease_slot) = (Some(first), random_lock());
         loop {
             if let Some(leader) = found.take() {
@@ -95,25 +95,33 @@ impl Watch {
             if self.may_end() {
                 return;
             }
-            let report = |it: &NoLeader| self.seen.away(&it.to_string(), it.reason());
+            let report =
+                |it: &NoLeader| self.leader_state.mark_offline(&it.to_string(), it.reason());
             match self.hosts.find(report).await {
                 Ok(leader) => found = Some(leader),
                 Err(error) => {
                     self.report(&error);
-                    let woken = self.seen.woken();
+                    let check_requested = self.leader_state.check_requested();
                     // A request can shorten the pause, but not below a fifth of the interval.
-                    let _ = timeout(EVERY, async { tokio::join!(woken, sleep(EVERY / 5)) }).await;
+                    let _ = timeout(CHECK_INTERVAL, async {
+                        tokio::join!(check_requested, sleep(CHECK_INTERVAL / 5))
+                    })
+                    .await;
                 }
             }
         }
     }
 
     fn report(&self, error: &NoLeader) {
-        let why = error.to_string();
+        let reason = error.to_string();
         match error {
-            NoLeader::OlderTimeline { .. } | NoLeader::Replaced => self.seen.unusable(&why, &why),
-            _ if self.hosts.is_refusal(error) => self.seen.unusable(&why, error.reason()),
-            _ => self.seen.away(&why, error.reason()),
+            NoLeader::OlderTimeline { .. } | NoLeader::Replaced => {
+                self.leader_state.mark_unusable(&reason, &reason)
+            }
+            _ if self.hosts.is_refusal(error) => {
+                self.leader_state.mark_unusable(&reason, error.reason())
+            }
+            _ => self.leader_state.mark_offline(&reason, error.reason()),
         }
     }
 
@@ -122,58 +130,58 @@ impl Watch {
     }
 
     /// Watches a leader for as long as it leads and responds.
-    async fn follow(&mut self, found: Found, lease_slot: i64) -> End {
-        let mut rival = self.hosts.rival(&found);
-        let Found {
+    async fn follow(&mut self, found: FoundLeader, lease_slot: i64) -> End {
+        let mut other_leader = self.hosts.await_other_leader(&found);
+        let FoundLeader {
             mut connection,
             options,
-            leads,
+            identity,
             ..
         } = found;
-        let marked = timeout(PATIENCE, self.mark(&mut connection)).await;
+        let marked = timeout(RESPONSE_TIMEOUT, self.mark(&mut connection)).await;
         let Ok(Ok((marker, is_new))) = marked else {
-            return End::Gone;
+            return End::LeaderLost;
         };
         if is_new {
-            if !self.hosts.may_be_promoted(leads) {
+            if !self.hosts.may_be_promoted(identity) {
                 self.acknowledged.forget();
             }
-            self.seen
+            self.leader_state
                 .lead(&options, marker, self.hosts.standby_rule(&options));
             if let Some(claim) = &mut self.claim {
                 claim.server_changed();
             }
         } else {
-            self.seen.goes_on();
+            self.leader_state.mark_still_leading();
         }
         // Retake the lock before using the server, because other processes may have taken it
         // meanwhile.
         if let Some(claim) = &mut self.claim
-            && timeout(PATIENCE, claim.keep(&mut connection))
+            && timeout(RESPONSE_TIMEOUT, claim.keep(&mut connection))
                 .await
                 .is_err()
         {
-            return End::Gone;
+            return End::LeaderLost;
         }
-        let mut barrier = self.barrier(&options, marker, leads);
+        let mut barrier = self.barrier(&options, marker, identity);
         // The lease needs its own task, because it must be renewed while this task waits for the
         // leader.
         let rule = self.hosts.standby_rule(&options);
         let lease = read_lease::keep(
-            Arc::clone(&self.seen),
+            Arc::clone(&self.leader_state),
             options.clone(),
             rule,
             marker,
             lease_slot,
         );
         let _lease = AbortOnDropHandle::new(tokio::spawn(lease));
-        let (mut ticks, mut warning_ticks) = (interval(EVERY), interval(WARN_EVERY));
+        let (mut ticks, mut warning_ticks) = (interval(CHECK_INTERVAL), interval(WARN_EVERY));
         warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut pool_ticks = interval(CHECK_POOL_EVERY);
-        let mut recorder = Recorder::new(leads);
+        let mut recorder = Recorder::new(identity);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
-                self.seen.unusable(TAKEN, TAKEN);
+                self.leader_state.mark_unusable(TAKEN, TAKEN);
                 return End::Closed;
             }
             tokio::select! {
@@ -182,48 +190,48 @@ impl Watch {
                     let Some(claim) = self.claim.take() else {
                         continue;
                     };
-                    let given = timeout(PATIENCE, claim.give_up(&mut connection)).await;
+                    let given = timeout(RESPONSE_TIMEOUT, claim.give_up(&mut connection)).await;
                     if !matches!(given, Ok(Ok(()))) {
-                        return End::Gone;
+                        return End::LeaderLost;
                     }
                 }
                 () = self.closed.cancelled(), if self.claim.is_none() => {
                     // Close explicitly, so that the server need not detect the disconnect itself.
-                    let _ = timeout(PATIENCE, connection.close()).await;
+                    let _ = timeout(RESPONSE_TIMEOUT, connection.close()).await;
                     return End::Closed;
                 }
-                () = &mut rival => {
-                    self.seen.away("another server is now the leader", AWAY);
-                    return End::Gone;
+                () = &mut other_leader => {
+                    self.leader_state.mark_offline("another server is now the leader", OFFLINE);
+                    return End::LeaderLost;
                 }
-                confirmed = &mut barrier.under_way => {
-                    barrier.end(confirmed, &self.seen);
+                confirmed = &mut barrier.task => {
+                    barrier.end(confirmed, &self.leader_state);
                 }
-                Some(ask) = self.asks.recv() => {
-                    if timeout(PATIENCE, self.claim(ask, &mut connection)).await.is_err() {
-                        return End::Gone;
+                Some(request) = self.lock_requests.recv() => {
+                    if timeout(RESPONSE_TIMEOUT, self.claim(request, &mut connection)).await.is_err() {
+                        return End::LeaderLost;
                     }
                 }
                 _ = pool_ticks.tick() => {
-                    if timeout(PATIENCE, self.seen.check_pool(&mut connection)).await.is_err() {
-                        return End::Gone;
+                    if timeout(RESPONSE_TIMEOUT, self.leader_state.check_pool(&mut connection)).await.is_err() {
+                        return End::LeaderLost;
                     }
                     pool_ticks.reset();
                 }
                 _ = warning_ticks.tick() => {
-                    match timeout(PATIENCE, self.check_settings(&mut connection, &mut recorder)).await {
+                    match timeout(RESPONSE_TIMEOUT, self.check_settings(&mut connection, &mut recorder)).await {
                         Ok(Ok(())) => {}
                         // The next check detects whether the connection broke.
                         Ok(Err(error)) => tracing::debug!(%error, "can't check PostgreSQL's settings"),
-                        Err(_) => return End::Gone,
+                        Err(_) => return End::LeaderLost,
                     }
                 }
-                () = async { tokio::select! { _ = ticks.tick() => {} () = self.seen.woken() => {} } } => {
-                    if !self.look(&mut connection, &options).await {
-                        return End::Gone;
+                () = async { tokio::select! { _ = ticks.tick() => {} () = self.leader_state.check_requested() => {} } } => {
+                    if !self.check_leader(&mut connection, &options).await {
+                        return End::LeaderLost;
                     }
-                    if barrier.is_due(&self.seen) {
-                        barrier = self.barrier(&options, marker, leads);
+                    if barrier.is_due(&self.leader_state) {
+                        barrier = self.barrier(&options, marker, identity);
                     }
                 }
             }
@@ -235,18 +243,18 @@ impl Watch {
         connection: &mut PgConnection,
         recorder: &mut Recorder,
     ) -> Result<(), sqlx::Error> {
-        let (failover, pool_size) = (self.hosts.failover(), self.seen.pool_size());
+        let (failover, pool_size) = (self.hosts.failover(), self.leader_state.pool_size());
         let checked = warnings::check(connection, failover, pool_size).await?;
         let recorded = recorder.update(connection, &checked).await;
-        self.seen.warn(checked);
+        self.leader_state.warn(checked);
         recorded
     }
 
     /// Takes a share of the server's marker, or creates a marker. Returns the marker and whether it
     /// is new.
     async fn mark(&self, connection: &mut PgConnection) -> Result<(i64, bool), sqlx::Error> {
-        warnings::announce_limit(connection, self.seen.pool_size()).await?;
-        let known = self.seen.marker();
+        warnings::announce_limit(connection, self.leader_state.pool_size()).await?;
+        let known = self.leader_state.marker();
         let share = sqlx::query_scalar(SHARE).bind(known);
         if share.fetch_one(&mut *connection).await? {
             return Ok((known, false));
@@ -255,72 +263,89 @@ impl Watch {
     }
 
     /// Checks the leader's settings and clock. Returns whether it responds.
-    async fn look(&mut self, connection: &mut PgConnection, options: &PgConnectOptions) -> bool {
-        let asked = std::time::Instant::now();
-        let Ok(Ok(look)) = timeout(PATIENCE, ServerSettings::at(connection)).await else {
+    async fn check_leader(
+        &mut self,
+        connection: &mut PgConnection,
+        options: &PgConnectOptions,
+    ) -> bool {
+        let sent_at = std::time::Instant::now();
+        let Ok(Ok(settings)) = timeout(RESPONSE_TIMEOUT, ServerSettings::at(connection)).await
+        else {
             return false;
         };
         if let Some(clock) = &self.engine_context.database_clock {
-            clock.note(asked, look.now_ms());
+            clock.note(sent_at, settings.now_ms());
         }
-        let mut trouble = self.hosts.trouble(&look, options);
+        let mut trouble = self.hosts.trouble(&settings, options);
         // Settings of a role or database apply only to new connections, so check with a new one.
-        if self.seen.take_suspicion() || trouble.is_some() {
-            match timeout(PATIENCE, look_afresh(options)).await {
-                Ok(Ok(look)) => trouble = self.hosts.trouble(&look, options),
+        if self.leader_state.take_suspicion() || trouble.is_some() {
+            match timeout(RESPONSE_TIMEOUT, read_settings_afresh(options)).await {
+                Ok(Ok(settings)) => trouble = self.hosts.trouble(&settings, options),
                 _ => return false,
             }
         }
         if let Some(claim) = &mut self.claim
-            && timeout(PATIENCE, claim.keep(connection)).await.is_err()
+            && timeout(RESPONSE_TIMEOUT, claim.keep(connection))
+                .await
+                .is_err()
         {
             return false;
         }
-        self.seen.looked(trouble);
+        self.leader_state.record_check(trouble);
         true
     }
 
-    fn barrier(&self, options: &PgConnectOptions, marker: i64, leads: LeaderIdentity) -> Barrier {
+    fn barrier(
+        &self,
+        options: &PgConnectOptions,
+        marker: i64,
+        identity: LeaderIdentity,
+    ) -> Barrier {
         let (options, hosts) = (options.clone(), Arc::clone(&self.hosts));
-        let (seen, acknowledged) = (Arc::clone(&self.seen), Arc::clone(&self.acknowledged));
+        let (leader_state, acknowledged) = (
+            Arc::clone(&self.leader_state),
+            Arc::clone(&self.acknowledged),
+        );
         let engine_context = self.engine_context.clone();
-        let is_new = !seen.is_confirmed();
+        let is_new = !leader_state.is_confirmed();
         Barrier {
             // The barrier waits on a single connection for as long as no standby confirms it,
             // without reconnecting.
-            under_way: Box::pin(async move {
+            task: Box::pin(async move {
                 let memory = is_new.then_some((&*acknowledged, &engine_context));
-                let confirmed = confirm(&options, marker, leads, &hosts, memory).await;
+                let confirmed = confirm(&options, marker, identity, &hosts, memory).await;
                 match &confirmed {
                     Ok(is_held) => {
-                        seen.found_promoted.fetch_or(*is_held, Ordering::SeqCst);
-                        hosts.record_use(leads);
+                        leader_state
+                            .found_promoted
+                            .fetch_or(*is_held, Ordering::SeqCst);
+                        hosts.record_use(identity);
                     }
-                    Err(why) if why == EMPTY => seen.unusable(EMPTY, EMPTY),
-                    Err(why) => tracing::warn!(
-                        "can't confirm that the PostgreSQL leader's state is durable: {why}"
+                    Err(reason) if reason == EMPTY => leader_state.mark_unusable(EMPTY, EMPTY),
+                    Err(reason) => tracing::warn!(
+                        "can't confirm that the PostgreSQL leader's state is durable: {reason}"
                     ),
                 }
                 confirmed.is_ok()
             }),
-            doubts: self.seen.doubts(),
-            state: BarrierState::UnderWay,
+            doubtful_commits: self.leader_state.doubtful_commits(),
+            state: BarrierState::Running,
         }
     }
 
-    async fn claim(&mut self, ask: Ask, connection: &mut PgConnection) {
-        let mut claim = Claim::new(ask.sharing);
+    async fn claim(&mut self, request: LockRequest, connection: &mut PgConnection) {
+        let mut claim = Claim::new(request.sharing);
         let taken = match &self.claim {
             Some(_) => Err(OpenError::InUse("this process itself".to_owned())),
             None => claim.take(connection).await,
         };
-        let answer = taken.map(|()| {
+        let response = taken.map(|()| {
             let server = claim.server();
             self.claim = Some(claim);
             server
         });
         // If the requester is gone, dropping the response releases the lock.
-        let _ = ask.answer.send(answer);
+        let _ = request.response.send(response);
     }
 }
 
@@ -345,43 +370,43 @@ async fn released(claim: Option<&Claim>) {
     }
 }
 
-async fn look_afresh(options: &PgConnectOptions) -> Result<ServerSettings, sqlx::Error> {
+async fn read_settings_afresh(options: &PgConnectOptions) -> Result<ServerSettings, sqlx::Error> {
     let mut connection = postgres_url::connect(options).await?;
-    let look = ServerSettings::at(&mut connection).await?;
+    let settings = ServerSettings::at(&mut connection).await?;
     connection.close().await?;
-    Ok(look)
+    Ok(settings)
 }
 
 /// A running or finished barrier.
 struct Barrier {
-    under_way: BoxFuture<'static, bool>,
+    task: BoxFuture<'static, bool>,
     /// The count of doubtful commits when the barrier began. The barrier does not cover later ones.
-    doubts: u64,
+    doubtful_commits: u64,
     state: BarrierState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BarrierState {
-    UnderWay,
+    Running,
     Confirmed,
     Failed,
 }
 
 impl Barrier {
-    fn end(&mut self, is_confirmed: bool, seen: &Seen) {
-        self.under_way = Box::pin(std::future::pending());
+    fn end(&mut self, is_confirmed: bool, leader_state: &LeaderState) {
+        self.task = Box::pin(std::future::pending());
         self.state = BarrierState::Failed;
         if is_confirmed {
             self.state = BarrierState::Confirmed;
-            seen.believe(self.doubts);
+            leader_state.mark_confirmed(self.doubtful_commits);
         }
     }
 
     /// Returns whether another barrier is needed.
-    fn is_due(&self, seen: &Seen) -> bool {
+    fn is_due(&self, leader_state: &LeaderState) -> bool {
         match self.state {
-            BarrierState::UnderWay => false,
-            BarrierState::Confirmed => seen.doubts() != self.doubts,
+            BarrierState::Running => false,
+            BarrierState::Confirmed => leader_state.doubtful_commits() != self.doubtful_commits,
             BarrierState::Failed => true,
         }
     }
@@ -397,16 +422,19 @@ const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 async fn confirm(
     options: &PgConnectOptions,
     marker: i64,
-    leads: LeaderIdentity,
+    identity: LeaderIdentity,
     hosts: &Hosts,
     memory: Option<(&Acknowledged, &EngineContext)>,
 ) -> Result<bool, String> {
-    let connecting = timeout(PATIENCE, postgres_url::connect(options)).await;
+    let connecting = timeout(RESPONSE_TIMEOUT, postgres_url::connect(options)).await;
     let mut connection = connecting
         .map_err(|_| "no response".to_owned())?
-        .map_err(said)?;
+        .map_err(error_message)?;
     let share = sqlx::query_scalar(SHARE).bind(marker);
-    let is_marked: bool = share.fetch_one(&mut connection).await.map_err(said)?;
+    let is_marked: bool = share
+        .fetch_one(&mut connection)
+        .await
+        .map_err(error_message)?;
     if !is_marked {
         return Err("the address now leads to a different server".to_owned());
     }
@@ -414,41 +442,43 @@ async fn confirm(
     adopted.map_err(
         |error| match crate::engine::postgres::sql_state(&error).as_deref() {
             Some(NO_TABLE) => EMPTY.to_owned(),
-            _ => said(error),
+            _ => error_message(error),
         },
     )?;
     let mut is_held = false;
     if let Some((acknowledged, engine_context)) = memory {
         let checked = acknowledged.check(&mut connection, hosts.failover(), engine_context);
         checked.await.map_err(|error| error.to_string())?;
-        let checked = asynchronous::check(&mut connection, leads, engine_context);
+        let checked = asynchronous::check(&mut connection, identity, engine_context);
         is_held = checked.await.map_err(|error| error.to_string())?;
     }
     if !mutant::active(Mutant::SkipBarrier) {
         pin(&mut connection, hosts.needs_standby())
             .await
-            .map_err(said)?;
-        if hosts.has_servers() && leads.timeline != 0 {
+            .map_err(error_message)?;
+        if hosts.has_servers() && identity.timeline != 0 {
             let recording = sqlx::query(RECORD_TIMELINE).execute(&mut connection);
-            recording.await.map_err(said)?;
+            recording.await.map_err(error_message)?;
         }
-        let warning = barrier::commit(&mut connection).await.map_err(said)?;
+        let warning = barrier::commit(&mut connection)
+            .await
+            .map_err(error_message)?;
         warning.map_or(Ok(()), Err)?;
     }
     if let Some((_, EngineContext { drives, .. })) = memory {
         let rows: Vec<(i64, Vec<u8>)> = sqlx::query_as(NUMBERS)
             .fetch_all(&mut connection)
             .await
-            .map_err(said)?;
+            .map_err(error_message)?;
         let numbers = rows.into_iter().filter_map(|(number, id)| {
             Some((number.try_into().ok()?, id.as_slice().try_into().ok()?))
         });
         drives.keep_only(&numbers.collect());
     }
-    connection.close().await.map_err(said)?;
+    connection.close().await.map_err(error_message)?;
     Ok(is_held)
 }
 
-fn said(error: sqlx::Error) -> String {
+fn error_message(error: sqlx::Error) -> String {
     error.to_string()
 }

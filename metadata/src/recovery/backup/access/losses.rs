@@ -6,7 +6,8 @@
 //! could not have produced the state without it.
 
 use super::state::{
-    ATTACHMENTS, BUCKETS, CHANGED, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row, SETTINGS, State,
+    ATTACHMENTS, BUCKETS, CHANGED_TABLES, DOCUMENTS, ENTITIES, INLINE, KEYS, MEMBERS, Row,
+    SETTINGS, State,
 };
 use crate::identity::keys::fingerprints::RETIRED;
 use crate::recovery::image::Cell;
@@ -32,7 +33,7 @@ pub(super) fn with_lost_rows(new: &State, old: &State) -> (State, bool) {
     let has_same_iam = !token.is_empty() && token == old.meta("iam_version");
     let is_unchanged = |table| has_same_iam && ![SETTINGS, BUCKETS].contains(&table);
     let mut lost = Vec::new();
-    for (table, _) in CHANGED {
+    for (table, _) in CHANGED_TABLES {
         if is_unchanged(table) || is_emptied(new, old, table) {
             lost.extend(old.rows(table).keys().map(|key| (table, key.clone())));
         }

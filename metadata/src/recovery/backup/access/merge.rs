@@ -53,7 +53,7 @@ pub(super) fn narrow(
     merge.relations();
     merge.documents();
     merge.providers();
-    merge.holders();
+    merge.narrow_holders();
     merge.buckets();
     merge.former_names();
 }
@@ -69,7 +69,7 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    fn note(&mut self, subject: &str, change: &str) {
+    fn report_change(&mut self, subject: &str, change: &str) {
         self.kept.insert(format!("{subject} {change}"));
     }
 
@@ -84,12 +84,12 @@ impl Merge<'_> {
                 user == [Cell::Null] || self.grants.rows(ENTITIES).contains_key(&user[..]);
             if !has_user || self.grants.rows(KEYS).get(id).filter(is_same).is_none() {
                 self.restored.rows_mut(KEYS).remove(id);
-                self.note(&key_name(old, key), "stays deleted");
+                self.report_change(&key_name(old, key), "stays deleted");
             } else if key.is_enabled_key() && later.is_some_and(|it| !it.is_enabled_key()) {
                 let mut disabled = key.clone();
                 disabled.set("status", "inactive");
                 self.restored.rows_mut(KEYS).insert(id.clone(), disabled);
-                self.note(&key_name(old, key), "stays disabled");
+                self.report_change(&key_name(old, key), "stays disabled");
             }
         }
     }
@@ -100,7 +100,7 @@ impl Merge<'_> {
             let name = entity_name(old, &id[0]);
             let Some(later) = self.grants.rows(ENTITIES).get(id) else {
                 self.restored.rows_mut(ENTITIES).remove(id);
-                self.note(&name, "stays deleted");
+                self.report_change(&name, "stays deleted");
                 continue;
             };
             let (mut row, mut detail) = (entity.clone(), entity.json("detail"));
@@ -111,13 +111,15 @@ impl Merge<'_> {
                     detail[field] = value.clone();
                     row.set("folded_name", later.text("folded_name"));
                     row.set("path", later.text("path"));
-                    self.note(&name, &format!("keeps its later {field}"));
+                    self.report_change(&name, &format!("keeps its later {field}"));
                 }
             }
             if entity.text("kind") == "role" {
                 let trust = |state: &State| {
                     let detail = state.rows(ENTITIES).get(id).map(|it| it.json("detail"));
-                    statements::of(detail.unwrap_or_default()["trust"].as_str().unwrap_or(""))
+                    statements::statements_of(
+                        detail.unwrap_or_default()["trust"].as_str().unwrap_or(""),
+                    )
                 };
                 let subject = format!("the trust policy of {name}");
                 if let Some(document) = self.document(&subject, PolicyKind::Trust, trust) {
@@ -141,7 +143,7 @@ impl Merge<'_> {
             for (key, row) in old.rows(table) {
                 let has_holder = self.restored.rows(ENTITIES).contains_key(&key[..1]);
                 let is_granted = self.grants.rows(table).contains_key(key);
-                let (stays, change) = match table {
+                let (is_retained, change) = match table {
                     MEMBERS => (
                         is_granted && self.restored.rows(ENTITIES).contains_key(&key[1..]),
                         format!("stays out of {}", entity_name(old, &key[1])),
@@ -157,11 +159,11 @@ impl Merge<'_> {
                     }
                     _ => (true, String::new()),
                 };
-                if !(stays && has_holder) {
+                if !(is_retained && has_holder) {
                     self.restored.rows_mut(table).remove(key);
                 }
-                if has_holder && !stays {
-                    self.note(&entity_name(old, &key[0]), &change);
+                if has_holder && !is_retained {
+                    self.report_change(&entity_name(old, &key[0]), &change);
                 }
             }
         }
@@ -181,10 +183,10 @@ impl Merge<'_> {
             return None;
         }
         if !old.iter().all(|it| result.contains(it)) {
-            self.note(subject, "allows no more than it did last");
+            self.report_change(subject, "allows no more than it did last");
         }
         if result.iter().any(|it| is_deny(it) && !old.contains(it)) {
-            self.note(subject, "keeps its later Denies");
+            self.report_change(subject, "keeps its later Denies");
         }
         Some((!result.is_empty()).then(|| self.checked(subject, kind, &result)))
     }
@@ -192,7 +194,7 @@ impl Merge<'_> {
     fn checked(&mut self, subject: &str, kind: PolicyKind, result: &[Value]) -> String {
         let document = statements::document(result);
         if let Err(error) = AccessPolicy::parse(&document, kind) {
-            self.note(
+            self.report_change(
                 subject,
                 &format!("denies everything until you replace it: {error}"),
             );
@@ -207,7 +209,7 @@ impl Merge<'_> {
                 row.text("name"),
                 entity_name(self.old, &key[0])
             );
-            let read = |state: &State| document_in(state.rows(INLINE).get(&key));
+            let read = |state: &State| statements_in(state.rows(INLINE).get(&key));
             match self.document(&subject, PolicyKind::Identity, read) {
                 None => {}
                 Some(None) => drop(self.restored.rows_mut(INLINE).remove(&key)),
@@ -278,7 +280,7 @@ impl Merge<'_> {
                     true => "has no groups, because one got a policy with a Deny: map them again",
                     false => "keeps its later settings, without later audiences and groups",
                 };
-                self.note(&entity_name(self.old, &id[0]), change);
+                self.report_change(&entity_name(self.old, &id[0]), change);
                 detail["settings"] = settings;
                 row.set("detail", detail.to_string());
                 self.restored.rows_mut(ENTITIES).insert(id, row);
@@ -289,7 +291,7 @@ impl Merge<'_> {
     /// Gives each user, group and role the statements that it had through policies or groups which
     /// the restored state lacks. These are its Denies, and the permissions that it has in both
     /// states. Groups come first, because their members inherit from them.
-    fn holders(&mut self) {
+    fn narrow_holders(&mut self) {
         for kind in ["group", "user", "role"] {
             for (id, entity) in self.old.rows(ENTITIES) {
                 if entity.text("kind") != kind || !self.restored.rows(ENTITIES).contains_key(id) {
@@ -311,16 +313,16 @@ impl Merge<'_> {
                     entity_name(self.old, &id[0]),
                     vec![id[0].clone(), text(KEPT_POLICY)],
                 );
-                let what = if missing.iter().any(is_deny) {
+                let description = if missing.iter().any(is_deny) {
                     "Denies"
                 } else {
                     "remaining rights"
                 };
-                self.note(
+                self.report_change(
                     &name,
-                    &format!("keeps its {what} in the inline policy {KEPT_POLICY}"),
+                    &format!("keeps its {description} in the inline policy {KEPT_POLICY}"),
                 );
-                missing.extend(document_in(self.restored.rows(INLINE).get(&key)));
+                missing.extend(statements_in(self.restored.rows(INLINE).get(&key)));
                 let mut row = Row::default();
                 row.set("holder_id", entity.text("entity_id"));
                 row.set("folded_name", KEPT_POLICY);
@@ -346,11 +348,11 @@ impl Merge<'_> {
                 let mut row = bucket.clone();
                 row.set("encryption", encryption);
                 self.restored.rows_mut(BUCKETS).insert(id.clone(), row);
-                self.note(&name, "keeps its later default encryption");
+                self.report_change(&name, "keeps its later default encryption");
             }
             let id = &id[0];
             let read = |state: &State| {
-                statements::of(settings(state, id).0.get(POLICY).map_or("", |it| it))
+                statements::statements_of(settings(state, id).0.get(POLICY).map_or("", |it| it))
             };
             if let Some(policy) =
                 self.document(&format!("the policy of {name}"), PolicyKind::Bucket, read)
@@ -360,7 +362,7 @@ impl Merge<'_> {
             let (before, later) = (settings(old, id), settings(self.grants, id));
             for (setting, value, change) in bucket_changes(&before, &later, self.tests_tags) {
                 self.set(id, setting, value);
-                self.note(&name, change);
+                self.report_change(&name, change);
             }
             // Keep these later settings. They stop the rules of deleted authors from sending denied
             // keys, and protect the audit log.
@@ -470,7 +472,7 @@ fn bucket_changes(
 
 /// Lists the access to the `restored` store that the `newer` state does not have. The server's root
 /// key and object ACLs are not included.
-pub(super) fn open(restored: &State, newer: Option<&State>) -> BTreeSet<String> {
+pub(super) fn unverified_access(restored: &State, newer: Option<&State>) -> BTreeSet<String> {
     let lacking = |table| {
         let rows = restored.rows(table).iter();
         rows.filter(move |it| newer.is_none_or(|newer| !newer.rows(table).contains_key(it.0)))
@@ -491,7 +493,7 @@ pub(super) fn open(restored: &State, newer: Option<&State>) -> BTreeSet<String> 
             || AccessPolicy::parse(value, PolicyKind::Bucket).is_ok_and(|it| it.is_public());
         lines.extend(match setting.text("name") {
             POLICY if is_public() => Some(format!("{name}, to the public by its policy")),
-            POLICY if !statements::of(value).iter().all(is_deny) => {
+            POLICY if !statements::statements_of(value).iter().all(is_deny) => {
                 Some(format!("{name}, by its policy"))
             }
             ACL => Some(format!("{name}, by its ACL")),
@@ -514,8 +516,8 @@ fn settings(state: &State, bucket: &Cell) -> Settings {
     )
 }
 
-fn document_in(row: Option<&Row>) -> Vec<Value> {
-    statements::of(row.map_or("", |it| it.text("document")))
+fn statements_in(row: Option<&Row>) -> Vec<Value> {
+    statements::statements_of(row.map_or("", |it| it.text("document")))
 }
 
 fn version_key(policy: &Row) -> Vec<Cell> {
@@ -524,13 +526,13 @@ fn version_key(policy: &Row) -> Vec<Cell> {
 
 fn managed(state: &State, id: &Cell) -> Vec<Value> {
     let policy = state.rows_of(ENTITIES, id).pop();
-    document_in(policy.and_then(|it| state.rows(DOCUMENTS).get(&version_key(it))))
+    statements_in(policy.and_then(|it| state.rows(DOCUMENTS).get(&version_key(it))))
 }
 
 /// Returns the statements of a built-in or managed policy, or `None` if it does not exist.
 fn attached(state: &State, arn: &str) -> Option<Vec<Value>> {
     if let Some(policy) = builtin::find(arn) {
-        return Some(statements::of(policy.text));
+        return Some(statements::statements_of(policy.text));
     }
     let id = state.policies.get(arn)?;
     let exists = !state.rows_of(ENTITIES, id).is_empty();
@@ -540,7 +542,7 @@ fn attached(state: &State, arn: &str) -> Option<Vec<Value>> {
 /// Returns all statements that apply to a user, group or role.
 fn effective(state: &State, holder: &Cell) -> Vec<Value> {
     let rows = |table| state.rows_of(table, holder).into_iter();
-    let inline = rows(INLINE).flat_map(|it| document_in(Some(it)));
+    let inline = rows(INLINE).flat_map(|it| statements_in(Some(it)));
     let policies = rows(ATTACHMENTS).filter_map(|it| attached(state, it.text("policy_arn")));
     let groups = rows(MEMBERS).flat_map(|it| effective(state, &it.cell("group_id")));
     inline.chain(policies.flatten()).chain(groups).collect()

@@ -33,7 +33,7 @@ pub(super) struct Protection {
 impl Protection {
     /// Returns the version's attributes as JSON, or an empty string for a private version without
     /// tags, which needs no parsing.
-    fn text_of(version: &Row) -> &str {
+    fn attributes_json(version: &Row) -> &str {
         let has_any = |it: &&str| it.contains("\"access\":") || it.contains("\"tags\":");
         Some(version.text("attributes"))
             .filter(has_any)
@@ -75,7 +75,7 @@ const MAX_NAMED_KEYS: usize = 20;
 
 /// The result of [`compare`].
 #[derive(Default)]
-pub(super) struct Outcome {
+pub(super) struct ObjectComparison {
     pub(super) changes: Option<Changes>,
     /// Number of changed versions.
     narrowed: BTreeMap<Subject, u64>,
@@ -87,7 +87,7 @@ pub(super) struct Outcome {
     unencrypted: BTreeMap<i64, (Vec<String>, u64)>,
 }
 
-impl Outcome {
+impl ObjectComparison {
     pub(super) fn describe_unencrypted(&self, old: &State) -> Vec<String> {
         let mut lines = Vec::new();
         for (id, (keys, others)) in &self.unencrypted {
@@ -124,8 +124,8 @@ impl Outcome {
 pub(super) async fn compare(
     (backup, old): (&Source, &State),
     (newer, new): (&Source, &State),
-) -> Result<Outcome, RestoreError> {
-    let (tests, mut outcome) = (object_tag_tests([old, new]), Outcome::default());
+) -> Result<ObjectComparison, RestoreError> {
+    let (tests, mut outcome) = (object_tag_tests([old, new]), ObjectComparison::default());
     let buckets = old
         .rows(BUCKETS)
         .iter()
@@ -145,14 +145,14 @@ pub(super) async fn compare(
          CREATE TABLE later (uid, bucket_id, key, sequence, is_marker, protection); CREATE TABLE changes (uid, protection); \
          CREATE TABLE encrypted (bucket_id, key, sequence, is_current, attributes)",
     )?;
-    let pass = Pass {
+    let pass = VersionScan {
         spool,
         buckets,
         narrowed_buckets,
         has_encrypted: false,
         tests,
         outcome,
-        step: Pass::store_later,
+        step: VersionScan::store_later,
         result: Ok(()),
     };
     let mut pass = newer.versions(pass).await?;
@@ -160,18 +160,18 @@ pub(super) async fn compare(
         let sql = "CREATE INDEX by_uid ON later (uid); CREATE INDEX by_key ON later (bucket_id, key, sequence); \
                    CREATE INDEX encrypted_by_key ON encrypted (bucket_id, key, sequence)";
         pass.spool.execute_batch(sql)?;
-        pass.step = Pass::check;
+        pass.step = VersionScan::check;
         pass = backup.versions(pass).await?;
     }
     pass.result?;
-    Ok(Outcome {
+    Ok(ObjectComparison {
         changes: Some(Changes(Mutex::new(pass.spool))),
         ..pass.outcome
     })
 }
 
 /// One pass over a state's versions.
-struct Pass {
+struct VersionScan {
     spool: Connection,
     /// The buckets that exist in both states.
     buckets: BTreeSet<i64>,
@@ -180,12 +180,12 @@ struct Pass {
     /// Whether the newer state has an encrypted object.
     has_encrypted: bool,
     tests: TagTests,
-    outcome: Outcome,
+    outcome: ObjectComparison,
     step: fn(&mut Self, &Row) -> rusqlite::Result<()>,
     result: rusqlite::Result<()>,
 }
 
-impl VersionSink for Pass {
+impl VersionSink for VersionScan {
     fn take(&mut self, version: &Row) {
         let is_wanted = self.buckets.contains(&version.number("bucket_id"));
         if is_wanted && self.result.is_ok() {
@@ -194,7 +194,7 @@ impl VersionSink for Pass {
     }
 }
 
-impl Pass {
+impl VersionScan {
     fn store_later(&mut self, version: &Row) -> rusqlite::Result<()> {
         let (bucket, key) = (version.number("bucket_id"), version.bytes("key"));
         let attributes = version.text("attributes");
@@ -217,7 +217,7 @@ impl Pass {
                 key,
                 version.number("sequence"),
                 version.number("is_marker"),
-                Protection::text_of(version),
+                Protection::attributes_json(version),
             ])?;
         }
         Ok(())
@@ -242,9 +242,9 @@ impl Pass {
         let (bucket, key) = (version.number("bucket_id"), version.bytes("key"));
         let sql = "SELECT attributes FROM encrypted WHERE bucket_id = ? AND key = ? AND (is_current = 1 OR sequence > ?) \
                    ORDER BY sequence DESC LIMIT 1";
-        let place = params![bucket, key, version.number("sequence")];
+        let key_params = params![bucket, key, version.number("sequence")];
         let mut statement = self.spool.prepare_cached(sql)?;
-        let later: Option<String> = statement.query_row(place, |it| it.get(0)).optional()?;
+        let later: Option<String> = statement.query_row(key_params, |it| it.get(0)).optional()?;
         let parse = |text: &str| serde_json::from_str::<Attributes>(text).unwrap_or_default();
         let old = version.text("attributes");
         if later.is_some_and(|it| it != old && loses_encryption(&parse(old), &parse(&it))) {
@@ -271,9 +271,10 @@ impl Pass {
         if is_removed || version.number("is_current") == 1 {
             let sql = "SELECT protection FROM later WHERE bucket_id = ? AND key = ? AND is_marker = 0 \
                        ORDER BY sequence DESC LIMIT 1";
-            let place = params![version.number("bucket_id"), version.bytes("key")];
+            let key_params = params![version.number("bucket_id"), version.bytes("key")];
             let mut statement = self.spool.prepare_cached(sql)?;
-            let newest: Option<String> = statement.query_row(place, |it| it.get(0)).optional()?;
+            let newest: Option<String> =
+                statement.query_row(key_params, |it| it.get(0)).optional()?;
             protections.extend(newest);
         }
         Ok((protections, is_removed))
@@ -282,14 +283,17 @@ impl Pass {
     /// Whether a delete marker hides the version's key in the newer state.
     fn is_hidden(&self, version: &Row) -> rusqlite::Result<bool> {
         let sql = "SELECT is_marker FROM later WHERE bucket_id = ? AND key = ? ORDER BY sequence DESC LIMIT 1";
-        let place = params![version.number("bucket_id"), version.bytes("key")];
+        let key_params = params![version.number("bucket_id"), version.bytes("key")];
         let mut statement = self.spool.prepare_cached(sql)?;
-        let is_marker: Option<bool> = statement.query_row(place, |it| it.get(0)).optional()?;
+        let is_marker: Option<bool> = statement.query_row(key_params, |it| it.get(0)).optional()?;
         Ok(is_marker == Some(true))
     }
 
     fn narrow(&mut self, version: &Row) -> rusqlite::Result<()> {
-        let (text, bucket) = (Protection::text_of(version), version.number("bucket_id"));
+        let (text, bucket) = (
+            Protection::attributes_json(version),
+            version.number("bucket_id"),
+        );
         if text.is_empty() && self.tests.is_empty() {
             return Ok(());
         }

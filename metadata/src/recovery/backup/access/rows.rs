@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Row as _};
 use uuid::Uuid;
 
 use super::objects::{Changes, Protection};
-use super::state::{BUCKETS, CHANGED, Row, State, text};
+use super::state::{BUCKETS, CHANGED_TABLES, Row, State, text};
 use crate::model::{Attributes, BucketId, VersionId};
 use crate::objects::lookup::row_check::{self, Columns};
 use crate::recovery::backup::RestoreError;
@@ -23,7 +23,7 @@ pub struct Revocations {
 impl Revocations {
     pub(super) fn between(old: &State, restored: &State, objects: Option<Changes>) -> Self {
         let (mut deletes, mut inserts) = (Vec::new(), Vec::new());
-        for (table, key_columns) in CHANGED {
+        for (table, key_columns) in CHANGED_TABLES {
             let (before, after) = (old.rows(table), restored.rows(table));
             let conditions = (1..).zip(key_columns).map(|(n, it)| format!("{it} = ${n}"));
             let condition = Vec::from_iter(conditions).join(" AND ");
@@ -35,8 +35,9 @@ impl Revocations {
             }
             for (_, Row(row)) in after.iter().filter(|it| before.get(it.0) != Some(it.1)) {
                 let columns = quoted_names(&Vec::from_iter(row.keys().cloned()));
-                let places = Vec::from_iter((1..=row.len()).map(|n| format!("${n}"))).join(", ");
-                let sql = format!("INSERT INTO {table} ({columns}) VALUES ({places})");
+                let placeholders =
+                    Vec::from_iter((1..=row.len()).map(|n| format!("${n}"))).join(", ");
+                let sql = format!("INSERT INTO {table} ({columns}) VALUES ({placeholders})");
                 inserts.push((sql, row.values().cloned().collect()));
             }
         }

@@ -32,7 +32,7 @@ pub(super) const SETTINGS: &str = "bucket_settings";
 pub(super) const BUCKETS: &str = "buckets";
 
 /// The tables that a restore may change, with their primary keys. All but the last are IAM tables.
-pub(super) const CHANGED: [(&str, &[&str]); 7] = [
+pub(super) const CHANGED_TABLES: [(&str, &[&str]); 7] = [
     (KEYS, &["access_key"]),
     (ENTITIES, &["entity_id"]),
     (DOCUMENTS, &["policy_id", "version"]),
@@ -41,7 +41,7 @@ pub(super) const CHANGED: [(&str, &[&str]); 7] = [
     (ATTACHMENTS, &["holder_id", "policy_arn"]),
     (SETTINGS, &["bucket_id", "name"]),
 ];
-const ONLY_READ: [&str; 4] = ["meta", "backups", "drive_marks", BUCKETS];
+const READ_ONLY_TABLES: [&str; 4] = ["meta", "backups", "drive_marks", BUCKETS];
 
 /// The cells of a row that are not NULL, by column.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -182,7 +182,7 @@ impl State {
             let filter: &str = match name {
                 "settings" => &format!("WHERE name IN ('cluster', '{RETIRED}')"),
                 _ if state.cluster() != old.cluster() => return Ok(state),
-                _ if is_kept(name) => "",
+                _ if is_access_table(name) => "",
                 _ => continue,
             };
             let columns = quoted_names(&table.columns);
@@ -207,7 +207,7 @@ impl State {
     }
 
     fn add(&mut self, table: &Table, cells: Vec<Cell>) {
-        let cell = |column| table.place(column).map(|at| &cells[at]);
+        let cell = |column| table.column_index(column).map(|at| &cells[at]);
         if table.name == "versions" {
             if let (Some(Cell::Integer(bucket)), Some(Cell::Text(attributes))) =
                 (cell("bucket_id"), cell("attributes"))
@@ -217,10 +217,10 @@ impl State {
             {
                 self.shared_buckets.insert(*bucket);
             }
-        } else if is_kept(&table.name)
+        } else if is_access_table(&table.name)
             || table.name == "settings" && [text("cluster"), text(RETIRED)].contains(&cells[0])
         {
-            let key = Vec::from_iter(table.key_places().into_iter().map(|at| cells[at].clone()));
+            let key = Vec::from_iter(table.key_indexes().into_iter().map(|at| cells[at].clone()));
             let row = Row::of(table, cells);
             if row.text("kind") == "policy" {
                 self.policies
@@ -315,6 +315,6 @@ impl State {
     }
 }
 
-fn is_kept(table: &str) -> bool {
-    CHANGED.iter().any(|it| it.0 == table) || ONLY_READ.contains(&table)
+fn is_access_table(table: &str) -> bool {
+    CHANGED_TABLES.iter().any(|it| it.0 == table) || READ_ONLY_TABLES.contains(&table)
 }

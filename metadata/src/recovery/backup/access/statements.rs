@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// Returns the statements of a document, as they were written.
-pub(super) fn of(document: &str) -> Vec<Value> {
+pub(super) fn statements_of(document: &str) -> Vec<Value> {
     let json = serde_json::from_str::<Value>(policy_json(document));
     match json.unwrap_or_default().get("Statement") {
         Some(Value::Array(all)) => all.clone(),
@@ -49,8 +49,8 @@ pub(super) fn narrowed(old: &[Value], grants: &[Value], denies: &[Value]) -> Vec
 
 /// Whether one of `others` has the same effect, and matches every request that `statement` matches.
 pub(super) fn is_covered(statement: &Value, others: &[Value]) -> bool {
-    let whole = Some(Value::Object(normalized(statement)));
-    others.iter().any(|it| common(statement, it) == whole)
+    let unchanged = Some(Value::Object(normalized(statement)));
+    others.iter().any(|it| common(statement, it) == unchanged)
 }
 
 /// Returns the statement without its `Sid`, and with a sorted list wherever a list is allowed.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_types::DriveId;
 
-use super::{FAILED_DRIVE, JournalManager, Pace};
+use super::{FAILED_DRIVE_BACKOFF, ImageSpeed, JournalManager};
 
 /// Tracks which holders take much longer to append than the others.
 #[derive(Debug, Default)]
@@ -51,13 +51,15 @@ impl SlowHolders {
 impl JournalManager {
     /// Adds a new drive if a holder is leaving or slow. No image may be in progress.
     pub(super) async fn begin_hand_over(&mut self) {
-        let leaving = self.board.lock().leaving;
+        let leaving = self.shared_state.lock().leaving;
         let leaving = leaving.or_else(|| self.draining_holder());
         if let Some(new) = leaving.and_then(|it| self.successor_of(it)) {
             self.slow.leaving = leaving;
-            return self.bring_in(vec![new], Pace::Half, self.term).await;
+            return self
+                .add_holders(vec![new], ImageSpeed::Half, self.term)
+                .await;
         }
-        let mut holders = self.seats.keys().copied();
+        let mut holders = self.segments.keys().copied();
         let Some(slow) = holders.find(|it| self.slow.is_slow(*it)) else {
             return;
         };
@@ -69,26 +71,28 @@ impl JournalManager {
         tracing::warn!(%slow, %new, "moving the metadata journal off a slow drive");
         self.slow.delays.remove(&slow);
         self.slow.leaving = Some(slow);
-        self.bring_in(vec![new], Pace::Half, self.term).await;
+        self.add_holders(vec![new], ImageSpeed::Half, self.term)
+            .await;
     }
 
     /// A holder that is being drained, if a drive that stays can take its place.
     fn draining_holder(&self) -> Option<DriveId> {
         let draining = &self.config.size.draining;
-        let holder = self.seats.keys().find(|it| draining.contains(it))?;
+        let holder = self.segments.keys().find(|it| draining.contains(it))?;
         let successor = self.successor_of(*holder)?;
         (!draining.contains(&successor)).then_some(*holder)
     }
 
     fn successor_of(&self, holder: DriveId) -> Option<DriveId> {
-        let is_holder = self.seats.contains_key(&holder);
+        let is_holder = self.segments.contains_key(&holder);
         self.candidates().next().filter(|_| is_holder)
     }
 
     /// Ends the wait of [`crate::Metadata::move_journal_off`] when nothing more can be done for its drive.
     pub(super) fn confirm_departure(&self) {
-        let is_done = |it: &mut DriveId| self.imaging.is_none() && self.successor_of(*it).is_none();
-        self.board.lock().leaving.take_if(is_done);
+        let is_done =
+            |it: &mut DriveId| self.image_task.is_none() && self.successor_of(*it).is_none();
+        self.shared_state.lock().leaving.take_if(is_done);
     }
 
     /// Releases the old holder if there are enough without it. Returns whether a new term is
@@ -103,9 +107,9 @@ impl JournalManager {
         self.slow.left.insert(slow, now);
         // A slow drive would delay the new term. A draining one gets its notice, which the quorum may need.
         if !self.config.size.draining.contains(&slow) {
-            self.failed.record_failure(slow, FAILED_DRIVE, now);
+            self.failed.record_failure(slow, FAILED_DRIVE_BACKOFF, now);
         }
-        self.seats.remove(&slow).is_some()
+        self.segments.remove(&slow).is_some()
     }
 }
 

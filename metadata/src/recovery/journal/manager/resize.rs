@@ -30,11 +30,11 @@ impl JournalManager {
     }
 
     /// Reloads the list of drives. Members that are missing from the list were removed.
-    pub(super) fn refresh_shelves(&mut self) {
+    pub(super) fn refresh_file_stores(&mut self) {
         self.shelves = (self.config.shelves)();
         let (registered, mut working) = (self.registered(), self.writable());
         // A full or hung drive appears writable, but fails to store the term's notice.
-        working.retain(|it| self.postponed.is_some() || self.noticed.contains(it));
+        working.retain(|it| self.postponed.is_some() || self.notified_drives.contains(it));
         let members = self.quorums.all().flat_map(|it| &it.drives);
         let removed = members.filter(|it| !registered.contains(it));
         self.lost.extend(removed);
@@ -42,12 +42,18 @@ impl JournalManager {
     }
 
     pub(super) fn registered(&self) -> BTreeSet<DriveId> {
-        self.shelves.iter().map(|shelf| shelf.drive()).collect()
+        self.shelves
+            .iter()
+            .map(|file_store| file_store.drive())
+            .collect()
     }
 
     pub(super) fn writable(&self) -> BTreeSet<DriveId> {
-        let writable = self.shelves.iter().filter(|shelf| shelf.is_writable());
-        writable.map(|shelf| shelf.drive()).collect()
+        let writable = self
+            .shelves
+            .iter()
+            .filter(|file_store| file_store.is_writable());
+        writable.map(|file_store| file_store.drive()).collect()
     }
 
     /// See [`crate::recovery::journal::JournalStatus::missing`].
@@ -55,7 +61,7 @@ impl JournalManager {
         let unknown = self
             .shelves
             .iter()
-            .filter(|it| !self.noticed.contains(&it.drive()));
+            .filter(|it| !self.notified_drives.contains(&it.drive()));
         let failed = unknown
             .filter(|it| self.postponed.is_none() || !it.is_writable())
             .map(|it| it.drive());
@@ -108,7 +114,7 @@ impl JournalManager {
 
     /// See [`crate::recovery::journal::JournalStatus::indispensable`].
     pub(super) fn indispensable(&self) -> Vec<DriveId> {
-        let online = &self.noticed & &self.writable();
+        let online = &self.notified_drives & &self.writable();
         // This runs at each commit, so the common case is decided first.
         if online.len() * 2 > self.shelves.len() + 1 {
             return Vec::new();
@@ -124,7 +130,7 @@ impl JournalManager {
     /// Returns whether a new process could begin a term on the drives that have the current term's
     /// notice.
     pub(super) fn survives_restart(&self) -> bool {
-        self.check_start_quorum(&self.noticed).is_ok()
+        self.check_start_quorum(&self.notified_drives).is_ok()
     }
 
     fn check_quorums(
@@ -140,13 +146,13 @@ impl JournalManager {
 
     /// Releases holders that are not eligible or not needed. Returns whether there were any.
     pub(super) fn release_surplus(&mut self) -> bool {
-        let mut kept: Vec<DriveId> = self.seats.keys().copied().collect();
+        let mut kept: Vec<DriveId> = self.segments.keys().copied().collect();
         kept.retain(|it| self.is_eligible(*it));
         kept.sort_by_key(|it| self.config.size.draining.contains(it));
         kept.truncate(self.holders_wanted());
-        let has_surplus = !kept.is_empty() && kept.len() < self.seats.len();
+        let has_surplus = !kept.is_empty() && kept.len() < self.segments.len();
         if has_surplus {
-            self.seats.retain(|drive, _| kept.contains(drive));
+            self.segments.retain(|drive, _| kept.contains(drive));
         }
         has_surplus
     }
@@ -175,15 +181,17 @@ impl JournalManager {
 
     /// The wanted quorum, as far as the online drives meet it.
     fn reachable_quorum(&self) -> Option<Quorum> {
-        let stays = |it: &DriveId| self.quorums.has(*it) && !self.config.size.draining.contains(it);
+        let remains_member =
+            |it: &DriveId| self.quorums.has(*it) && !self.config.size.draining.contains(it);
         // The change begins a new term, whose notice only these drives will get.
-        let online = &self.noticed & &self.writable();
+        let online = &self.notified_drives & &self.writable();
         let mut members = self.registered();
-        members.retain(|it| self.is_eligible(*it) && (online.contains(it) || stays(it)));
+        members.retain(|it| self.is_eligible(*it) && (online.contains(it) || remains_member(it)));
         // A drained drive may be unplugged before it is removed, so it leaves the quorum as soon as
         // the others can start without it.
         let mut lasting = members.clone();
-        lasting.retain(|it| !self.config.size.draining.contains(it) || self.seats.contains_key(it));
+        lasting
+            .retain(|it| !self.config.size.draining.contains(it) || self.segments.contains_key(it));
         if lasting.intersection(&online).count() * 2 > lasting.len() {
             members = lasting;
         }
@@ -212,17 +220,21 @@ impl JournalManager {
             );
             self.new_term().await;
         }
-        self.tell();
+        self.publish_status();
     }
 
     /// `Ok(false)` while drives are still joining, and `Err` if nothing can be committed.
     pub(crate) fn is_resized(&self) -> Result<bool, String> {
-        if self.seats.values().any(|seat| !seat.counts) {
+        if self
+            .segments
+            .values()
+            .any(|open_segment| !open_segment.counts)
+        {
             return Ok(false);
         }
         self.check_ready()?;
         let can_grow =
-            self.seats.len() < self.holders_wanted() && self.candidates().next().is_some();
+            self.segments.len() < self.holders_wanted() && self.candidates().next().is_some();
         Ok(!can_grow && self.next_quorums().is_none())
     }
 }

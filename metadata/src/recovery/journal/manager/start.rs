@@ -19,9 +19,9 @@ use sqlx::SqliteConnection;
 use super::JournalManager;
 use super::hand_over::SlowHolders;
 use crate::recovery::image::Schema;
-use crate::recovery::journal::base::{Pace, Snapshots};
+use crate::recovery::journal::base::{ImageSpeed, Snapshots};
 use crate::recovery::journal::holder_checks::HolderChecks;
-use crate::recovery::journal::lineage::Standing;
+use crate::recovery::journal::lineage::Lineage;
 use crate::recovery::journal::quorum::Quorums;
 use crate::recovery::journal::recover::redo_all;
 use crate::recovery::journal::status::{JournalState, JournalStatus, SharedJournalState};
@@ -29,7 +29,7 @@ use crate::recovery::journal::survey::Survey;
 use crate::recovery::journal::{JournalConfig, Position, terms};
 
 /// A postponed start.
-pub(super) struct Postponed {
+pub(super) struct PostponedStart {
     pub(super) reason: String,
     /// See [`JournalStatus::is_outdated`].
     pub(super) is_outdated: bool,
@@ -37,7 +37,7 @@ pub(super) struct Postponed {
     pub(super) holders: Vec<DriveId>,
     /// The writable and the lost drives at the last attempt. Each attempt reads the whole journal,
     /// so the next one waits until these sets change.
-    tried_with: [BTreeSet<DriveId>; 2],
+    last_attempt_drives: [BTreeSet<DriveId>; 2],
     /// The time of the next attempt, if the last one failed for a cause that may clear without a
     /// change of drives.
     retry_at: Option<Instant>,
@@ -73,7 +73,7 @@ impl JournalManager {
             image_ms: None,
             not_whole_since_ms: Some(clock.now_ms()),
         };
-        let mut keeper = Self {
+        let mut manager = Self {
             shelves: Vec::new(),
             drives: BTreeSet::new(),
             quorums: Quorums {
@@ -88,19 +88,19 @@ impl JournalManager {
             schema,
             position,
             term: 0,
-            seats: BTreeMap::new(),
-            noticed: BTreeSet::new(),
+            segments: BTreeMap::new(),
+            notified_drives: BTreeSet::new(),
             failed: Cooldowns::default(),
             slow: SlowHolders::default(),
-            imaging: None,
+            image_task: None,
             checks: HolderChecks::new(config.check_every, Vec::new()),
             next_repair: Instant::now(),
             record_bytes: 0,
             image_bytes: 0,
             image_ms: None,
-            last_complaint: String::new(),
+            last_error: String::new(),
             late_append: None,
-            board: Arc::new(Mutex::new(SharedJournalState {
+            shared_state: Arc::new(Mutex::new(SharedJournalState {
                 status,
                 damaged: BTreeMap::new(),
                 leaving: None,
@@ -108,8 +108,8 @@ impl JournalManager {
             })),
             config,
         };
-        keeper.start(connection).await?;
-        Ok(keeper)
+        manager.start(connection).await?;
+        Ok(manager)
     }
 
     /// Returns whether a postponed start should be retried, because the drives have changed or its
@@ -118,28 +118,28 @@ impl JournalManager {
         if self.postponed.is_none() {
             return false;
         }
-        self.refresh_shelves();
+        self.refresh_file_stores();
         let drives = [self.writable(), self.lost.clone()];
         self.postponed.as_ref().is_some_and(|it| {
-            it.tried_with != drives || it.retry_at.is_some_and(|at| at <= Instant::now())
+            it.last_attempt_drives != drives || it.retry_at.is_some_and(|at| at <= Instant::now())
         })
     }
 
     /// Retries a postponed start.
-    pub(crate) async fn start_again(&mut self, connection: &mut SqliteConnection) {
-        let tried_with = [self.writable(), self.lost.clone()];
+    pub(crate) async fn retry_start(&mut self, connection: &mut SqliteConnection) {
+        let last_attempt_drives = [self.writable(), self.lost.clone()];
         if let Err(reason) = self.start(connection).await
             && let Some(postponed) = &mut self.postponed
         {
             postponed.reason = reason;
-            postponed.tried_with = tried_with;
+            postponed.last_attempt_drives = last_attempt_drives;
             postponed.retry_at = Some(Instant::now() + RETRY_PAUSE);
-            self.tell();
+            self.publish_status();
         }
     }
 
     async fn start(&mut self, connection: &mut SqliteConnection) -> Result<(), String> {
-        self.refresh_shelves();
+        self.refresh_file_stores();
         let (shelves, writable) = (self.shelves.clone(), self.writable());
         let survey = tokio::task::spawn_blocking(move || Survey::take(&shelves));
         let survey = survey.await.map_err(|error| error.to_string())?;
@@ -163,14 +163,14 @@ impl JournalManager {
                 tracing::error!(reason, "the store is read-only");
             }
             let has_unread = writable.iter().any(|it| survey.unlisted.contains(it));
-            self.postponed = Some(Postponed {
+            self.postponed = Some(PostponedStart {
                 reason,
                 is_outdated,
                 holders,
-                tried_with: [writable, self.lost.clone()],
+                last_attempt_drives: [writable, self.lost.clone()],
                 retry_at: has_unread.then(|| Instant::now() + RETRY_PAUSE),
             });
-            self.tell();
+            self.publish_status();
             return Ok(());
         }
         let start = terms::count_start(connection, survey.newest_term(self.position.epoch)).await;
@@ -181,14 +181,16 @@ impl JournalManager {
         self.term = terms::before(start) + 1;
         self.checks = HolderChecks::new(self.config.check_every, holders.clone());
         self.open_segments(&holders).await;
-        for seat in self.seats.values_mut() {
-            seat.counts = true;
+        for open_segment in self.segments.values_mut() {
+            open_segment.counts = true;
         }
-        while self.seats.len() < self.holders_wanted() && self.join(Pace::Full, self.term).await {
-            self.finish_imaging(Duration::MAX).await;
+        while self.segments.len() < self.holders_wanted()
+            && self.join(ImageSpeed::Full, self.term).await
+        {
+            self.finish_image(Duration::MAX).await;
         }
         self.new_term().await;
-        self.tell();
+        self.publish_status();
         Ok(())
     }
 
@@ -201,10 +203,10 @@ impl JournalManager {
         connection: &mut SqliteConnection,
     ) -> Result<(), String> {
         let epoch = self.position.epoch;
-        if let Standing::Behind(marks) = survey.standing(&self.position, starts)
+        if let Lineage::Behind(marks) = survey.lineage(&self.position, starts)
             && marks.len() == 1
             && survey.newest().0 == epoch
-            && !survey.may_hide_later_start(epoch, starts)
+            && !survey.may_miss_later_start(epoch, starts)
         {
             let redone = redo_all(survey, connection, &marks).await;
             self.position = redone.map_err(|error| error.to_string())?;
@@ -239,7 +241,7 @@ impl JournalManager {
             current: inherited,
             previous: None,
         });
-        self.refresh_shelves();
+        self.refresh_file_stores();
         Ok(())
     }
 
@@ -260,10 +262,10 @@ impl JournalManager {
     /// The drives that have everything up to the database's position, and nothing newer.
     fn current_holders(&self, survey: &Survey) -> Vec<DriveId> {
         let mark = self.position.mark;
-        let is_there = survey.end().is_some_and(|end| end.mark == mark);
-        let drives = self.shelves.iter().map(|shelf| shelf.drive());
+        let is_at_end = survey.end().is_some_and(|end| end.mark == mark);
+        let drives = self.shelves.iter().map(|file_store| file_store.drive());
         drives
-            .filter(|it| is_there && self.is_eligible(*it) && survey.has_all(*it, mark))
+            .filter(|it| is_at_end && self.is_eligible(*it) && survey.has_all(*it, mark))
             .take(self.holders_wanted())
             .collect()
     }
@@ -271,12 +273,12 @@ impl JournalManager {
     /// Refuses to write over a journal that is newer than the database. `recover` has not seen the
     /// drives that returned since, nor those that only the database lists.
     fn check_database(&self, survey: &Survey, starts: u64) -> Result<(), String> {
-        let (ours, (theirs, _)) = (self.position.epoch, survey.newest());
-        if theirs > ours {
-            return Err(superseded(ours, theirs));
+        let (database_epoch, (drives_epoch, _)) = (self.position.epoch, survey.newest());
+        if drives_epoch > database_epoch {
+            return Err(superseded(database_epoch, drives_epoch));
         }
-        if survey.standing(&self.position, starts) != Standing::Current
-            || survey.may_hide_later_start(ours, starts)
+        if survey.lineage(&self.position, starts) != Lineage::Current
+            || survey.may_miss_later_start(database_epoch, starts)
         {
             return Err("a drive that was missing or not listed has newer metadata than the database: start \
                         Holdfast again, which then includes that drive"
@@ -311,9 +313,9 @@ impl JournalManager {
     }
 }
 
-fn superseded(ours: u64, theirs: u64) -> String {
+fn superseded(database_epoch: u64, drives_epoch: u64) -> String {
     format!(
-        "this metadata database is at epoch {ours}, but the drives are at epoch {theirs}: it \
+        "this metadata database is at epoch {database_epoch}, but the drives are at epoch {drives_epoch}: it \
          predates a restore. Put the restored database back. Only if that is lost, connect all \
          drives and start with --restore-from-drives"
     )

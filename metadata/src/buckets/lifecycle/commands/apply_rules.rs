@@ -29,14 +29,14 @@ use crate::sql::{Statement, Tx, Writes, values};
 use crate::uploads::release;
 
 /// Applies the lifecycle rules to a version.
-pub(crate) struct ExamineVersion {
+pub(crate) struct ApplyToVersion {
     pub(crate) bucket: BucketId,
     pub(crate) key: Vec<u8>,
     pub(crate) uid: Uuid,
 }
 
 /// The current state of a version.
-struct ExaminedVersion {
+struct DueVersion {
     existing: Existing,
     since_ms: Option<u64>,
     attributes: Attributes,
@@ -45,7 +45,7 @@ struct ExaminedVersion {
 }
 
 #[boxed]
-impl Apply for ExamineVersion {
+impl Apply for ApplyToVersion {
     type Outcome = LifecycleOutcome;
 
     fn set_key(&self) -> Option<SetKey> {
@@ -84,15 +84,15 @@ impl Apply for ExamineVersion {
             tags: Some(&found.attributes.tags),
             standing: self.standing(tx, &found).await?,
         };
-        let most = rules.kept_newer(&self.key).last().copied();
-        let newer = self.newer_noncurrent(tx, &found, most).await?;
+        let max = rules.kept_newer(&self.key).last().copied();
+        let newer = self.newer_noncurrent(tx, &found, max).await?;
         let (day, now_ms, existing) = (tx.rules().day(), tx.trusted_ms(), &found.existing);
         let class = found.attributes.storage_class.as_deref();
         let next_class = rules
             .next_class(&subject, class, newer, day, now_ms)
             .filter(|_| !existing.is_marker);
         let stays_below_marker = existing.is_current && bucket.versioning == Versioning::Enabled;
-        let turn = match rules.decide(&subject, newer, day, now_ms) {
+        let outcome = match rules.decide(&subject, newer, day, now_ms) {
             Verdict::NotBefore(due_ms) => {
                 date(tx, &self.uid, Some(due_ms)).await?;
                 LifecycleOutcome::Nothing
@@ -112,7 +112,7 @@ impl Apply for ExamineVersion {
             },
         };
         let Some(class) = next_class else {
-            return Ok(turn);
+            return Ok(outcome);
         };
         let version = versions::of_uid(tx, &self.uid).await?;
         let version = version.ok_or(MetadataError::NoSuchVersion)?;
@@ -123,8 +123,8 @@ impl Apply for ExamineVersion {
     }
 }
 
-impl ExamineVersion {
-    async fn read(&self, tx: &mut Tx<'_>) -> Result<Option<ExaminedVersion>> {
+impl ApplyToVersion {
+    async fn read(&self, tx: &mut Tx<'_>) -> Result<Option<DueVersion>> {
         let row = tx
             .fetch_one(
                 "SELECT version_id, noncurrent_since_ms FROM versions \
@@ -146,7 +146,7 @@ impl ExamineVersion {
             Err(altered @ MetadataError::Corrupt(_)) => (Attributes::default(), Some(altered)),
             Err(error) => return Err(error),
         };
-        Ok(Some(ExaminedVersion {
+        Ok(Some(DueVersion {
             existing,
             since_ms: row.optional_number(1)?,
             attributes,
@@ -154,7 +154,7 @@ impl ExamineVersion {
         }))
     }
 
-    async fn standing(&self, tx: &mut Tx<'_>, found: &ExaminedVersion) -> Result<Standing> {
+    async fn standing(&self, tx: &mut Tx<'_>, found: &DueVersion) -> Result<Standing> {
         if let Some(since_ms) = found.since_ms {
             return Ok(Standing::Noncurrent { since_ms });
         }
@@ -175,14 +175,14 @@ impl ExamineVersion {
         })
     }
 
-    /// Counts the noncurrent versions that are newer than this one, up to `most`.
+    /// Counts the noncurrent versions that are newer than this one, up to `max`.
     async fn newer_noncurrent(
         &self,
         tx: &mut Tx<'_>,
-        found: &ExaminedVersion,
-        most: Option<u32>,
+        found: &DueVersion,
+        max: Option<u32>,
     ) -> Result<u32> {
-        let (Some(most), Some(_)) = (most, found.since_ms) else {
+        let (Some(max), Some(_)) = (max, found.since_ms) else {
             return Ok(0);
         };
         let rows = tx
@@ -191,10 +191,10 @@ impl ExamineVersion {
                  AND sequence > (SELECT sequence FROM versions WHERE uid = $3) \
                  ORDER BY sequence LIMIT $4",
                 // One extra row, because the current version may be among the results.
-                values![self.bucket.0, &self.key, &self.uid, most + 1],
+                values![self.bucket.0, &self.key, &self.uid, max + 1],
             )
             .await?;
-        Ok(u32::try_from(rows.len()).map_or(most, |found| found.saturating_sub(1)))
+        Ok(u32::try_from(rows.len()).map_or(max, |found| found.saturating_sub(1)))
     }
 
     async fn act(
@@ -251,14 +251,14 @@ async fn put_marker(tx: &mut Tx<'_>, writing: Writing<'_>, current: &Existing) -
 }
 
 /// Applies the lifecycle rules to a multipart upload.
-pub(crate) struct ExamineUpload {
+pub(crate) struct ApplyToUpload {
     pub(crate) bucket: BucketId,
     pub(crate) key: Vec<u8>,
     pub(crate) id: Uuid,
 }
 
 #[boxed]
-impl Apply for ExamineUpload {
+impl Apply for ApplyToUpload {
     type Outcome = LifecycleOutcome;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<LifecycleOutcome> {
@@ -268,7 +268,7 @@ impl Apply for ExamineUpload {
              WHERE upload_id = $1 AND bucket_id = $2 FOR UPDATE",
             values![&self.id, self.bucket.0],
         );
-        let row = locks::fetch_under(tx, locks::upload_alone(&self.id), upload).await?;
+        let row = locks::fetch_under(tx, locks::exclusive_upload(&self.id), upload).await?;
         let Some(row) = row else {
             return Ok(LifecycleOutcome::Nothing);
         };
