@@ -3,6 +3,10 @@
 //!
 //! A command that publishes data carries an operation id ([`OpId`]). If the reply to a COMMIT is
 //! lost, that id's row determines whether the command took effect.
+//!
+//! A *blob* is the stored bytes of one PUT or part, and its *placement* records which drives hold
+//! its fragments in one region. A *debt* records a missing fragment for repair, and a *stray* a
+//! leftover one for deletion.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -223,7 +227,8 @@ pub enum ExpectedObject {
     Version(Uuid),
 }
 
-/// A client's idempotency token, as two digests that are recorded like outcomes, for [`OUTCOME_KEPT`].
+/// A client's idempotency token, as two digests that are recorded like outcomes, for
+/// [`OUTCOME_KEPT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientToken {
     /// The digest of the token.

@@ -89,7 +89,8 @@ pub enum MetadataError {
     /// message names no host.
     #[error("{0}")]
     Conflict(String),
-    /// Read and validate again, then retry: an account, IAM record or key has changed since it was read.
+    /// Read and validate again, then retry: an account, IAM record or key has changed since it was
+    /// read.
     #[error("another IAM change was made at the same time: try again")]
     IamConflict,
     /// Operator error: there is no such policy, key or drive.
@@ -105,7 +106,8 @@ pub enum MetadataError {
     /// the read and the command.
     #[error("the data changed after it was read")]
     SourceChanged,
-    /// Encrypt the parts with these numbers, and retry: the upload got SSE-S3 after they were written.
+    /// Encrypt the parts with these numbers, and retry: the upload got SSE-S3 after they were
+    /// written.
     #[error("an encrypted upload has parts that are not encrypted")]
     PlainParts(Vec<u32>),
     /// Respond with 503: this attempt's id was condemned or aborted and can never be published. The
@@ -132,7 +134,8 @@ pub enum MetadataError {
     /// resolved later.
     #[error("the metadata database did not confirm a commit. {MAY_HAVE_TAKEN_EFFECT}")]
     OutcomeUnknown(Option<OpId>),
-    /// Run the request again without the cache: its key, rights or bucket may have changed. Nothing was changed.
+    /// Run the request again without the cache: its key, rights or bucket may have changed. Nothing
+    /// was changed.
     #[error("the cached request context is outdated")]
     StaleContext,
     /// Give up: the client disconnected before the commit began. Nothing was changed.
@@ -322,7 +325,8 @@ impl MetadataError {
         }
     }
 
-    /// Whether the database was offline or busy, before or during a commit. Idempotent work can be repeated later.
+    /// Whether the database was offline or busy, before or during a commit. Idempotent work can be
+    /// repeated later.
     pub const fn is_outage(&self) -> bool {
         matches!(self, Self::Unavailable(_) | Self::OutcomeUnknown(_))
     }

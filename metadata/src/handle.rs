@@ -1,5 +1,6 @@
 //! The handle through which all code uses the metadata. It is cheap to clone, and has one async
-//! method for each command or query. Most are declared at their SQL, with `#[query]` or `#[command]`.
+//! method for each command or query. Most are declared at their SQL, with `#[query]` or
+//! `#[command]`.
 //!
 //! A command runs to completion even if its caller is cancelled, unless it is a client's command.
 //! Dropping the future never cancels a commit. `Ok` means committed and durable. A query sees
@@ -172,8 +173,9 @@ impl Metadata {
         Ok(metadata)
     }
 
-    /// A handle that refuses every command and query, and offers a [local view](Self::local_view) while the region's
-    /// own PostgreSQL server has the `saved` [position](Self::position_to_save). It never looks for a leader.
+    /// A handle that refuses every command and query, and offers a [local view](Self::local_view)
+    /// while the region's own PostgreSQL server has the `saved` [position](Self::position_to_save).
+    /// It never looks for a leader.
     ///
     /// # Errors
     /// `Address`, `Servers`, `Unsafe`.

@@ -123,9 +123,11 @@ pub struct AccessKey {
     pub created_ms: u64,
     /// A disabled key is refused as if it did not exist.
     pub disabled: bool,
-    /// An upper bound on its rights, as a policy document; `None`: it has all rights of its user or account.
+    /// An upper bound on its rights, as a policy document; `None`: it has all rights of its user or
+    /// account.
     pub policy: Option<String>,
-    /// Whether it is a root key whose `policy` was given through IAM, and not written by `admin key create`.
+    /// Whether it is a root key whose `policy` was given through IAM, and not written by
+    /// `admin key create`.
     pub has_iam_limit: bool,
     /// Its account.
     pub account: AccountId,
@@ -167,7 +169,8 @@ impl AccessKey {
         })
     }
 
-    /// Whether it belongs to the first account itself and never expires. It may still be disabled or have a policy.
+    /// Whether it belongs to the first account itself and never expires. It may still be disabled
+    /// or have a policy.
     pub fn has_root_owner(&self) -> bool {
         self.account == AccountId::FIRST && self.user.is_none() && self.expires_ms.is_none()
     }

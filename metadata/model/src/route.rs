@@ -102,7 +102,8 @@ pub struct RoutePlan {
     /// For a mirror: changes up to this sequence are older than the import, and are not sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after_sequence: Option<u64>,
-    /// The author of the rules. `None` for a mirror, and for rules that an older release saved without checking them.
+    /// The author of the rules. `None` for a mirror, and for rules that an older release saved
+    /// without checking them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,
     /// The client address from which the author saved the rules.

@@ -22,7 +22,8 @@ use crate::sql::{Row, Tx, values};
 /// A horizon before every due time, so that nothing may be deleted.
 pub(crate) const NOTHING: u64 = 0;
 
-/// Deletion waits for the region's journal this long at most, since the journal may be stuck for lack of space.
+/// Deletion waits for the region's journal this long at most, since the journal may be stuck for
+/// lack of space.
 const JOURNAL_HOLD_MS: u64 = 24 * 3_600_000;
 
 /// The start of a statement that selects whether reconciliation is pending, and the time of the

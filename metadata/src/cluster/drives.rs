@@ -88,7 +88,8 @@ pub struct WorkerOrders {
     pub paused: bool,
 }
 
-/// A change of [`WorkerOrders`]. `None` keeps the stored value, which another process may just have set.
+/// A change of [`WorkerOrders`]. `None` keeps the stored value, which another process may just have
+/// set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrdersChange {
     /// The workers' name.

@@ -65,7 +65,8 @@ pub enum Queue {
     Webhooks,
 }
 
-/// A queue has work if any of its conditions holds. The parameters are the columns of [`PARAMETERS`].
+/// A queue has work if any of its conditions holds. The parameters are the columns of
+/// [`PARAMETERS`].
 #[rustfmt::skip]
 const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Changes, "(SELECT MIN(transaction_id) FROM changes WHERE transaction_id >= changes_floor) IS NOT NULL"),
@@ -106,7 +107,8 @@ const CONDITIONS: &[(Queue, &str)] = &[
     (Queue::Webhooks, "EXISTS (SELECT 1 FROM webhooks)"),
 ];
 
-/// Hides the values from the planner, so that PostgreSQL keeps one plan. Planning costs far more than running.
+/// Hides the values from the planner, so that PostgreSQL keeps one plan. Planning costs far more
+/// than running.
 const PARAMETERS: &str = "WITH given AS MATERIALIZED \
     (SELECT $1 AS now_ms, $2 AS trusted_ms, $3 AS expired_ms, $4 AS own_region, \
     $5 AS changes_floor, $6 AS journal_floor, $7 AS blobs_floor, $8 AS deltas_floor, \

@@ -31,9 +31,11 @@ pub async fn is_upgraded(tx: &mut Tx<'_>) -> Result<bool> {
     Ok(at_least(&oldest_release(tx).await?, OURS))
 }
 
-/// Locks older releases out, unless one of their processes may still run. Returns whether they are locked out.
+/// Locks older releases out, unless one of their processes may still run. Returns whether they are
+/// locked out.
 pub(crate) async fn finish_upgrade(tx: &mut Tx<'_>) -> Result<bool> {
-    // Processes register under this lock. So one that is starting is either seen here, or refused by the trigger of schema 22.
+    // Processes register under this lock. So one that is starting is either seen here, or refused
+    // by the trigger of schema 22.
     tx.fetch_in_turn(&[Lock::wrapping_key().alone()]).await?;
     if is_upgraded(tx).await? {
         return Ok(true);

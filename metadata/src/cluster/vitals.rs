@@ -1,4 +1,5 @@
-//! The state of PostgreSQL that worsens with age or neglect: transaction ids, replication slots, locks and tables.
+//! The state of PostgreSQL that worsens with age or neglect: transaction ids, replication slots,
+//! locks and tables.
 //!
 //! Every role may read all of it, so a status needs no privilege.
 

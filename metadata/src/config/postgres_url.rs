@@ -109,12 +109,13 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
 }
 
 fn parse_one(url: &str) -> Option<PgConnectOptions> {
-    // `hostaddr` replaces the host. sqlx would keep it beside the host, and then connect every server that is derived
-    // from these options to the same address.
+    // `hostaddr` replaces the host. sqlx would keep it beside the host, and then connect every
+    // server that is derived from these options to the same address.
     let url = url
         .replace("?hostaddr=", "?host=")
         .replace("&hostaddr=", "&host=");
-    // libpq accepts `USER@/DATABASE?host=SOCKET`, but a URL with a user needs a host. The parameter overrides this one.
+    // libpq accepts `USER@/DATABASE?host=SOCKET`, but a URL with a user needs a host. The parameter
+    // overrides this one.
     let url = match url.split_once('?') {
         Some((address, query)) if query.split('&').any(|it| it.starts_with("host=")) => {
             format!("{}?{query}", address.replacen("@/", "@localhost/", 1))
@@ -158,8 +159,8 @@ pub(crate) fn refuse_shared_address(server_count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Opens a connection, and reads the certificate files again for it. Use it instead of sqlx's `connect`, which keeps
-/// the certificates that it read first.
+/// Opens a connection, and reads the certificate files again for it. Use it instead of sqlx's
+/// `connect`, which keeps the certificates that it read first.
 pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
     // Setting the mode drops the copy's cached certificates.
     let fresh = options.clone().ssl_mode(options.get_ssl_mode());

@@ -23,7 +23,8 @@ pub(crate) trait Apply: Send + Sync + 'static {
     /// The result that the command returns after it commits.
     type Outcome: Send + 'static;
 
-    /// Whether it may change an access key, a bucket's row or a policy, which SQLite's engine caches.
+    /// Whether it may change an access key, a bucket's row or a policy, which SQLite's engine
+    /// caches.
     const MAY_CHANGE_SETTINGS: bool = true;
 
     /// Whether the command changes how or where a PUT writes its bytes. A PUT may use a cached
@@ -67,7 +68,8 @@ pub(crate) trait Apply: Send + Sync + 'static {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome>;
 }
 
-/// Commands of one kind take their locks in the same round trips, so a set of them keeps the order of locks.
+/// Commands of one kind take their locks in the same round trips, so a set of them keeps the order
+/// of locks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum SetKind {
     Objects,

@@ -11,7 +11,8 @@ use tokio::sync::oneshot;
 use crate::error::{MetadataError, Result};
 use crate::model::OpId;
 
-/// The message for a client whose failed request may have changed something. Clients look for this text.
+/// The message for a client whose failed request may have changed something. Clients look for this
+/// text.
 pub const MAY_HAVE_TAKEN_EFFECT: &str =
     "The request may or may not have taken effect. Please check before you retry.";
 
@@ -25,7 +26,8 @@ pub const fn may_have_committed<T>(result: &Result<T>) -> bool {
     matches!(result, Ok(_) | Err(MetadataError::OutcomeUnknown(_)))
 }
 
-/// Runs a request. Also returns whether any command that it ran in this task was committed, or may have been.
+/// Runs a request. Also returns whether any command that it ran in this task was committed, or may
+/// have been.
 pub async fn watch_commits<T>(request: impl Future<Output = T>) -> (T, bool) {
     let watched = async { (request.await, COMMITS.with(Cell::get) > 0) };
     COMMITS.scope(Cell::new(0), watched).await

@@ -74,7 +74,8 @@ impl Job {
         self.command.send_result();
     }
 
-    /// Reports that the command was not committed, and never will be. The engine must have proof of that.
+    /// Reports that the command was not committed, and never will be. The engine must have proof of
+    /// that.
     pub(super) fn failed(&mut self, error: MetadataError) {
         self.command.store_error(error);
         self.command.send_result();

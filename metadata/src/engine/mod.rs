@@ -93,7 +93,8 @@ impl EngineContext {
 /// How much a query reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Extent {
-    /// A `Lookup` whose statements each find a few rows by a key. On PostgreSQL, concurrent clients share them.
+    /// A `Lookup` whose statements each find a few rows by a key. On PostgreSQL, concurrent clients
+    /// share them.
     Key,
     /// A few rows or one page, found by an index. SQLite runs it on the caller's thread.
     Lookup,

@@ -264,7 +264,8 @@ impl PostgresEngine {
         self.shared.leader_state.warnings()
     }
 
-    /// Set before any request uses a leader that has [`crate::recovery::restore_points::Hold::Promoted`].
+    /// Set before any request uses a leader that has
+    /// [`crate::recovery::restore_points::Hold::Promoted`].
     pub(crate) fn found_promoted(&self) -> &AtomicBool {
         &self.shared.leader_state.found_promoted
     }
@@ -519,6 +520,8 @@ impl Shared {
         }
     }
 
+    /// Takes a command through its keys' queues, its first attempt in a set and its retries, and
+    /// reports the outcome.
     async fn run(self: Arc<Self>, mut job: Box<Job>) {
         let deadline = Instant::now() + DEADLINE;
         let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));

@@ -32,7 +32,8 @@ pub(crate) struct ClientRequest {
 }
 
 impl Requester {
-    /// Narrows [`Self::Clients`] to one request, whose commands are abandoned once `disconnected` is cancelled.
+    /// Narrows [`Self::Clients`] to one request, whose commands are abandoned once `disconnected`
+    /// is cancelled.
     pub(crate) fn for_request(&self, disconnected: CancellationToken, caller: Caller) -> Self {
         let queued = Semaphore::new(QUEUED_PER_REQUEST);
         match self {

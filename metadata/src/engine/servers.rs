@@ -103,7 +103,8 @@ pub struct ServerProbe {
     pub state: ServerState,
     /// Its setting `holdfast.single_site`.
     pub single_site: Option<String>,
-    /// The state of etcd, Patroni and the database machines' disks as `KEY=VALUE` words, if a monitor runs beside the server.
+    /// The state of etcd, Patroni and the database machines' disks as `KEY=VALUE` words, if a
+    /// monitor runs beside the server.
     pub monitor_report: Option<String>,
     /// Why the server is [unreachable](ServerState::Unreachable), unless it is simply offline.
     pub failure: Option<ConnectFailure>,
@@ -162,7 +163,8 @@ impl ConnectFailure {
     }
 }
 
-/// What a server reported. Positions are byte offsets in the write-ahead log, if the server shows them.
+/// What a server reported. Positions are byte offsets in the write-ahead log, if the server shows
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServerState {
     /// It accepts writes.

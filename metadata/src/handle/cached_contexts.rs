@@ -1,4 +1,7 @@
 //! Handles that take a request's context from the cache, and check it with their first statement.
+//!
+//! A request's *context* is everything needed to authorize it: the caller with its policies, and
+//! the bucket with its settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +20,8 @@ use crate::sql::Tx;
 const CLOCK_MARGIN: Duration = Duration::from_millis(10);
 
 impl Metadata {
-    /// The caller and the bucket of a request, from one state. It costs one statement on PostgreSQL unless the
-    /// handle is from [`Metadata::with_cached_contexts`], and usually none on SQLite.
+    /// The caller and the bucket of a request, from one state. It costs one statement on PostgreSQL
+    /// unless the handle is from [`Metadata::with_cached_contexts`], and usually none on SQLite.
     ///
     /// # Errors
     /// `StaleContext`; `Secret` if the key's secret can't be decrypted.
@@ -52,11 +55,12 @@ impl Metadata {
         Ok(context)
     }
 
-    /// A handle for one request whose [`Metadata::request_context`] may come from the cache. `None` where that saves
-    /// no round trip to PostgreSQL's leader.
+    /// A handle for one request whose [`Metadata::request_context`] may come from the cache. `None`
+    /// where that saves no round trip to PostgreSQL's leader.
     ///
-    /// If the context is outdated, every query and command of the handle and its clones fails with `StaleContext`:
-    /// run the request again over `self`. Call [`Metadata::confirm_context`] before you respond.
+    /// If the context is outdated, every query and command of the handle and its clones fails with
+    /// `StaleContext`: run the request again over `self`. Call [`Metadata::confirm_context`] before
+    /// you respond.
     pub fn with_cached_contexts(&self, usage: CacheUse) -> Option<Self> {
         self.caches_contexts().then(|| {
             let assumption = Assumption::new(Arc::clone(&self.inner.contexts), usage);
@@ -73,7 +77,8 @@ impl Metadata {
         assumption.map_or(ContextStatus::Current, Assumption::status)
     }
 
-    /// Makes sure that this handle's contexts were current. It costs a query only if the handle has sent none.
+    /// Makes sure that this handle's contexts were current. It costs a query only if the handle has
+    /// sent none.
     ///
     /// # Errors
     /// `StaleContext`.
@@ -96,7 +101,8 @@ impl Metadata {
         }
     }
 
-    /// Waits until no gateway starts a write with a context from before the command that was just committed.
+    /// Waits until no gateway starts a write with a context from before the command that was just
+    /// committed.
     pub(crate) async fn outlast_cached_contexts(&self) {
         if !self.inner.engine.is_embedded() {
             tokio::time::sleep(RECENT + CLOCK_MARGIN).await;

@@ -10,8 +10,8 @@ use crate::engine::requester::Requester;
 use crate::objects::write_order::RequestTimer;
 
 impl Metadata {
-    /// A handle that uses only the clients' share of PostgreSQL's connections. Dropping the future of one of its commands
-    /// rolls that command back, unless its commit has begun.
+    /// A handle that uses only the clients' share of PostgreSQL's connections. Dropping the future
+    /// of one of its commands rolls that command back, unless its commit has begun.
     #[must_use]
     pub fn for_clients(&self) -> Self {
         Self {
@@ -20,9 +20,10 @@ impl Metadata {
         }
     }
 
-    /// Ties a handle from [`Self::for_clients`] to one request: once `disconnected` is cancelled, commands whose commit has not
-    /// begun fail with `Abandoned`. Other handles are unaffected. With a `timer`, its writes can be `Overtaken`.
-    /// Its commands take turns with those of other callers.
+    /// Ties a handle from [`Self::for_clients`] to one request: once `disconnected` is cancelled,
+    /// commands whose commit has not begun fail with `Abandoned`. Other handles are unaffected.
+    /// With a `timer`, its writes can be `Overtaken`. Its commands take turns with those of other
+    /// callers.
     #[must_use]
     pub fn for_request(
         &self,
@@ -37,7 +38,8 @@ impl Metadata {
         }
     }
 
-    /// False while clients' queries wait too long for PostgreSQL. A new request should then be refused before it does any work.
+    /// False while clients' queries wait too long for PostgreSQL. A new request should then be
+    /// refused before it does any work.
     pub fn admits_read(&self) -> bool {
         self.admits(Access::Reads)
     }
@@ -55,7 +57,8 @@ impl Metadata {
         engine.is_some_and(PostgresEngine::is_far_and_writes_alone)
     }
 
-    /// Records that a write's condition has failed. Clients may be polling a lock file, and must not queue for its key.
+    /// Records that a write's condition has failed. Clients may be polling a lock file, and must
+    /// not queue for its key.
     pub fn note_refused_condition(&self) {
         if let Some(engine) = self.inner.engine.with_servers() {
             engine.note_refused_condition();

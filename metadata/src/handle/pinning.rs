@@ -6,7 +6,8 @@ use super::Metadata;
 use crate::model::BucketId;
 
 impl Metadata {
-    /// A handle whose commands fail with `NoSuchBucket` if the bucket that they name has another id.
+    /// A handle whose commands fail with `NoSuchBucket` if the bucket that they name has another
+    /// id.
     #[must_use]
     pub fn for_bucket(&self, bucket: BucketId) -> Self {
         let mut pinned = self.clone();

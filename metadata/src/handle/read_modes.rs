@@ -1,4 +1,7 @@
 //! Read modes: buckets' defaults, handles that query the region's own server, and session tokens.
+//!
+//! A weak *read mode* lets the region's own PostgreSQL standby serve a read instead of the distant
+//! leader. A *session token* records the latest log position that a client has seen.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +87,8 @@ impl Metadata {
         self.local_reads().and_then(LocalReads::replica).is_some()
     }
 
-    /// A recent position of the leader, for [`Self::open_without_leader`] after a restart. Save it every ten seconds.
+    /// A recent position of the leader, for [`Self::open_without_leader`] after a restart. Save it
+    /// every ten seconds.
     pub fn position_to_save(&self) -> Option<LogPosition> {
         self.local_reads()?.position_to_save()
     }

@@ -12,7 +12,8 @@ use uuid::Uuid;
 
 use crate::model::{BucketId, VersionSelector};
 
-/// The owner and access settings of a new bucket. By default it is a private bucket of the first account.
+/// The owner and access settings of a new bucket. By default it is a private bucket of the first
+/// account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewBucketAccess {
     /// Its owner.
@@ -49,8 +50,8 @@ pub enum BucketAccessChange {
     Block(Option<PublicAccessBlock>),
     /// The website configuration, which only the gateway reads.
     Website(Option<String>),
-    /// Changes nothing, and fails with `IamConflict` unless the bucket still has these settings. In [`Self::All`] it
-    /// guards a policy that was read, edited and is written back.
+    /// Changes nothing, and fails with `IamConflict` unless the bucket still has these settings. In
+    /// [`Self::All`] it guards a policy that was read, edited and is written back.
     Expect {
         /// The bucket policy, byte for byte.
         policy: Option<String>,
@@ -70,7 +71,8 @@ pub struct SetObjectAcl {
     pub key: Vec<u8>,
     /// Which version.
     pub version: VersionSelector,
-    /// The `uid` of the version that was authorized. If another is selected by now, the result is `SourceChanged`.
+    /// The `uid` of the version that was authorized. If another is selected by now, the result is
+    /// `SourceChanged`.
     pub expected: Option<Uuid>,
     /// The version's owner and its new ACL.
     pub access: ObjectAccess,

@@ -14,15 +14,18 @@ pub struct IamVersion(pub(crate) String);
 
 /// One change. A holder is a user, a group or a role.
 ///
-/// `Put…` creates a record or replaces the one with the same id. A name that is taken fails with `Exists`. A record
-/// that is referred to or deleted and does not exist, or is in another account, fails with `NotFound`.
+/// `Put…` creates a record or replaces the one with the same id. A name that is taken fails with
+/// `Exists`. A record that is referred to or deleted and does not exist, or is in another account,
+/// fails with `NotFound`.
 ///
-/// Deleting a user or role, or renaming a user, also ends the grants to its name in all bucket and trust policies.
+/// Deleting a user or role, or renaming a user, also ends the grants to its name in all bucket and
+/// trust policies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IamChange {
     /// Creates or renames an account.
     PutAccount(AccountRecord),
-    /// Deletes an account with its users, groups, policies and keys. Refused while it owns buckets, and for the first.
+    /// Deletes an account with its users, groups, policies and keys. Refused while it owns buckets,
+    /// and for the first.
     DeleteAccount(AccountId),
     /// Creates or updates a user.
     PutUser(IamUser),
@@ -40,7 +43,8 @@ pub enum IamChange {
     PutProvider(Box<OidcProvider>),
     /// Deletes the provider with this id, with the sessions that its tokens were exchanged for.
     DeleteProvider(String),
-    /// Creates or updates a managed policy. Its default version must exist when all changes are applied.
+    /// Creates or updates a managed policy. Its default version must exist when all changes are
+    /// applied.
     PutPolicy(ManagedPolicy),
     /// Deletes the managed policy with this id, with its versions and attachments.
     DeletePolicy(String),

@@ -1,7 +1,7 @@
 //! Short-lived records of the web console. Each belongs to an access key and expires.
 //!
-//! Backups and the journal leave them out. A restore therefore ends all sessions and share links, instead of reviving
-//! those that were revoked.
+//! Backups and the journal leave them out. A restore therefore ends all sessions and share links,
+//! instead of reviving those that were revoked.
 
 pub(crate) mod credentials;
 mod methods;

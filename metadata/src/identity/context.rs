@@ -1,4 +1,5 @@
-//! Everything that is needed to authenticate and authorize one request, from one state of the metadata.
+//! Everything that is needed to authenticate and authorize one request, from one state of the
+//! metadata.
 //!
 //! This *context* is the caller with its policies, and the bucket with its settings. Gateways cache
 //! it under a [`Generation`].
@@ -21,7 +22,8 @@ use crate::sql::Row;
 
 /// A random token that is replaced by every change that could alter a [`Context`].
 ///
-/// Triggers replace it, so older binaries do too. Tokens have no order: only equality means anything.
+/// Triggers replace it, so older binaries do too. Tokens have no order: only equality means
+/// anything.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Generation(Uuid);
 
@@ -142,7 +144,8 @@ pub struct BucketContext {
 }
 
 impl BucketContext {
-    /// Whether the object with this key may be a metadata backup, which holds the secrets of all access keys.
+    /// Whether the object with this key may be a metadata backup, which holds the secrets of all
+    /// access keys.
     pub fn is_backup(&self, key: &[u8]) -> bool {
         self.holds_backups
             && (key.starts_with(TIMED_NAME.as_bytes()) || self.backup_keys.contains(key))

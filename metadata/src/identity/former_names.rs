@@ -15,8 +15,8 @@ use crate::model::BucketId;
 use crate::snapshots::base_denies;
 use crate::sql::{Tx, values};
 
-/// Call it before the user or role with this id is deleted, or stored with the folded name `next`. The caller holds
-/// the lock of all IAM writers.
+/// Call it before the user or role with this id is deleted, or stored with the folded name `next`.
+/// The caller holds the lock of all IAM writers.
 pub(super) async fn release(tx: &mut Tx<'_>, id: &str, next: Option<&str>) -> Result<()> {
     let sql = "SELECT account_id, kind, folded_name FROM iam_entities WHERE entity_id = $1";
     let Some(row) = tx.fetch_one(sql, values![id]).await? else {
@@ -52,7 +52,8 @@ async fn edit_settings(
             if edit(row.str(1)?, former).is_none() {
                 continue;
             }
-            // Read again under the bucket's lock, so that a concurrent change is neither lost nor undoes this one.
+            // Read again under the bucket's lock, so that a concurrent change is neither lost nor
+            // undoes this one.
             buckets::commands::lock_exclusive_by_id(tx, BucketId(after)).await?;
             let current =
                 crate::buckets::queries::bucket_setting(tx, BucketId(after), setting).await?;

@@ -1,6 +1,7 @@
 //! The rows of access keys, and their last use.
 //!
-//! Keys of releases before 0.24 may have no `status`. Their `disabled` and `policy` count instead: see schema 13.
+//! Keys of releases before 0.24 may have no `status`. Their `disabled` and `policy` count instead:
+//! see schema 13.
 
 pub(crate) mod fingerprints;
 pub(crate) mod root_key;
@@ -21,7 +22,8 @@ use crate::error::{MetadataError, Result};
 use crate::model::{AccessKey, RateLimited};
 use crate::sql::{Row, Tx, values};
 
-/// An SQL condition: the row of `access_keys` is enabled. A row with `policy` has 1 in `disabled`: see schema 2.
+/// An SQL condition: the row of `access_keys` is enabled. A row with `policy` has 1 in `disabled`:
+/// see schema 2.
 macro_rules! key_is_enabled {
     () => {
         "COALESCE(status = 'active', disabled = 0 OR policy IS NOT NULL)"
@@ -88,7 +90,8 @@ pub(crate) async fn find_row(tx: &mut Tx<'_>, access_key: &str) -> Result<Option
     row.as_ref().map(read_with_secret).transpose()
 }
 
-/// The keys whose secret is encrypted, but not under `master_key`, and optionally those with a plain one.
+/// The keys whose secret is encrypted, but not under `master_key`, and optionally those with a
+/// plain one.
 pub(crate) async fn not_sealed_by(
     tx: &mut Tx<'_>,
     master_key: &str,

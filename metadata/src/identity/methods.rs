@@ -69,7 +69,8 @@ impl Metadata {
         Ok(parse(&run_query!(self.reader(Lookup), reads::by_id(T::KIND, id))?)?.pop())
     }
 
-    /// Users, groups or managed policies whose paths begin with `path_prefix`, after the name `after`.
+    /// Users, groups or managed policies whose paths begin with `path_prefix`, after the name
+    /// `after`.
     pub async fn iam_list<T: IamEntity>(
         &self,
         account: AccountId,

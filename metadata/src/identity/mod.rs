@@ -1,8 +1,9 @@
 //! Accounts, users, groups, access policies, and the context that authorizes a request.
 //!
-//! The metadata stores IAM records and keeps their references intact. Names, documents, limits and the caller's
-//! rights are validated by the IAM service: it reads [`crate::Metadata::iam_version`], validates, and then calls
-//! [`crate::Metadata::change_iam`], which fails if any record has changed in between.
+//! The metadata stores IAM records and keeps their references intact. Names, documents, limits and
+//! the caller's rights are validated by the IAM service: it reads [`crate::Metadata::iam_version`],
+//! validates, and then calls [`crate::Metadata::change_iam`], which fails if any record has changed
+//! in between.
 
 pub(crate) mod access;
 mod change;

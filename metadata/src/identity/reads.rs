@@ -1,4 +1,5 @@
-//! Queries of accounts and IAM records. Entities are returned as their JSON, so that no query is generic.
+//! Queries of accounts and IAM records. Entities are returned as their JSON, so that no query is
+//! generic.
 
 use holdfast_identity::AccountId;
 use holdfast_metadata_macros::query;

@@ -1,7 +1,7 @@
 //! The stored IAM records.
 //!
-//! Ids are chosen by the IAM service and are unique over all accounts and kinds. Names are unique within an account
-//! and kind, without regard to ASCII case.
+//! Ids are chosen by the IAM service and are unique over all accounts and kinds. Names are unique
+//! within an account and kind, without regard to ASCII case.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -106,7 +106,8 @@ pub struct IamRole {
     pub instance_profile: Option<InstanceProfile>,
 }
 
-/// An instance profile grants nothing here. It is recorded because Ansible creates one with each role.
+/// An instance profile grants nothing here. It is recorded because Ansible creates one with each
+/// role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InstanceProfile {

@@ -47,7 +47,8 @@ pub struct AuthoredKey<'a> {
 }
 
 impl AuthoredKey<'_> {
-    /// The reason to hold the key back, if the author is denied the action from every address and at every time.
+    /// The reason to hold the key back, if the author is denied the action from every address and
+    /// at every time.
     pub fn denial(
         &self,
         action: &str,
@@ -76,7 +77,8 @@ impl AuthoredKey<'_> {
         })
     }
 
-    /// [`Self::denial`] for listing the key. `bucket` is `None` if the bucket `name` has been deleted.
+    /// [`Self::denial`] for listing the key. `bucket` is `None` if the bucket `name` has been
+    /// deleted.
     pub fn listing_denial(&self, name: &str, bucket: Option<&BucketContext>) -> Option<String> {
         self.denial(LIST_BUCKET, &arn::bucket(name), bucket)
     }
@@ -136,7 +138,8 @@ pub(super) enum Removal {
     Principal,
 }
 
-/// Keeps the Denies of the user or role with this id, or of the members of that group, if they have saved a rule.
+/// Keeps the Denies of the user or role with this id, or of the members of that group, if they have
+/// saved a rule.
 pub(super) async fn keep_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal) -> Result<()> {
     let sql = "WITH authors AS (SELECT entity_id AS id FROM iam_entities WHERE entity_id = $1 \
                UNION ALL SELECT user_id FROM iam_members WHERE group_id = $1), \
@@ -150,6 +153,7 @@ pub(super) async fn keep_denies(tx: &mut Tx<'_>, holder: &str, removal: Removal)
     Ok(())
 }
 
+/// Stores the Deny policies of the author `id` in one bucket's settings.
 async fn keep_in_bucket(
     tx: &mut Tx<'_>,
     id: &str,

@@ -26,7 +26,8 @@ pub enum SecretFault {
     /// It can't be decrypted.
     #[error("access key {0} can't be used: {1}")]
     Unreadable(String, SecretError),
-    /// The root key was replaced by a process that had no master key, and this process has the former one.
+    /// The root key was replaced by a process that had no master key, and this process has the
+    /// former one.
     #[error(
         "root key {0} was set by a server without a master key: start this server with that root key too"
     )]
@@ -41,7 +42,8 @@ pub enum SecretFault {
 pub enum PlainReason {
     /// No secret needs a master key yet, and some gateway or worker lacks the one in use.
     MasterKeyNotShared,
-    /// All running processes have the master key, but one that ran earlier lacked it and may come back.
+    /// All running processes have the master key, but one that ran earlier lacked it and may come
+    /// back.
     MasterKeyWasNotShared,
     /// Only workers run, so it is not known whether the gateways have the master key.
     NoGateway,
@@ -109,6 +111,8 @@ pub(crate) struct Secrets {
 }
 
 impl Secrets {
+    /// Decrypts a stored secret. For the root key, falls back to the secret that this process was
+    /// started with.
     pub(crate) fn open(
         &self,
         access_key: &str,
@@ -200,7 +204,8 @@ impl Secrets {
         root: &AccessKey,
         fingerprint: String,
     ) -> Result<StoredSecret> {
-        // Processes that are stopped don't matter here: each is started with its own copy of the root key.
+        // Processes that are stopped don't matter here: each is started with its own copy of the
+        // root key.
         if let Some(PlainReason::MasterKeyNotShared) = self.plain_reason(tx).await? {
             return Ok(StoredSecret::Plain(root.secret_key.clone()));
         }

@@ -106,7 +106,8 @@ pub enum SessionRights {
         role_id: String,
         /// Chosen by the client.
         session_name: String,
-        /// The session policies as they were when it was created. Without any, it has all rights of the role.
+        /// The session policies as they were when it was created. Without any, it has all rights of
+        /// the role.
         policies: Vec<String>,
     },
     /// The rights that its source provider gives to these groups.
@@ -186,8 +187,8 @@ pub struct SessionFilter {
     pub subject: Option<String>,
 }
 
-/// The condition for a [`SessionFilter`] in $1 to $4, and for sessions that have not expired at $5. An account
-/// also has the sessions that its keys obtained in other accounts.
+/// The condition for a [`SessionFilter`] in $1 to $4, and for sessions that have not expired at $5.
+/// An account also has the sessions that its keys obtained in other accounts.
 macro_rules! is_selected {
     () => {
         "(owner_id = $1 OR EXISTS (SELECT 1 FROM access_keys WHERE access_key = parent_key \
@@ -198,7 +199,8 @@ macro_rules! is_selected {
     };
 }
 
-/// Stores a session. Its outcome is false, without a change, if its source has [`MAX_SESSIONS_PER_SOURCE`].
+/// Stores a session. Its outcome is false, without a change, if its source has
+/// [`MAX_SESSIONS_PER_SOURCE`].
 pub(crate) struct CreateSession(pub(crate) SessionRecord, pub(crate) SessionSalt);
 
 #[boxed]
@@ -310,7 +312,8 @@ pub async fn revoke_sessions(tx: &mut Tx<'_>, filter: SessionFilter) -> Result<u
     Ok(ended + credentials::revoke(tx, &filter).await?)
 }
 
-/// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't come back with it.
+/// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't
+/// come back with it.
 pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result<()> {
     credentials::end_of_key(tx, access_key).await?;
     // Chained sessions have the same source.

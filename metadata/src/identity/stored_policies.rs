@@ -75,7 +75,8 @@ impl PolicyPlace {
     }
 }
 
-/// A page of the policies of all accounts. `after` is the last cursor, or empty. An empty page is the end.
+/// A page of the policies of all accounts. `after` is the last cursor, or empty. An empty page is
+/// the end.
 #[query]
 pub async fn stored_policies(
     tx: &mut Tx<'_>,

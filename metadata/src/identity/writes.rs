@@ -1,7 +1,7 @@
 //! The one command that changes IAM records.
 //!
-//! Every writer of accounts, IAM records or keys first replaces `meta.iam_version`. That row's lock serializes them,
-//! so the checks here need no other lock.
+//! Every writer of accounts, IAM records or keys first replaces `meta.iam_version`. That row's lock
+//! serializes them, so the checks here need no other lock.
 
 use std::sync::Arc;
 

@@ -143,6 +143,8 @@ pub async fn save_import(tx: &mut Tx<'_>, import: &Import) -> Result<()> {
     update(tx, import, import.revision).await
 }
 
+/// Stores the job with the new `revision`, unless the stored revision has changed since it was
+/// read.
 async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
     let link = import
         .link

@@ -21,7 +21,8 @@ use crate::objects::lookup::versions;
 
 /// Imports.
 impl Metadata {
-    /// Publishes an imported version or a replica. Fails as `write` would, whose condition is ignored.
+    /// Publishes an imported version or a replica. Fails as `write` would, whose condition is
+    /// ignored.
     #[boxed]
     pub async fn insert_foreign(&self, foreign: Foreign, write: ForeignWrite) -> Result<Published> {
         if let ForeignWrite::Put(put) = &write
@@ -41,7 +42,8 @@ impl Metadata {
         run_query!(self.reader, jobs::check_importable(bucket))
     }
 
-    /// All versions of a key. Unlike [`Self::import_states`], it also works after the import has finished.
+    /// All versions of a key. Unlike [`Self::import_states`], it also works after the import has
+    /// finished.
     #[boxed]
     pub async fn versions_of_key(&self, bucket: BucketId, key: &[u8]) -> Result<Vec<Version>> {
         run_query!(self.reader, versions::all_newer(bucket, key, 0))

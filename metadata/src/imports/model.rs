@@ -87,11 +87,13 @@ pub struct SourceFacts {
     /// When the last such sync was requested, by the source's clock. It is kept if the operator
     /// reverts the switch.
     pub switched_ms: Option<u64>,
-    /// How far the source's clock is ahead of this store's. 0 unless a `Date` header has shown that they differ.
+    /// How far the source's clock is ahead of this store's. 0 unless a `Date` header has shown that
+    /// they differ.
     pub clock_ahead_ms: i64,
     /// Whether the source's listings round dates down to the second.
     pub has_whole_seconds: bool,
-    /// The last pass was refused because the source looks emptied, so reads do not follow its deletes.
+    /// The last pass was refused because the source looks emptied, so reads do not follow its
+    /// deletes.
     pub may_be_emptied: bool,
     /// The source's versions up to this date predate any unresolved data loss at the source.
     pub intact_until_ms: Option<u64>,
@@ -162,7 +164,8 @@ impl SourceFacts {
         }
     }
 
-    /// The date of the newest object of the source that a write or delete here at `own_ms` supersedes.
+    /// The date of the newest object of the source that a write or delete here at `own_ms`
+    /// supersedes.
     pub fn superseded_until_ms(&self, own_ms: u64) -> u64 {
         let before = self.source_time_ms(own_ms).saturating_sub(1);
         before.min(self.switched_ms.unwrap_or(u64::MAX))
@@ -199,7 +202,8 @@ pub struct Pass {
     /// Deletes each key's files on MinIO's volume once its copy is verified.
     #[serde(default)]
     pub releases: bool,
-    /// Records each listed version, so that `import stop` recognises later ones. Releases up to 0.22 don't, and drop this field.
+    /// Records each listed version, so that `import stop` recognises later ones. Releases up to
+    /// 0.22 don't, and drop this field.
     #[serde(default)]
     pub is_recorded: bool,
     /// When the pass was requested. Releases up to 0.11.3 require this field.
@@ -277,7 +281,8 @@ pub struct KeyState {
     pub versions: Vec<Version>,
     /// When each version id was overridden.
     pub overrides: BTreeMap<String, u64>,
-    /// The uids of versions whose bytes are recorded as lost, or are only in regions that are declared down.
+    /// The uids of versions whose bytes are recorded as lost, or are only in regions that are
+    /// declared down.
     pub lost: BTreeSet<Uuid>,
     /// The source's versions as clients last saw them, by id. Has the id [`Self::ALL_VERSIONS`] if
     /// an operator has named the key.

@@ -34,7 +34,8 @@ pub(crate) fn insert<'w>(
     )
 }
 
-/// Overrides a version whose tags, ACL or lock a client changes, if it is an imported one. The caller holds the key's lock.
+/// Overrides a version whose tags, ACL or lock a client changes, if it is an imported one. The
+/// caller holds the key's lock.
 pub(crate) fn of_update(uid: &Uuid, at_ms: u64) -> Statement<'_> {
     let sql = "INSERT INTO import_overrides (bucket_id, key, version_id, at_ms) \
                SELECT bucket_id, key, version_id, $2 FROM versions WHERE uid = $1 AND sequence < $3 \
@@ -218,7 +219,8 @@ pub async fn import_touched(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first `limit` keys in `(after, until]` that clients have seen, or that an operator has named.
+/// The first `limit` keys in `(after, until]` that clients have seen, or that an operator has
+/// named.
 #[query]
 pub async fn import_seen_keys(
     tx: &mut Tx<'_>,
@@ -251,8 +253,8 @@ pub async fn import_written_keys(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first `limit` keys in `(after, until]` that have an imported version, or one that was lost with a region or is
-/// only in a region that is declared down.
+/// The first `limit` keys in `(after, until]` that have an imported version, or one that was lost
+/// with a region or is only in a region that is declared down.
 #[query]
 pub async fn imported_keys(
     tx: &mut Tx<'_>,

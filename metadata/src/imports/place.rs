@@ -29,6 +29,9 @@ pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
 /// that follow it.
 const GAP: u64 = 1 << 24;
 
+/// Chooses the sequence of an imported version, and whether it becomes current. Removes an outdated
+/// copy of the same version. Fails with `SourceChanged` if the key is no longer as the worker saw
+/// it.
 pub(crate) async fn find_slot(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
@@ -108,8 +111,9 @@ pub(crate) async fn find_slot(
     )
 }
 
-/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be deleted. Not for
-/// MinIO's volume: that import stays open for as long as the operator keeps MinIO's files.
+/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be
+/// deleted. Not for MinIO's volume: that import stays open for as long as the operator keeps
+/// MinIO's files.
 pub(crate) async fn defer_compliance(
     tx: &mut Tx<'_>,
     writing: &Writing<'_>,

@@ -1,11 +1,13 @@
-//! The source's state as this store last saw it, which shows on which side a later difference arose.
+//! The source's state as this store last saw it, which shows on which side a later difference
+//! arose.
 //!
 //! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
 //! local bucket. The records are rows of `import_seen`. A version is *overridden* once a client has
 //! changed or deleted it here.
 //!
-//! An unchanged imported version is its own record. A row is written before a client changes such a version, and when a
-//! client reads a version from the source. A row that is missing or outdated causes a conflict, never a loss.
+//! An unchanged imported version is its own record. A row is written before a client changes such a
+//! version, and when a client reads a version from the source. A row that is missing or outdated
+//! causes a conflict, never a loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +82,8 @@ pub struct SeenSetting {
 /// By the name of their subresource.
 pub type SeenSettings = BTreeMap<String, SeenSetting>;
 
-/// One version of a key. Unlike [`super::KeyState`], its cost does not depend on the number of versions.
+/// One version of a key. Unlike [`super::KeyState`], its cost does not depend on the number of
+/// versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionState {
     /// The version here.
@@ -340,7 +343,8 @@ pub async fn save_import_settings(
         .map(drop)
 }
 
-/// Deletes some records of an import that has ended, but none of [`at_finish`]. Returns whether more may remain.
+/// Deletes some records of an import that has ended, but none of [`at_finish`]. Returns whether
+/// more may remain.
 pub(crate) async fn prune(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
     tx.execute(
         "DELETE FROM import_settings WHERE bucket_id = $1",

@@ -3,8 +3,8 @@
 //! The other store is the source of an import, or the destination of a replication *route*. The
 //! *fingerprint* identifies the state of both sides when the difference was found.
 //!
-//! A row stays until a worker finds both sides equal. An operator's choice applies only to the recorded fingerprint,
-//! so it never decides about a later write.
+//! A row stays until a worker finds both sides equal. An operator's choice applies only to the
+//! recorded fingerprint, so it never decides about a later write.
 
 use std::collections::BTreeMap;
 
@@ -238,7 +238,8 @@ pub async fn clear_difference(tx: &mut Tx<'_>, pair: Pair, subject: Subject) -> 
     .map(drop)
 }
 
-/// Stores a choice for those `differences` that are unchanged, and returns their number. A route queues the keys.
+/// Stores a choice for those `differences` that are unchanged, and returns their number. A route
+/// queues the keys.
 #[command(keeps_settings)]
 pub async fn choose(
     tx: &mut Tx<'_>,

@@ -65,7 +65,8 @@ pub(crate) async fn note_imported(
     store(tx, bucket, key, &Receipt::SEEN, &seen).await
 }
 
-/// Lets the bucket's mirror replace the source's object with this ETag, because a client has read it.
+/// Lets the bucket's mirror replace the source's object with this ETag, because a client has read
+/// it.
 #[command(keeps_settings)]
 pub async fn note_seen(tx: &mut Tx<'_>, bucket: BucketId, key: &str, etag: &str) -> Result<()> {
     let Some(route) = route_of(tx, bucket).await? else {

@@ -101,7 +101,8 @@ impl Version {
 pub enum Comparison {
     /// Versions that were written here.
     Own = 1,
-    /// Replicas too, as for a site that has lost its own writes. The numbers are stored, and combined with `|`.
+    /// Replicas too, as for a site that has lost its own writes. The numbers are stored, and
+    /// combined with `|`.
     WithReplicas = 3,
 }
 
@@ -236,7 +237,8 @@ impl Receipt {
     /// The uid of the receipt for the destination's current object, as this store last saw or wrote
     /// it. That receipt outlives the local versions.
     pub const SEEN: Uuid = Uuid::from_u128(u128::MAX - 2);
-    /// The uid of a mirror's receipt with the ETag of an object that a client has read from the source.
+    /// The uid of a mirror's receipt with the ETag of an object that a client has read from the
+    /// source.
     pub const READ: Uuid = Uuid::from_u128(u128::MAX - 3);
 
     /// The receipt for a version that must not be sent.

@@ -85,7 +85,8 @@ pub(crate) async fn find_slot(
     }
     let mut floor = older.map_or(0, |it| it.sequence);
     let mut newer = versions::next_newer(tx, bucket, key, floor).await?;
-    // The marker of a lifecycle rule is not replicated, so it must hide only the version that has expired.
+    // The marker of a lifecycle rule is not replicated, so it must hide only the version that has
+    // expired.
     while let Some(marker) = newer.take_if(|it| it.is_expiry()) {
         floor = marker.sequence;
         newer = versions::next_newer(tx, bucket, key, floor).await?;
@@ -128,6 +129,8 @@ pub(crate) async fn find_slot(
     })
 }
 
+/// Rejects a replica that the bucket can't accept, that is dated too far ahead, or that it already
+/// has.
 async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Result<()> {
     let bucket = writing.bucket;
     bucket.check_allows(Capability::ReceiveReplicas)?;

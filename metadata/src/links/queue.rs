@@ -6,8 +6,9 @@
 //! importing bucket's changes back to the import's source. A row's *stamp* rises each time its key
 //! is queued.
 //!
-//! The position in the change log moves in the transaction that queues the keys. A key has one row however often it
-//! changes, so a destination that is offline holds back neither the log nor more than a row for each key.
+//! The position in the change log moves in the transaction that queues the keys. A key has one row
+//! however often it changes, so a destination that is offline holds back neither the log nor more
+//! than a row for each key.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -96,9 +97,11 @@ impl Apply for Feed {
     }
 }
 
-/// Queues for the mirrors the unread changes up to `last`, at most `limit`, before they are cut from the log.
+/// Queues for the mirrors the unread changes up to `last`, at most `limit`, before they are cut
+/// from the log.
 ///
-/// A comparison can't replace them: it does not know whether a key was deleted here or written directly to the source.
+/// A comparison can't replace them: it does not know whether a key was deleted here or written
+/// directly to the source.
 pub(crate) async fn feed_mirrors(tx: &mut Tx<'_>, last: ChangeCursor, limit: usize) -> Result<()> {
     let Some(consumer) = consumer(tx).await?.filter(|it| it.cursor < last) else {
         return Ok(());
@@ -293,6 +296,8 @@ pub(super) async fn store_receipt(
         .map(drop)
 }
 
+/// Returns when to visit a key with a recorded difference again: in an hour at the earliest, and
+/// after all other queued keys.
 async fn next_recheck_ms(tx: &mut Tx<'_>, route: &Uuid) -> Result<u64> {
     let sql = "SELECT due_ms FROM link_queue WHERE route_id = $1 ORDER BY due_ms DESC LIMIT 1";
     let last_ms = tx.number_or_zero(sql, values![route]).await?;
@@ -317,7 +322,8 @@ pub async fn set_receipts(
     Ok(())
 }
 
-/// Sets a key with a recorded difference aside without counting an attempt, unless it was queued again.
+/// Sets a key with a recorded difference aside without counting an attempt, unless it was queued
+/// again.
 #[command(keeps_settings)]
 pub async fn set_key_aside(tx: &mut Tx<'_>, queued: &QueuedKey, reason: String) -> Result<()> {
     let (route, key, stamp) = (&queued.route, &queued.key, queued.stamp);

@@ -130,6 +130,7 @@ pub(crate) fn refuse_if_confined(bucket: &Bucket) -> Result<()> {
     Ok(())
 }
 
+/// Inserts or updates a route. `before` is the existing route to the same destination.
 async fn store(
     tx: &mut Tx<'_>,
     bucket: BucketId,

@@ -63,7 +63,8 @@ pub async fn route_statuses(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<V
     Ok(statuses)
 }
 
-/// For each route of a bucket: its plan, its receipt for a version, and the error of that version's key.
+/// For each route of a bucket: its plan, its receipt for a version, and the error of that version's
+/// key.
 const OF_VERSION: &str = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
      (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2), route_id \
      FROM link_routes AS routes WHERE bucket_id = $1";

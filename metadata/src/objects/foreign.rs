@@ -84,7 +84,8 @@ pub enum VersionLocation {
     },
 }
 
-// A copy has the attributes of its source, so the provenance counts only together with the kind of uid.
+// A copy has the attributes of its source, so the provenance counts only together with the kind of
+// uid.
 impl Version {
     /// An empty current version at the source of an import.
     pub fn at_source(bucket: BucketId, key: &str, version_id: VersionId) -> Self {
@@ -116,7 +117,8 @@ impl Version {
         is_inherited(&self.uid) && self.attributes.provenance == Some(Provenance::Import)
     }
 
-    /// Whether the version is the delete marker of a lifecycle rule, which exists in this store only.
+    /// Whether the version is the delete marker of a lifecycle rule, which exists in this store
+    /// only.
     pub(crate) fn is_expiry(&self) -> bool {
         self.attributes.provenance == Some(Provenance::Lifecycle)
     }

@@ -46,11 +46,13 @@ macro_rules! is_kept {
     };
 }
 
-/// Whether nothing needs the row `heads` any more, given that it is not kept. Otherwise its key is queued again.
+/// Whether nothing needs the row `heads` any more, given that it is not kept. Otherwise its key is
+/// queued again.
 ///
 /// - A fallback is ordered by the key's sequence, and reviewed under its lock.
 /// - An audit compares the rows of the change log with the head.
-/// - A conditional Complete fails if the key was deleted after its upload began, which only the head records.
+/// - A conditional Complete fails if the key was deleted after its upload began, which only the
+///   head records.
 /// - The next change is logged under its own transaction id, which must not be below the head's.
 /// - The next Last-Modified comes from the clock, which must be well past the head's: `$1`.
 macro_rules! is_unused {
@@ -110,7 +112,8 @@ pub(crate) fn advance_clock(bucket: BucketId, key: &[u8], past_ms: u64) -> State
     )
 }
 
-/// Records the [arrival](crate::objects::write_order) of a request whose transaction holds the key's lock.
+/// Records the [arrival](crate::objects::write_order) of a request whose transaction holds the
+/// key's lock.
 pub(crate) fn record_arrival<'k>(bucket: &'k str, key: &'k [u8], arrived_ms: u64) -> Statement<'k> {
     Statement::new(
         "UPDATE heads SET last_arrived_ms = $3 WHERE key = $2 AND COALESCE(last_arrived_ms, 0) < $3 \
@@ -209,7 +212,8 @@ impl DeletedKey {
     }
 }
 
-/// Examines the next `limit` heads for keys that older releases deleted, and queues those. Returns how many it examined.
+/// Examines the next `limit` heads for keys that older releases deleted, and queues those. Returns
+/// how many it examined.
 pub(crate) async fn backfill(tx: &mut Tx<'_>, limit: usize) -> Result<u64> {
     let sql = "SELECT after_bucket, after_key, is_done FROM head_backfill WHERE one = 1";
     let (mut bucket, mut key) = match tx.fetch_one(sql, values![]).await? {

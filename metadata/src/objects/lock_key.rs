@@ -167,6 +167,7 @@ impl<'o> LockKey<'o> {
 
     /// Takes the key's lock.
     fn head(&self, dialect: Dialect, now_ms: u64, arrived_ms: u64) -> Statement<'o> {
+        /// Locks the key `$2` in the bucket named `$1`, if the condition `$which` holds.
         macro_rules! of_bucket {
             ($transaction:expr, $which:literal) => {
                 locked_head!(concat!(

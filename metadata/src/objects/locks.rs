@@ -167,7 +167,8 @@ pub(crate) fn bucket_of_alone(id: BucketId) -> Statement<'static> {
     )
 }
 
-/// Reads which transactions hold the lock of one of the buckets `ids`, which are separated by commas. PostgreSQL only.
+/// Reads which transactions hold the lock of one of the buckets `ids`, which are separated by
+/// commas. PostgreSQL only.
 pub(crate) fn holders_of_buckets(ids: &str) -> Statement<'_> {
     Statement::new(
         concat!(

@@ -119,8 +119,8 @@ pub(crate) struct PackedLookup {
     pub(crate) durable_in: Vec<Region>,
 }
 
-/// Whether this process has seen a policy or a bucket that sends objects to regions. Until then a lookup leaves out
-/// the columns of the replication status, which cost more than the rest of it.
+/// Whether this process has seen a policy or a bucket that sends objects to regions. Until then a
+/// lookup leaves out the columns of the replication status, which cost more than the rest of it.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationHint(AtomicBool);
 

@@ -318,6 +318,8 @@ impl Apply for Resolve {
 }
 
 impl Resolve {
+    /// Inserts the attempt as aborted into both tables. An existing row may show that it has
+    /// committed.
     async fn find(&self, tx: &mut Tx<'_>) -> Result<Resolved> {
         let blob = BlobId::from_bytes(*self.op.0.as_bytes());
         // This waits for the attempt's own transaction if that is still running.

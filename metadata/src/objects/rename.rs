@@ -1,4 +1,5 @@
-//! RenameObject: one transaction gives the destination key the source's blobs and deletes the source key.
+//! RenameObject: one transaction gives the destination key the source's blobs and deletes the
+//! source key.
 //!
 //! A *slice* is a version's or part's reference to a byte range of a blob. Dropping one leaves a
 //! *garbage* row, which delays the blob's deletion for a grace period.

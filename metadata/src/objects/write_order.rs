@@ -69,7 +69,8 @@ impl RequestTimer {
         let date = |time: Instant| now_ms.saturating_sub(time.elapsed().as_millis() as u64);
         let arrived_ms = *times.arrived_ms.get_or_init(|| date(times.arrived));
         let waiting_since = *times.waiting_since.lock();
-        // The writers of a key queue in the order in which their bytes became durable, which is not that of their arrival.
+        // The writers of a key queue in the order in which their bytes became durable, which is not
+        // that of their arrival.
         let since_ms = match waiting_since.elapsed() <= MAX_WAIT {
             true => now_ms,
             false => date(waiting_since),

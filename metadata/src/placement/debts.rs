@@ -75,8 +75,8 @@ pub(crate) fn insertion(
 }
 
 /// Records debts for the fragments of a new placement whose drives were removed, as
-/// `drives/commands.rs` requires. `numbers` lists the placement's drive numbers in the dialect's list
-/// format.
+/// `drives/commands.rs` requires. `numbers` lists the placement's drive numbers in the dialect's
+/// list format.
 pub(crate) fn insert_of_removed<'v>(
     dialect: Dialect,
     blob: &'v BlobId,

@@ -94,7 +94,8 @@ impl Metadata {
         .await
     }
 
-    /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the drive.
+    /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the
+    /// drive.
     ///
     /// # Errors
     /// `Corrupt` if a placement can't be read: it may name the drive.

@@ -254,7 +254,8 @@ static SAVE: ListSql = ListSql::new(
      WHERE true ON CONFLICT (blob_id, region, generation) DO UPDATE SET drives = excluded.drives",
 );
 
-/// Locks the rows of `blobs` in the order of their ids, and then the placements of those that are live.
+/// Locks the rows of `blobs` in the order of their ids, and then the placements of those that are
+/// live.
 pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<LockedPlacements> {
     let (dialect, listed) = (tx.dialect(), blob_list(&blobs)?);
     let (mut blobs, mut live) = (HashMap::new(), Vec::new());

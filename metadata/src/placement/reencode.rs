@@ -110,7 +110,8 @@ pub struct LayoutCheck {
     pub is_owed: bool,
     /// The blob, if it is live and in the region.
     pub placed: Option<BlobLocation>,
-    /// If set, the check only gives the blob the [protection](crate::objects::protection) that this owner needs.
+    /// If set, the check only gives the blob the [protection](crate::objects::protection) that this
+    /// owner needs.
     pub owner: Option<BlobOwner>,
     /// Whether that owner was already committed when the check was queued.
     pub is_underprotected: bool,

@@ -90,8 +90,9 @@ static RESERVE_ALL: ListSql = ListSql::new(
      RETURNING blob_id, region, generation, fragment_index, drive_number",
 );
 
-/// Reserves drives for fragments of known placements, and returns the reservations that were made. None is made on a
-/// drive that is drained or removed, or where the fragment is doomed and may be deleted at any moment.
+/// Reserves drives for fragments of known placements, and returns the reservations that were made.
+/// None is made on a drive that is drained or removed, or where the fragment is doomed and may be
+/// deleted at any moment.
 pub(crate) async fn reserve_all(tx: &mut Tx<'_>, wanted: &OnDrives) -> Result<OnDrives> {
     if wanted.is_empty() {
         return Ok(OnDrives::new());

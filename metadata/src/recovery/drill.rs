@@ -1,13 +1,15 @@
-//! A drill replays the journal on the drives and compares the result with the database, while the store serves.
+//! A drill replays the journal on the drives and compares the result with the database, while the
+//! store serves.
 //!
 //! It holds no snapshot for longer than one page:
 //!
 //! 1. Note the journal's position, and read a range of the database page by page into checksums.
 //! 2. Wait until the journal has every change up to the last page, and replay it for that range.
-//! 3. Compare. A row without a change after the noted position was the same in all pages' snapshots, so both sides must
-//!    agree on it. The other rows are only counted.
+//! 3. Compare. A row without a change after the noted position was the same in all pages'
+//!    snapshots, so both sides must agree on it. The other rows are only counted.
 //!
-//! The range ends where the temporary space does. `record` keeps the results and the start of the next range.
+//! The range ends where the temporary space does. `record` keeps the results and the start of the
+//! next range.
 
 mod comparison;
 mod methods;
@@ -57,7 +59,8 @@ pub struct DrillSpace {
 }
 
 impl DrillSpace {
-    /// Checks the free space of `folder`, and chooses memory if it is nearly full or not writable. Blocks.
+    /// Checks the free space of `folder`, and chooses memory if it is nearly full or not writable.
+    /// Blocks.
     pub fn in_folder(folder: &Path) -> Self {
         let space = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)
             .and_then(|()| rustix::fs::statvfs(folder));
@@ -152,7 +155,8 @@ pub(crate) trait Source: Send {
         limit: usize,
     ) -> Result<Vec<(usize, Vec<Cell>)>, DrillError>;
 
-    /// Prepares the replay. Returns false until the journal has all changes from before the first call.
+    /// Prepares the replay. Returns false until the journal has all changes from before the first
+    /// call.
     async fn catch_up(&mut self) -> Result<bool, DrillError>;
 
     /// The journal's next entries, in the order of their stamps. `None` at its end.

@@ -134,12 +134,14 @@ impl Cause {
         }
     }
 
-    /// Whether the database began a new epoch, so that all of the former epoch belongs to the lost state.
+    /// Whether the database began a new epoch, so that all of the former epoch belongs to the lost
+    /// state.
     const fn ends_epoch(self) -> bool {
         matches!(self, Self::Rollback | Self::OldDatabase | Self::Replaced)
     }
 
-    /// Whether a confirmation must name the point, because the loss may be large and was probably not intended.
+    /// Whether a confirmation must name the point, because the loss may be large and was probably
+    /// not intended.
     pub const fn needs_naming(self) -> bool {
         matches!(self, Self::OldDatabase | Self::Truncated | Self::Drill)
     }

@@ -353,7 +353,8 @@ pub fn set_aside<'a>(
         }
         let make = AssertSqlSafe(format!("CREATE SCHEMA {name}"));
         sqlx::raw_sql(make).execute(&mut *transaction).await?;
-        // Otherwise a change of these tables would enter the journal of the next store in this database.
+        // Otherwise a change of these tables would enter the journal of the next store in this
+        // database.
         let triggers = "DROP FUNCTION IF EXISTS holdfast_journal_row CASCADE";
         sqlx::raw_sql(triggers).execute(&mut *transaction).await?;
         let schema = schema_of_postgres(&mut transaction).await?;

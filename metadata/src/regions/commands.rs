@@ -121,7 +121,8 @@ pub(crate) async fn note_searches(tx: &mut Tx<'_>, region: Region) -> Result<()>
 }
 
 async fn restart_backfills_after_upgrade(tx: &mut Tx<'_>) -> Result<()> {
-    // Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's policy.
+    // Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's
+    // policy.
     if is_due_once(tx, "searched_for_classes").await? {
         backfill::restart_all(tx).await?;
     }

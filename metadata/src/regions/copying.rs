@@ -65,7 +65,8 @@ pub struct OwedCopy {
     /// Whether the blob belongs to a version, or to the overwritten version (fallback) that is next
     /// to be copied for its key.
     pub is_needed: bool,
-    /// Whether its bucket's policy, one of its replication rules or a pending snapshot names the region.
+    /// Whether its bucket's policy, one of its replication rules or a pending snapshot names the
+    /// region.
     pub is_named_by_bucket: bool,
     /// The key of one of the objects or uploads that use the blob.
     pub key: Vec<u8>,

@@ -1,7 +1,9 @@
-//! Copies on demand: a region gets its own copy of a blob that is often read there, within a byte budget.
+//! Copies on demand: a region gets its own copy of a blob that is often read there, within a byte
+//! budget.
 //!
-//! Gateways count reads in memory and send a [`ReadReport`] every [`REPORT_INTERVAL`]. The region's copy worker adds
-//! the reports up, drops the coldest copies, and queues new ones like any other copy. See ADR 21.
+//! Gateways count reads in memory and send a [`ReadReport`] every [`REPORT_INTERVAL`]. The region's
+//! copy worker adds the reports up, drops the coldest copies, and queues new ones like any other
+//! copy. See ADR 21.
 
 mod commands;
 mod methods;
@@ -68,7 +70,8 @@ pub struct DemandUsage {
     pub region: Region,
     /// The policy's name. It may have been deleted.
     pub policy: String,
-    /// `None` if the policy has no rule for the region any more: the remaining copies are to be dropped.
+    /// `None` if the policy has no rule for the region any more: the remaining copies are to be
+    /// dropped.
     pub rule: Option<DemandRule>,
     /// Number of copies, including pending copies.
     pub blobs: u64,
@@ -78,7 +81,8 @@ pub struct DemandUsage {
     pub pending: u64,
     /// Number of copies dropped so far.
     pub dropped: u64,
-    /// Whether the policy also names the region for full copies, and the backfill may still promote some of these.
+    /// Whether the policy also names the region for full copies, and the backfill may still promote
+    /// some of these.
     pub awaits_backfill: bool,
     /// Whether copies of a released pin wait to be dropped.
     pub has_released: bool,
@@ -100,7 +104,8 @@ pub struct ColdCopy {
     pub len: u64,
     /// The last read that is recorded in the metadata.
     pub read_ms: u64,
-    /// Its undamaged full copies in regions that are not declared down. Empty while it is pending or being promoted.
+    /// Its undamaged full copies in regions that are not declared down. Empty while it is pending
+    /// or being promoted.
     pub full_copies: Vec<BlobLocation>,
 }
 

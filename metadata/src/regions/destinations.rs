@@ -131,7 +131,8 @@ impl<'o> Candidate<'o> {
     /// Describes an unfinished object of at least `size` bytes. A filter matches only if all
     /// possible sizes pass.
     pub const fn at_every_size_from(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
-        // Filters compare their lower bound with the range's end, and their upper bound with its start.
+        // Filters compare their lower bound with the range's end, and their upper bound with its
+        // start.
         let sizes = RangeInclusive::new(u64::MAX, size);
         Self {
             key,

@@ -167,7 +167,8 @@ pub(crate) fn end(bucket: BucketId, key: &[u8]) -> Statement<'_> {
 pub(crate) enum KeepReason {
     /// A copy of its key is still pending for a region, or its successor is lost.
     Backlog,
-    /// No copy is pending, but its successor is in only one region. This lasts for [`SINGLE_COPY_RETENTION_MS`].
+    /// No copy is pending, but its successor is in only one region. This lasts for
+    /// [`SINGLE_COPY_RETENTION_MS`].
     SingleCopy,
 }
 
@@ -186,6 +187,8 @@ macro_rules! is_latest_in {
 
 /// Returns why a region still needs a fallback, if any does. The caller must hold the key's lock.
 pub(crate) async fn keep_reason(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<KeepReason>> {
+    // The query returns 1 for `Backlog`, 2 for `SingleCopy` and 0 if the fallback is not needed.
+    // `unowed_ms` is the time since which no copy has been pending.
     let lately_ms = tx.now_ms().saturating_sub(SINGLE_COPY_RETENTION_MS);
     let row = tx
         .fetch_one(
@@ -270,6 +273,8 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<()> {
              AND owed_copies.region = debt.region AND owed_copies.bucket_id = kept.bucket_id)"
         };
     }
+    // One row for each region that lacks the fallback: the version that inherits its age (the
+    // heir), the region, the bucket, and the age and deadline.
     let debts = tx
         .fetch(
             concat!(

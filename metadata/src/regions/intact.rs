@@ -77,7 +77,8 @@ macro_rules! is_readable {
     };
 }
 
-/// Whether a region has the blob `$blob`. `$which` selects the regions, as in `"= $1"` or `"<> $1"`.
+/// Whether a region has the blob `$blob`. `$which` selects the regions, as in `"= $1"` or
+/// `"<> $1"`.
 macro_rules! is_held {
     ($blob:literal, $which:expr) => {
         concat!(
@@ -105,7 +106,8 @@ macro_rules! is_complete {
     };
 }
 
-/// Whether each blob of the version or fallback `$owner` is in some region. `$which` is as in [`is_held!`].
+/// Whether each blob of the version or fallback `$owner` is in some region. `$which` is as in
+/// [`is_held!`].
 macro_rules! has_source {
     ($owner:literal $(, $which:literal)?) => {
         concat!(
@@ -133,7 +135,8 @@ macro_rules! is_damaged {
     };
 }
 
-/// Whether a region's full copy of a blob is damaged beyond its parity, so that it depends on another region.
+/// Whether a region's full copy of a blob is damaged beyond its parity, so that it depends on
+/// another region.
 macro_rules! is_damaged_copy {
     ($blob:literal, $region:literal) => {
         concat!(

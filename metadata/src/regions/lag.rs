@@ -34,8 +34,8 @@ pub(crate) async fn as_of_ms(tx: &mut Tx<'_>) -> Result<u64> {
     Ok(now_ms.saturating_sub(tx.max_clock_skew_ms()))
 }
 
-/// Computes the backlog of all regions from about `limit` rows. Must run in a database snapshot that
-/// began after `as_of_ms`.
+/// Computes the backlog of all regions from about `limit` rows. Must run in a database snapshot
+/// that began after `as_of_ms`.
 pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, limit: u64) -> Result<Lags> {
     let mut unsearched = unsearched(tx).await?;
     let damage = damaged::all(tx, limit / DAMAGE_COST).await?;
@@ -58,6 +58,7 @@ pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, limit: u64) -> Result<L
 /// Counts each version at its first lost slice, so that the count can stop at its limit.
 #[query]
 pub async fn count_lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
+    /// Counts the versions with a lost blob, up to `$1`.
     macro_rules! count {
         ($slices_of_blob:literal) => {
             concat!(
@@ -71,7 +72,8 @@ pub async fn count_lost_versions(tx: &mut Tx<'_>) -> Result<u64> {
             )
         };
     }
-    // Both forms force the order of the join. Without statistics, either planner would begin with all slices.
+    // Both forms force the order of the join. Without statistics, either planner would begin with
+    // all slices.
     let sql = match tx.dialect() {
         Dialect::Sqlite => count!("slices"),
         Dialect::Postgres => count!(

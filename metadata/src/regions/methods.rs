@@ -163,7 +163,8 @@ impl Metadata {
         Ok(forgotten)
     }
 
-    /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not reached its end since.
+    /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not
+    /// reached its end since.
     #[boxed]
     pub async fn is_partly_forgotten(&self, region: &Region) -> Result<bool> {
         Ok(self.forgetting_since_ms(region).await?.is_some())
@@ -186,7 +187,8 @@ impl Metadata {
         self.put_setting(&forgotten_setting(region), &now_ms).await
     }
 
-    /// A value that changes whenever a region of this name is given up; `None` if that never happened.
+    /// A value that changes whenever a region of this name is given up; `None` if that never
+    /// happened.
     #[boxed]
     pub async fn forgotten_mark(&self, region: &Region) -> Result<Option<String>> {
         self.setting(&forgotten_setting(region)).await
@@ -203,8 +205,8 @@ impl Metadata {
         Ok(records.iter().all(|it| it.duty == DriveDuty::Removed))
     }
 
-    /// Whether the first region [is forgotten](Self::is_forgotten), and was not added again. Other regions lose their row
-    /// instead.
+    /// Whether the first region [is forgotten](Self::is_forgotten), and was not added again. Other
+    /// regions lose their row instead.
     #[boxed]
     pub async fn is_first_region_closed(&self, first: &Region) -> Result<bool> {
         Ok(self.is_forgotten(first).await?

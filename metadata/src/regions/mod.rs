@@ -119,7 +119,8 @@ pub enum StoredBytes {
 pub struct CommitRequirement {
     /// The bytes.
     pub bytes: StoredBytes,
-    /// The numbers of an upload's parts that the object will not contain, sorted. They are not waited for.
+    /// The numbers of an upload's parts that the object will not contain, sorted. They are not
+    /// waited for.
     pub unlisted_parts: Vec<u32>,
     /// The regions that count towards `least`.
     pub regions: Vec<Region>,
@@ -269,6 +270,7 @@ pub struct Unsearched {
     pub bucket: String,
     /// Number of versions scanned so far.
     pub versions: u64,
-    /// Whether the cause is not a backfill, but that the region has too much damage to find every unreadable copy.
+    /// Whether the cause is not a backfill, but that the region has too much damage to find every
+    /// unreadable copy.
     pub is_damaged: bool,
 }

@@ -177,6 +177,8 @@ pub(crate) async fn pending(
     after: Option<&PendingCursor>,
     limit: usize,
 ) -> Result<Vec<PendingVersion>> {
+    /// Whether the slice is its version's first whose blob is pending or damaged in the region
+    /// `$1`.
     macro_rules! is_first_lacking {
         () => {
             is_first_slice!(
@@ -408,8 +410,8 @@ static OWNER_SIZES: ListSql = ListSql::new(
     ),
 );
 
-/// The owners of up to `limit` slices in `blobs`. Object versions come with their size, also those in history.
-/// Parts of open uploads and fallbacks have `None`.
+/// The owners of up to `limit` slices in `blobs`. Object versions come with their size, also those
+/// in history. Parts of open uploads and fallbacks have `None`.
 #[query]
 pub async fn owner_sizes(
     tx: &mut Tx<'_>,

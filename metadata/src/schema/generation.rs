@@ -22,7 +22,8 @@ const WATCHED: [&str; 11] = [
     "policies",
 ];
 
-/// Replaces the token once per transaction. The schema is explicit because a move sets tables aside in another one.
+/// Replaces the token once per transaction. The schema is explicit because a move sets tables aside
+/// in another one.
 const POSTGRES_FUNCTION: &str = "\
     CREATE OR REPLACE FUNCTION holdfast_replace_generation() RETURNS trigger LANGUAGE plpgsql AS $body$ \
     BEGIN \
@@ -64,7 +65,8 @@ fn sqlite_triggers(table: &str) -> [String; 3] {
     })
 }
 
-/// Deferred, so that the token's row is the last lock of a transaction and can't be part of a deadlock.
+/// Deferred, so that the token's row is the last lock of a transaction and can't be part of a
+/// deadlock.
 fn postgres_trigger(table: &str) -> String {
     format!(
         "CREATE CONSTRAINT TRIGGER replace_generation AFTER INSERT OR UPDATE OR DELETE ON {table} \

@@ -5,8 +5,8 @@
 
 use super::Dialect;
 
-/// Table, event, and the row that names the blob. On PostgreSQL the tables are locked in the order in which
-/// commands write them.
+/// Table, event, and the row that names the blob. On PostgreSQL the tables are locked in the order
+/// in which commands write them.
 const WATCHED: [(&str, &str, &str); 6] = [
     ("blobs", "UPDATE OF state", "NEW"),
     ("placements", "INSERT", "NEW"),

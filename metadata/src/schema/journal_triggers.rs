@@ -9,8 +9,8 @@ use crate::recovery::row_journal::{QUEUE_LIMIT_ROWS, TRIM_LOCK, UNJOURNALLED_TAB
 
 const FIRST_VERSION: u64 = 19;
 
-/// The only column whose updates are captured, for tables that are updated every few seconds in an idle cluster.
-/// A restore does not rely on their other columns being recent.
+/// The only column whose updates are captured, for tables that are updated every few seconds in an
+/// idle cluster. A restore does not rely on their other columns being recent.
 pub(crate) const WATCHED_COLUMNS: [(&str, &str); 2] = [
     ("drive_marks", "behind_ms"),
     ("worker_leases", "generation"),

@@ -191,8 +191,8 @@ const STEPS: &[Step] = &[
     },
 ];
 
-/// A process of 0.23 checks `oldest_binary` when it connects, and registers before it serves. This refuses one that
-/// connected just before the upgrade was finished.
+/// A process of 0.23 checks `oldest_binary` when it connects, and registers before it serves. This
+/// refuses one that connected just before the upgrade was finished.
 const REFUSE_OLDER: &str = "\
     CREATE OR REPLACE FUNCTION holdfast_refuse_older() RETURNS trigger LANGUAGE plpgsql AS $body$ \
     BEGIN \
@@ -247,7 +247,8 @@ pub(crate) async fn migrate_sqlite_to(
 
 /// See [`migrate_sqlite`].
 pub(crate) async fn migrate_postgres(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
-    // Running processes lock tables in many orders, so PostgreSQL may end the migration to break a deadlock.
+    // Running processes lock tables in many orders, so PostgreSQL may end the migration to break a
+    // deadlock.
     for _ in 1..MIGRATION_ATTEMPTS {
         match try_migrate_postgres(connection).await {
             Err(OpenError::Database(sqlx::Error::Database(error)))
@@ -480,7 +481,8 @@ fn check_rows(rows: &[(String, String)]) -> Result<u64, OpenError> {
     check(found("schema_version"), found("oldest_binary"), OURS)
 }
 
-/// Returns the schema version (0 for an empty database), if the binary version `binary_version` may open it.
+/// Returns the schema version (0 for an empty database), if the binary version `binary_version` may
+/// open it.
 fn check(
     version: Option<&str>,
     oldest: Option<&str>,

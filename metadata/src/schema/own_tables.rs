@@ -1,8 +1,8 @@
-//! Which tables are Holdfast's. Other applications may have tables in the same PostgreSQL schema, and a
-//! backup, restore or move must not touch those.
+//! Which tables are Holdfast's. Other applications may have tables in the same PostgreSQL schema,
+//! and a backup, restore or move must not touch those.
 //!
-//! The names come from the schema steps. Each migration also records them in `meta`, so that an older
-//! binary knows the tables of a newer schema.
+//! The names come from the schema steps. Each migration also records them in `meta`, so that an
+//! older binary knows the tables of a newer schema.
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,8 @@ use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 use super::{STEPS, own_tables, text};
 use crate::sql::Dialect;
 
-/// Tables that grow with the objects, or that every write passes through. `journal_queue` has settings of its own.
+/// Tables that grow with the objects, or that every write passes through. `journal_queue` has
+/// settings of its own.
 const LARGE_OR_BUSY: &str = "blobs,changed_blobs,changes,debts,deleted_keys,demand_copies,garbage,heads,history,\
      import_seen,kept_versions,link_queue,link_receipts,object_parts,outcomes,owed_copies,parts,placements,samples,\
      set_members,slices,strays,uploads,usage_deltas,versions";
@@ -18,7 +19,8 @@ const LARGE_OR_BUSY: &str = "blobs,changed_blobs,changes,debts,deleted_keys,dema
 const THRESHOLDS: &str =
     "autovacuum_vacuum_scale_factor=0.01,autovacuum_vacuum_insert_scale_factor=0.05";
 
-/// Sets the thresholds that an operator has not set. Returns false if a table was left out because it is being vacuumed.
+/// Sets the thresholds that an operator has not set. Returns false if a table was left out because
+/// it is being vacuumed.
 ///
 /// It blocks no request, and waits neither for a lock nor for a standby.
 pub(crate) async fn set_thresholds(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {

@@ -81,6 +81,7 @@ pub(crate) struct CopyStep {
     lacking: Vec<Version>,
 }
 
+/// Plans the next step of one pending snapshot copy of the bucket. Returns `None` if there is none.
 pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<CopyStep>> {
     let sql = "SELECT region, cut, since_cut, progress FROM snapshot_copies AS copies WHERE bucket_id = $1 \
                AND complete_ms IS NULL AND cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1) \

@@ -58,7 +58,8 @@ macro_rules! is_used_by_job {
     };
 }
 
-/// Whether a user's snapshot, the window or a job needs the row `$cuts`. Other cuts are safe points, or about to be dropped.
+/// Whether a user's snapshot, the window or a job needs the row `$cuts`. Other cuts are safe
+/// points, or about to be dropped.
 macro_rules! is_users_cut {
     ($cuts:literal) => {
         concat!(
@@ -190,6 +191,7 @@ pub(super) async fn resolve(tx: &mut Tx<'_>, bucket: &Bucket, point: &Point) -> 
     row.ok_or_else(missing)?.number(0)
 }
 
+/// Returns the cut that was current at `at_ms`. Fails if that time is outside the bucket's window.
 async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64> {
     let (name, at) = (&bucket.name, time_text(at_ms));
     let outside = |message| Err(HistoryError::OutsideWindow(message).into());

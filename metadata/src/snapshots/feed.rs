@@ -84,7 +84,8 @@ pub(super) async fn follow_settings(
     }
 }
 
-/// Moves a feed's start past changes that are older than its retention. Returns whether more of them may follow.
+/// Moves a feed's start past changes that are older than its retention. Returns whether more of
+/// them may follow.
 pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool> {
     let Some((start, seconds)) = follow_settings(tx, history)
         .await?
@@ -109,7 +110,8 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
     Ok(expired == ROWS_AT_ONCE)
 }
 
-/// Up to `limit` changes of a bucket after a cursor, or from the oldest that its feed has; 1,000 at most.
+/// Up to `limit` changes of a bucket after a cursor, or from the oldest that its feed has; 1,000 at
+/// most.
 ///
 /// # Errors
 /// `History`.

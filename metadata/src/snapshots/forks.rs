@@ -34,7 +34,8 @@ use crate::sql::{Row, Tx, Writes, values};
 /// Number of objects that one transaction copies or deletes.
 pub(crate) const OBJECTS_AT_ONCE: usize = 50;
 
-/// Creates a private bucket with the owner, the storage policy and the default encryption of its base.
+/// Creates a private bucket with the owner, the storage policy and the default encryption of its
+/// base.
 pub(crate) struct CreateFork {
     pub(crate) name: String,
     pub(crate) base: String,
@@ -310,6 +311,7 @@ pub(crate) enum ForkStep {
     Clean(BucketId, ForkState),
 }
 
+/// Plans the next step of a fork that is being detached or deleted.
 pub(crate) async fn plan(tx: &mut Tx<'_>, fork: BucketId) -> Result<Option<ForkStep>> {
     let Some(row) = tx
         .fetch_one(
@@ -371,6 +373,7 @@ impl Apply for ForkStep {
     }
 }
 
+/// Deletes one batch of a fork's objects or rows. See [`ForkStep::Clean`].
 async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
     let fork = crate::buckets::queries::of_id(tx, id)
         .await?

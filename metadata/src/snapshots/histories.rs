@@ -25,12 +25,16 @@ use crate::sql::{Row, Tx, values};
 pub(crate) struct HistoryRow {
     pub(super) bucket: BucketId,
     pub(super) settings: HistorySettings,
+    /// The number of the newest cut.
     pub(super) last_cut: u64,
+    /// The newest cut that is readable, because its writers have ended.
     pub(super) confirmed_cut: u64,
     pub(super) confirmed_ms: u64,
+    /// The oldest cut of the history window, if there is a window.
     pub(super) window_cut: Option<u64>,
     pub(super) schedule_due_ms: Option<u64>,
     pub(super) review_due_ms: Option<u64>,
+    /// The removed versions that only history holds.
     pub(super) kept: Kept,
     /// Versions that only safe points hold. They count towards no limit.
     pub(super) kept_for_points: Kept,
@@ -196,7 +200,8 @@ impl Apply for SwitchOn {
     }
 }
 
-/// Replaces a bucket's settings. Returns the cut that starts a new window, which is still to be confirmed.
+/// Replaces a bucket's settings. Returns the cut that starts a new window, which is still to be
+/// confirmed.
 pub(crate) struct SetHistory {
     pub(crate) bucket: String,
     pub(crate) settings: HistorySettings,

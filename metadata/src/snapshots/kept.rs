@@ -47,6 +47,7 @@ macro_rules! is_for_points {
 }
 pub(crate) use is_for_points;
 
+/// Copies rows of `$table` into `kept_versions`, due for a check and not yet counted in any total.
 macro_rules! keep_from {
     ($table:literal) => {
         concat!(
@@ -65,7 +66,8 @@ pub(crate) fn keep_version(uid: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Keeps a fallback that the same transaction removes afterwards, if history refers to it. Returns whether it does.
+/// Keeps a fallback that the same transaction removes afterwards, if history refers to it. Returns
+/// whether it does.
 pub(crate) async fn keep_fallback(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
     let sql = keep_from!(
         "fallbacks WHERE uid = $1 AND EXISTS (SELECT 1 FROM history WHERE history.uid = $1)"
@@ -90,7 +92,8 @@ async fn run_on(tx: &mut Tx<'_>, sql: &'static ListSql, uids: &[Uuid]) -> Result
     Ok(())
 }
 
-/// Checks the next versions of a bucket that are due: releases those that history does not refer to, and counts the others.
+/// Checks the next versions of a bucket that are due: releases those that history does not refer
+/// to, and counts the others.
 pub(crate) struct CheckKept(pub(crate) BucketId);
 
 #[boxed]
@@ -109,7 +112,8 @@ impl Apply for CheckKept {
         );
         static DELETE: ListSql = ListSql::new(UID, "DELETE FROM kept_versions WHERE uid {IN_LIST}");
         let history = HistoryRow::lock(tx, self.0).await?;
-        // The last column is the next value of `is_counted`: 0 for no total, 1 for history's, 2 for that of safe points.
+        // The last column is the next value of `is_counted`: 0 for no total, 1 for history's, 2 for
+        // that of safe points.
         let sql = concat!(
             "SELECT uid, size, is_counted, CAST(CASE WHEN (SELECT 1 FROM history WHERE history.uid = kept.uid LIMIT 1) \
              IS NULL THEN 0 WHEN (SELECT 1 FROM safe_points WHERE bucket_id = $1 LIMIT 1) IS NULL \
@@ -121,6 +125,8 @@ impl Apply for CheckKept {
              WHERE bucket_id = $1 AND is_due = 1 ORDER BY uid LIMIT $2 FOR UPDATE"
         );
         let rows = tx.fetch(sql, values![self.0.0, AT_ONCE]).await?;
+        // Both arrays are indexed by `is_counted`. `changes` has each total's change in versions
+        // and bytes.
         let (mut uids, mut changes): ([Vec<Uuid>; 3], [(i64, i64); 3]) = Default::default();
         for row in &rows {
             let (before, after) = (row.small::<usize>(2)?.min(2), row.small::<usize>(3)?);

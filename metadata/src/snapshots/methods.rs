@@ -32,8 +32,9 @@ const WRITERS_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_DELETED: usize = 1000;
 
 impl Metadata {
-    /// Takes a snapshot of one or several buckets. It has every write that was acknowledged before the call, and none
-    /// that began after its return. No writer waits for it, except once when a bucket's history is switched on.
+    /// Takes a snapshot of one or several buckets. It has every write that was acknowledged before
+    /// the call, and none that began after its return. No writer waits for it, except once when a
+    /// bucket's history is switched on.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`. After `Unavailable` the snapshot may still appear.

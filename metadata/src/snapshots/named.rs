@@ -93,7 +93,8 @@ pub(super) fn check_regions(tx: &Tx<'_>, bucket: &Bucket, regions: &[Region]) ->
     }
 }
 
-/// Deletes a snapshot's name and copies. The review drops its cut. The caller holds the bucket's [`HistoryRow`].
+/// Deletes a snapshot's name and copies. The review drops its cut. The caller holds the bucket's
+/// [`HistoryRow`].
 pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<()> {
     let sql = "DELETE FROM snapshots WHERE bucket_id = $1 AND name = $2";
     tx.execute(sql, values![cut.bucket.0, name]).await?;

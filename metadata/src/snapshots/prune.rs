@@ -34,7 +34,8 @@ macro_rules! is_needed {
     };
 }
 
-/// A subquery: up to `$6` rows of the bucket `$2` after the cut `$3` and key `$4`, and before the cut `$5`.
+/// A subquery: up to `$6` rows of the bucket `$2` after the cut `$3` and key `$4`, and before the
+/// cut `$5`.
 macro_rules! rows_after {
     () => {
         "(SELECT bucket_id, key, cut, uid FROM history WHERE bucket_id = $2 AND (cut, key) > ($3, $4) AND cut < $5 \
@@ -50,7 +51,8 @@ pub(crate) async fn dropped(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<u64
     rows.iter().map(|row| row.number(0)).collect()
 }
 
-/// Prunes the next rows of dropped cuts. The caller has waited for the writers that may have read these cuts.
+/// Prunes the next rows of dropped cuts. The caller has waited for the writers that may have read
+/// these cuts.
 pub(crate) struct Prune {
     pub(crate) bucket: BucketId,
     pub(crate) cuts: Vec<u64>,

@@ -72,7 +72,8 @@ pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>> {
         .collect()
 }
 
-/// Applies retention. Returns whether the bucket's flags are out of date, so that [`update_flags`] must follow.
+/// Applies retention. Returns whether the bucket's flags are out of date, so that [`update_flags`]
+/// must follow.
 pub(crate) struct Review(pub(crate) BucketId);
 
 #[boxed]

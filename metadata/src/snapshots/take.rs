@@ -1,4 +1,5 @@
-//! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for the further steps.
+//! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for
+//! the further steps.
 //!
 //! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
 //! history *window* keeps a cut for each recent second with writes. A *schedule* takes snapshots
@@ -78,7 +79,8 @@ impl Apply for NewSnapshot {
     }
 }
 
-/// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while that is held.
+/// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while
+/// that is held.
 pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
     let found = buckets::queries::of_id(tx, bucket)
         .await?

@@ -140,6 +140,8 @@ impl View {
     /// Returns the objects of these keys. Each has the `bucket` of its layer.
     pub(crate) async fn objects(&self, tx: &mut Tx<'_>, keys: &[Vec<u8>]) -> Result<Objects> {
         const KEY: &[Column] = &[Column::Bytes("wanted")];
+        /// Builds the SQLite and the PostgreSQL statement that look up one row of `$table` for each
+        /// listed key.
         macro_rules! of_each_key {
             ($columns:expr, $table:literal, $which:expr, $also:expr) => {
                 [

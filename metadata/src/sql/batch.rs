@@ -1,7 +1,7 @@
 //! Statements that are sent together, and the handles by which their results are read.
 //!
-//! A result is only reachable through the handle that [`Batch::add`] returned for its statement, so adding a
-//! statement never changes which result a check reads.
+//! A result is only reachable through the handle that [`Batch::add`] returned for its statement, so
+//! adding a statement never changes which result a check reads.
 
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;

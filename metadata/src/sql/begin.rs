@@ -22,8 +22,8 @@ pub(super) enum Begin {
 }
 
 impl Tx<'_> {
-    /// Begins a transaction with `sql` as soon as it has a statement to send. The connection must have been
-    /// [prepared](super::prepared).
+    /// Begins a transaction with `sql` as soon as it has a statement to send. The connection must
+    /// have been [prepared](super::prepared).
     pub(crate) const fn begin_with(&mut self, sql: &'static str) {
         self.begin = Begin::Due(sql);
     }

@@ -32,7 +32,8 @@ pub(crate) const SHOW_WARNINGS: &str = "SET LOCAL client_min_messages = warning;
 /// dozen.
 const MAX_PREPARED: usize = 128;
 
-/// The definitions of the buffered statements that one connection has prepared. Each is named after its index.
+/// The definitions of the buffered statements that one connection has prepared. Each is named after
+/// its index.
 #[derive(Default)]
 pub(crate) struct PreparedWrites(Vec<String>);
 
@@ -78,7 +79,8 @@ impl<'c> Tx<'c> {
             .is_some_and(|it| !it.pending.is_empty())
     }
 
-    /// Buffers the writes as one statement, if this transaction has a buffer and no count is needed from the server.
+    /// Buffers the writes as one statement, if this transaction has a buffer and no count is needed
+    /// from the server.
     pub(super) fn try_buffer(&mut self, writes: &[Statement<'_>]) -> bool {
         let is_known = |it: &Statement<'_>| !it.is_counted || it.expected.is_some();
         let Some(buffer) = &mut self.buffer else {
@@ -127,6 +129,7 @@ impl<'c> Tx<'c> {
 }
 
 impl WriteBuffer<'_> {
+    /// Sends one message with the buffered writes, a `PREPARE` for each new one, and `commit`.
     async fn send(
         &mut self,
         connection: &mut PgConnection,
@@ -218,8 +221,8 @@ fn write_check(
     };
 }
 
-/// PostgreSQL logs the text of a message that fails, and a buffered write has its values in that text. A wrapped key in a
-/// log would outlive its object and the rotation of its master key.
+/// PostgreSQL logs the text of a message that fails, and a buffered write has its values in that
+/// text. A wrapped key in a log would outlive its object and the rotation of its master key.
 fn has_key_material(write: &Statement<'_>) -> bool {
     let count = |text| write.sql.matches(text).count();
     count("wrapped_key") > count("wrapped_key = NULL") || write.values.iter().any(describes_key)

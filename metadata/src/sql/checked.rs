@@ -1,6 +1,9 @@
 //! Validates a request's cached context by reading the context generation with the request's first
 //! statement.
 //!
+//! A request's *context* is the caller with its policies, and the bucket with its settings. The
+//! *generation* is a token that every change of those replaces.
+//!
 //! A query is wrapped in an outer query that adds the generation to its rows. A message of several
 //! statements gets an extra statement at its end, after its locks. Any other statement is preceded
 //! by a separate query. Contexts are cached only with PostgreSQL.

@@ -61,6 +61,8 @@ impl ListSql {
         Statement::new(self.text(tx.dialect()), values)
     }
 
+    /// Builds the SQL for one dialect: defines the table `listed`, and replaces the two
+    /// placeholders.
     fn expand(&self, dialect: Dialect) -> String {
         let columns = self.columns.iter().enumerate();
         let columns: Vec<String> = columns.map(|(at, it)| it.read(at, dialect)).collect();

@@ -493,8 +493,8 @@ impl<'c> Tx<'c> {
         Ok(())
     }
 
-    /// Commits, with any buffered writes, and reads PostgreSQL's `synchronous_standby_names` and `holdfast.single_site` in the same round trip.
-    /// `None` if there was nothing to commit.
+    /// Commits, with any buffered writes, and reads PostgreSQL's `synchronous_standby_names` and
+    /// `holdfast.single_site` in the same round trip. `None` if there was nothing to commit.
     pub(crate) async fn commit_showing_standbys(
         &mut self,
     ) -> Result<Option<(String, Option<String>)>, sqlx::Error> {

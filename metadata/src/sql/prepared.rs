@@ -1,8 +1,9 @@
 //! The statements that every connection of the leader's pool has prepared by name.
 //!
-//! sqlx can't send several prepared statements in one round trip, and PostgreSQL plans the text of a message each time.
-//! So the statements that requests begin with are prepared in SQL when a connection is opened, and a message runs them
-//! with `EXECUTE`. A statement is recognised by its text, so commands need not know which ones are prepared.
+//! sqlx can't send several prepared statements in one round trip, and PostgreSQL plans the text of
+//! a message each time. So the statements that requests begin with are prepared in SQL when a
+//! connection is opened, and a message runs them with `EXECUTE`. A statement is recognised by its
+//! text, so commands need not know which ones are prepared.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;

@@ -4,6 +4,9 @@
 //! - **Together**: writes become one prepared statement. All see the state from before it.
 //! - **In turn**: statements become one message of the simple protocol. Each sees the data
 //!   committed before it began, including commits that the previous statement waited for.
+//!
+//! A statement can also have a *set form*, which runs it for several concurrent commands at once.
+//! See [`super::set`].
 
 use std::fmt::Write as _;
 

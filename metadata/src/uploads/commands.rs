@@ -220,9 +220,9 @@ pub(crate) async fn open_for_part<'p>(
     Ok((upload, read.and_then(|read| rows.row(read))))
 }
 
-/// Inserts a part, or replaces the part with the same number. `other_writes` holds the command's other
-/// writes, which are sent in the same batch. Returns their row counts. `counted_bytes` of the part
-/// are already included in the bucket's totals.
+/// Inserts a part, or replaces the part with the same number. `other_writes` holds the command's
+/// other writes, which are sent in the same batch. Returns their row counts. `counted_bytes` of the
+/// part are already included in the bucket's totals.
 pub(crate) async fn insert_part(
     tx: &mut Tx<'_>,
     bucket: &Bucket,

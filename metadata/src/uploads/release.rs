@@ -82,7 +82,8 @@ pub(crate) async fn abort_all(tx: &mut Tx<'_>, bucket: i64) -> Result<()> {
     Ok(())
 }
 
-/// Removes parts of several queued uploads, up to about `row_budget` rows. Returns the unused row budget.
+/// Removes parts of several queued uploads, up to about `row_budget` rows. Returns the unused row
+/// budget.
 pub(crate) async fn release_each(
     tx: &mut Tx<'_>,
     uploads: &[Uuid],
@@ -211,9 +212,9 @@ impl QueuedPart {
     }
 }
 
-/// Removes the first parts of a queued upload, up to `row_budget` rows but at least one part. If that
-/// part has too many rows, removes only its last rows. Dequeues the upload once it has no parts
-/// left. Returns the cost in rows.
+/// Removes the first parts of a queued upload, up to `row_budget` rows but at least one part. If
+/// that part has too many rows, removes only its last rows. Dequeues the upload once it has no
+/// parts left. Returns the cost in rows.
 pub(crate) async fn release(tx: &mut Tx<'_>, upload: &Uuid, row_budget: u64) -> Result<u64> {
     let row_budget = row_budget.max(1);
     let parts = parts_with_row_counts(tx, upload, row_budget).await?;

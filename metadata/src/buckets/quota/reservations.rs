@@ -1,6 +1,7 @@
 //! Quota reservations: the uncommitted bytes and objects of all open transactions of one process.
 //!
-//! A transaction can't see these writes in the database, and there may be 64 of them for each connection.
+//! A transaction can't see these writes in the database, and there may be 64 of them for each
+//! connection.
 //!
 //! On PostgreSQL, concurrent writes can share one transaction as the *members* of a *set*.
 
@@ -41,7 +42,8 @@ pub(crate) struct Reservations {
 pub(super) struct Reservation {
     number: u64,
     is_member: bool,
-    /// A transaction waits only for its first reservation, and only for earlier ones, so no two wait for each other.
+    /// A transaction waits only for its first reservation, and only for earlier ones, so no two
+    /// wait for each other.
     pub(super) may_wait: bool,
 }
 

@@ -92,6 +92,8 @@ impl TakeLease {
         !(now_ms + 1..=longest_ms).contains(&lease.until_ms) || lease.holder == self.holder
     }
 
+    /// Extends the lease if this process still holds the generation `self.kept`. Returns whether it
+    /// does.
     async fn keep(&self, tx: &mut Tx<'_>, now_ms: u64) -> Result<bool> {
         let renewed = tx
             .execute(

@@ -151,7 +151,8 @@ pub async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Resul
     Ok(true)
 }
 
-/// Enters the reconcile state because acknowledged commits are missing, unless another process has done so.
+/// Enters the reconcile state because acknowledged commits are missing, unless another process has
+/// done so.
 pub(crate) async fn note_lost_commits(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "SELECT value FROM meta WHERE name = $1 FOR UPDATE";
     let row = tx.fetch_one(sql, values![EPOCH_ROW]).await?;

@@ -162,7 +162,8 @@ fn choose<'k>(before: Option<&'k str>, held: &'k [Vec<String>]) -> Option<&'k st
 struct KnownKey {
     name: String,
     is_retired: bool,
-    /// Whether it wraps a data key, or a secret other than that of the root key, which every process is given.
+    /// Whether it wraps a data key, or a secret other than that of the root key, which every
+    /// process is given.
     wraps: bool,
 }
 

@@ -27,7 +27,8 @@ pub(crate) use history;
 /// The floors return to 0 this often, in case an operator has changed a queue or its sequence.
 const LIFETIME: Duration = Duration::from_secs(600);
 
-/// The columns of an [`Observation`]. `age` counts from the next unused transaction id, which is read after the sequences.
+/// The columns of an [`Observation`]. `age` counts from the next unused transaction id, which is
+/// read after the sequences.
 pub(super) const COLUMNS: &str = concat!(
     "\
     (SELECT MIN(transaction_id) FROM changes WHERE transaction_id >= changes_floor), \
@@ -79,7 +80,9 @@ pub(crate) struct FloorTracker {
     pub(crate) times: TimeFloorTracker,
     /// Sequence values whose transactions have all ended.
     settled: SequenceValues,
+    /// Newer sequence values, which become `settled` once their transactions have ended.
     unsettled: SequenceValues,
+    /// When the floors were last reset to 0.
     since: Option<Instant>,
 }
 
@@ -106,6 +109,8 @@ impl Observation {
 }
 
 impl FloorTracker {
+    /// Raises the floors after a poll. A floor stays below every position at which a running
+    /// transaction could still insert a row.
     pub(crate) fn advance(&mut self, observation: &Observation) {
         let (now, before) = (observation.drawn, self.unsettled);
         let history = observation.first.history;

@@ -9,7 +9,8 @@ use crate::error::Result;
 use crate::sql::Row;
 
 const LIFETIME_MS: u64 = 60_000;
-/// A snapshot is old if it lasts from one poll to the next, and this many transactions have begun after it.
+/// A snapshot is old if it lasts from one poll to the next, and this many transactions have begun
+/// after it.
 const OLD_TRANSACTIONS: u64 = 100;
 /// Safety margin, because a write timestamps its pending copy before it commits.
 const COMMIT_MS: u64 = 5000;
@@ -72,6 +73,8 @@ impl TimeObservation {
 }
 
 impl TimeFloorTracker {
+    /// Raises the floors to the first rows while an old snapshot is open, and otherwise resets
+    /// them.
     pub(super) fn advance(&mut self, observation: &TimeObservation, next_transaction: u64) {
         let oldest = next_transaction.saturating_sub(observation.snapshot_age);
         let is_old = std::mem::replace(&mut self.oldest_snapshot, oldest) == oldest

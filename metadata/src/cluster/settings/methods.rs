@@ -61,8 +61,8 @@ impl Metadata {
         Ok(is_set)
     }
 
-    /// The access key of this name, of any account or user, even if disabled or expired. To authenticate a request,
-    /// use `request_context`.
+    /// The access key of this name, of any account or user, even if disabled or expired. To
+    /// authenticate a request, use `request_context`.
     #[boxed]
     pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
         let row = run_query!(self.reader(Lookup), keys::find_row(access_key))?;

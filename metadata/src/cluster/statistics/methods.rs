@@ -10,11 +10,13 @@ use crate::model::{BucketSpace, CountedBytes};
 /// Number of versions that one statement reads.
 const PAGE_ROWS: u64 = 10_000;
 
-/// A statement counts as at least this many rows, which also limits the round trips for many small buckets.
+/// A statement counts as at least this many rows, which also limits the round trips for many small
+/// buckets.
 const STATEMENT_ROWS: u64 = 1000;
 
 impl Metadata {
-    /// The noncurrent versions of these buckets, taken in their order. Stops after about `limit` versions of any kind.
+    /// The noncurrent versions of these buckets, taken in their order. Stops after about `limit`
+    /// versions of any kind.
     #[boxed]
     pub async fn noncurrent_bytes(
         &self,

@@ -1,4 +1,5 @@
-//! The counts of `status`. Objects and bytes come from counters. Each queue is counted up to a limit.
+//! The counts of `status`. Objects and bytes come from counters. Each queue is counted up to a
+//! limit.
 
 use holdfast_metadata_macros::query;
 
@@ -6,8 +7,8 @@ use crate::error::{MetadataError, Result};
 use crate::model::{Accuracy, Totals, Usage};
 use crate::sql::{Tx, values};
 
-/// Like `totals`, with each queue counted up to `limit`. One statement reads all counts, so they are
-/// consistent.
+/// Like `totals`, with each queue counted up to `limit`. One statement reads all counts, so they
+/// are consistent.
 ///
 /// Reads at most `limit + 1` entries of each queue. A blob that a copy still uses can be in the
 /// garbage queue. It adds no bytes, because the sweep will keep it.

@@ -147,7 +147,8 @@ mod tests {
 
     use super::{KeyQueues, MetadataError};
 
-    /// Sends 200 writes at twice the key's capacity. Returns how many were stored, and how many refused.
+    /// Sends 200 writes at twice the key's capacity. Returns how many were stored, and how many
+    /// refused.
     async fn overload(client_timeout: Duration) -> (usize, usize) {
         let queues = &KeyQueues::default();
         let writes = (0..200).map(|number| async move {

@@ -150,6 +150,7 @@ impl LeaderView {
         self.absence.is_some() || self.lease_until.is_some_and(is_overdue)
     }
 
+    /// Whether there is no leader and most servers do not respond, so that waiting is pointless.
     fn is_cut_off(&self) -> bool {
         self.is_majority_silent && self.misses_leader()
     }
@@ -178,6 +179,7 @@ enum Absence {
 pub(super) struct LeaderState {
     view: Sender<LeaderView>,
     wake: Notify,
+    /// Set when a new connection had an unsafe `synchronous_commit`.
     suspicion: AtomicBool,
     /// See [`super::PostgresEngine::found_promoted`].
     pub(super) found_promoted: AtomicBool,
@@ -297,6 +299,8 @@ impl LeaderState {
         self.view.borrow().warnings.clone()
     }
 
+    /// Decides from the watch's latest observations whether a request proceeds, waits or is
+    /// refused.
     fn admission(&self, access: Access) -> Admission {
         let view = self.view.borrow();
         if view.is_cut_off() {
@@ -341,7 +345,8 @@ impl LeaderState {
         }
     }
 
-    /// The leader's region, if there is a leader and the servers are known to be in several regions.
+    /// The leader's region, if there is a leader and the servers are known to be in several
+    /// regions.
     pub(super) fn leader_region(&self) -> Option<Region> {
         let Admission::Proceed(leader) = self.admission(Access::Reads) else {
             return None;
@@ -593,6 +598,7 @@ impl LeaderState {
         }
     }
 
+    /// Creates the pool for a new leader. Each new connection must pass [`Self::admit`].
     fn pool(
         self: &Arc<Self>,
         options: &PgConnectOptions,
@@ -705,7 +711,8 @@ impl LeaderState {
         });
     }
 
-    /// Refuses requests at once until a leader is found. `reason` is for the log, `client_message` for clients.
+    /// Refuses requests at once until a leader is found. `reason` is for the log, `client_message`
+    /// for clients.
     pub(super) fn mark_unusable(&self, reason: &str, client_message: &str) {
         let absence = Absence::Unusable(client_message.to_owned());
         self.view.send_modify(|view| {

@@ -204,6 +204,7 @@ impl LocalReads {
         }
     }
 
+    /// Opens a pool to one server, and tracks its progress until a query fails.
     async fn follow(&self, name: &str, options: &PgConnectOptions) -> Result<!, sqlx::Error> {
         let mut monitor = in_time(postgres_url::connect(options)).await?;
         in_time(self.check_schema(&mut monitor)).await?;

@@ -72,7 +72,8 @@ struct Open {
     used: Instant,
 }
 
-/// A borrowed connection. If it is dropped, its pending responses are awaited in the background before it is reused.
+/// A borrowed connection. If it is dropped, its pending responses are awaited in the background
+/// before it is reused.
 pub(crate) struct Pooled {
     /// `None` only while it is being returned.
     borrowed: Option<(Open, Ticket)>,
@@ -154,7 +155,8 @@ impl Pool {
         opening.await.map_err(|_| sqlx::Error::PoolClosed)?
     }
 
-    /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to each query's future.
+    /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to
+    /// each query's future.
     fn connect(&self) -> BoxFuture<'_, Result<Option<Open>, sqlx::Error>> {
         Box::pin(async move {
             let connecting = postgres_url::connect(&self.options);
@@ -233,7 +235,8 @@ impl Pool {
         Ok(())
     }
 
-    /// Limits the pool to `share` connections. Borrowed ones beyond it are closed soon after they return.
+    /// Limits the pool to `share` connections. Borrowed ones beyond it are closed soon after they
+    /// return.
     pub(super) fn set_share(&self, share: u32) {
         self.state.lock().excess = self.size.saturating_sub(share);
         self.withhold_excess();
@@ -347,7 +350,8 @@ impl Pooled {
         ticket.pool.state.lock().loans.end(ticket.loan);
     }
 
-    /// Begins a transaction that reads one snapshot, and is rolled back when the connection is dropped. Can be cancelled.
+    /// Begins a transaction that reads one snapshot, and is rolled back when the connection is
+    /// dropped. Can be cancelled.
     pub(super) async fn begin_snapshot(&mut self) -> Result<(), sqlx::Error> {
         self.cleanup = Cleanup::RollBack;
         sqlx::raw_sql(BEGIN_SNAPSHOT)
@@ -370,7 +374,8 @@ impl Pooled {
         }
     }
 
-    /// Returns a connection that has received all its responses, and is in no transaction other than a snapshot.
+    /// Returns a connection that has received all its responses, and is in no transaction other
+    /// than a snapshot.
     pub(crate) fn give_back(mut self) {
         if self.cleanup != Cleanup::RollBack
             && let Some((open, ticket)) = self.borrowed.take()

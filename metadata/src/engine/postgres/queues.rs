@@ -96,7 +96,8 @@ impl ClientQueue {
         self.backlog.lock().waiting > 0
     }
 
-    /// Whether a new request would get a slot soon enough. `in_sets` further requests wait in sets, which have one place each.
+    /// Whether a new request would get a slot soon enough. `in_sets` further requests wait in sets,
+    /// which have one place each.
     pub(super) fn admits(&self, in_sets: u32) -> bool {
         let mut backlog = self.backlog.lock();
         backlog.in_sets = in_sets;
@@ -116,7 +117,8 @@ impl Drop for QueuePlace {
 
 impl Backlog {
     fn new(slots: u32) -> Self {
-        // The first hold of each slot includes a handshake, and must not count as an overload by itself.
+        // The first hold of each slot includes a handshake, and must not count as an overload by
+        // itself.
         let holds = vec![Duration::ZERO; slots as usize].into();
         Self {
             slots,
@@ -143,6 +145,8 @@ impl Backlog {
         self.holds.push_back(hold);
     }
 
+    /// Whether a new request may join the queue. The tolerated wait is longer in a burst, and
+    /// shorter after a recent refusal.
     fn admits(&mut self, now: Instant) -> bool {
         let is_overloaded = self
             .last_refusal

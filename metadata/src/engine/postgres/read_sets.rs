@@ -1,12 +1,14 @@
-//! Gathers clients' concurrent lookups into sets, each of which is one statement (`sql/set/shared.rs`).
+//! Gathers clients' concurrent lookups into sets, each of which is one statement
+//! (`sql/set/shared.rs`).
 //!
-//! A lookup holds a connection for a round trip, so a gateway 80 ms from the leader could serve only 300 a second.
-//! While few lookups run, each has a connection of its own. Further ones join a set, which takes members for a
-//! fraction of a round trip and while it waits for a connection. Without that pause the first sets would take all
-//! connections together, and later reads would wait a whole round trip.
+//! A lookup holds a connection for a round trip, so a gateway 80 ms from the leader could serve
+//! only 300 a second. While few lookups run, each has a connection of its own. Further ones join a
+//! set, which takes members for a fraction of a round trip and while it waits for a connection.
+//! Without that pause the first sets would take all connections together, and later reads would
+//! wait a whole round trip.
 //!
-//! A read's statement is sent after the read began, to a leader that was valid after that too. So no read joins a
-//! running statement, even for the same key.
+//! A read's statement is sent after the read began, to a leader that was valid after that too. So
+//! no read joins a running statement, even for the same key.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -176,6 +178,7 @@ impl Running {
         respond(members, results);
     }
 
+    /// Runs the members' lookups as one statement, and returns a result for each.
     async fn send(
         &self,
         loan: Result<(Arc<Leader>, Pooled)>,

@@ -95,7 +95,8 @@ impl Sets {
 }
 
 impl SetQueue {
-    /// Adds the member to the oldest set that has space and lacks its key. Returns that set, and whether it is new.
+    /// Adds the member to the oldest set that has space and lacks its key. Returns that set, and
+    /// whether it is new.
     fn join(&self, entry: Entry) -> (Arc<OpenSet>, bool) {
         let mut open = self.open.lock();
         let known = open.iter().find(|set| {
@@ -179,6 +180,8 @@ impl Shared {
         }
     }
 
+    /// Closes the set once it has a connection, and runs it until no member drops out, at most
+    /// [`ROUNDS`] times.
     async fn run_set(&self, queue: &SetQueue, set: &Arc<OpenSet>) {
         let (mut members, mut afterwards) = (Vec::new(), Vec::new());
         let (mut deadline, mut outcome) = (Instant::now() + DEADLINE, None);

@@ -66,6 +66,7 @@ impl Shared {
         leader_region.is_some_and(|it| it != self.engine_context.region)
     }
 
+    /// Runs `work` as one transaction, first with buffered writes if that saves a round trip.
     pub(super) async fn transact(
         &self,
         (leader, mut connection): (Arc<Leader>, Pooled),

@@ -35,7 +35,8 @@ impl FairQueue {
         (sender, queue)
     }
 
-    /// Waits for a command. `None` once all senders are gone and no command is left. Can be cancelled.
+    /// Waits for a command. `None` once all senders are gone and no command is left. Can be
+    /// cancelled.
     pub(crate) async fn next(&mut self) -> Option<Box<Job>> {
         match self.try_next() {
             None => self.arrivals.recv().await,

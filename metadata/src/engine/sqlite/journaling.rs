@@ -1,4 +1,5 @@
-//! The writer's work on the journal between groups: its start, its maintenance, and changes of its quorum.
+//! The writer's work on the journal between groups: its start, its maintenance, and changes of its
+//! quorum.
 //!
 //! A *group* is the commands that are committed together. The journal stores each group on several
 //! drives before its COMMIT. Its *quorum* is the number of drives that a commit needs. See

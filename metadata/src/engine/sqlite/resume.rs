@@ -70,6 +70,7 @@ impl Writer {
         resumed
     }
 
+    /// Opens a new writer connection, after the steps that the kind of stop requires.
     async fn resume(&mut self, stop: Stop) -> Result<()> {
         // Release the reserve first, because opening the file also needs free space.
         if let Some(full) = free_space::lack(self.files.path()).await

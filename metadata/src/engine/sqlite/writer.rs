@@ -207,8 +207,9 @@ impl Writer {
         }
     }
 
-    /// On a full disk, checkpoints the write-ahead log before it has used up the reserve: a checkpoint needs free space
-    /// too. SQLite's automatic checkpoint does not limit the log while a long read runs.
+    /// On a full disk, checkpoints the write-ahead log before it has used up the reserve: a
+    /// checkpoint needs free space too. SQLite's automatic checkpoint does not limit the log while
+    /// a long read runs.
     async fn limit_log(&mut self) -> Result<()> {
         if self.free_space.low_space_message.is_none()
             || free_space::log_bytes(self.files.path()) <= self.free_space.reserve.max_log_bytes()
@@ -523,7 +524,8 @@ async fn apply_one(tx: &mut Tx<'_>, job: &mut Job, capture: Option<&Capture>) ->
 async fn roll_back(tx: &mut Tx<'_>, error: MetadataError) -> GroupOutcome {
     match tx.control("ROLLBACK").await {
         Ok(()) => GroupOutcome::RolledBack(error),
-        // Either the database has rolled back by itself, or the transaction ends with its connection.
+        // Either the database has rolled back by itself, or the transaction ends with its
+        // connection.
         Err(_) => GroupOutcome::Broken(error),
     }
 }

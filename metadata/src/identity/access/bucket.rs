@@ -1,7 +1,8 @@
-//! A bucket's policy, ACL, ownership controls, public access block and website, as rows of `bucket_settings`.
+//! A bucket's policy, ACL, ownership controls, public access block and website, as rows of
+//! `bucket_settings`.
 //!
-//! A missing row is the default: no policy, private, BucketOwnerEnforced, everything blocked, no website. A bucket
-//! without such rows is therefore served correctly by older releases.
+//! A missing row is the default: no policy, private, BucketOwnerEnforced, everything blocked, no
+//! website. A bucket without such rows is therefore served correctly by older releases.
 
 use std::collections::BTreeMap;
 
@@ -85,6 +86,7 @@ impl Settings {
         self.effective(BLOCK, PublicAccessBlock::ALL, PublicAccessBlock::NONE)
     }
 
+    /// Reads a setting. `default` applies if it was never set, and `deleted` after it was deleted.
     fn effective<T: DeserializeOwned + Copy>(
         &self,
         name: &str,
@@ -180,8 +182,8 @@ async fn account(tx: &mut Tx<'_>, id: AccountId) -> Result<Account> {
     Ok(found.ok_or(MetadataError::NotFound("account"))?.account())
 }
 
-/// Checks the access settings of a new bucket and returns their rows. Its owner can't be deleted until the
-/// transaction ends.
+/// Checks the access settings of a new bucket and returns their rows. Its owner can't be deleted
+/// until the transaction ends.
 pub(crate) async fn of_new_bucket(
     tx: &mut Tx<'_>,
     access: &NewBucketAccess,
@@ -213,7 +215,8 @@ pub(crate) async fn check_object_acl(tx: &mut Tx<'_>, bucket: BucketId, acl: &Ac
     Settings::load(tx, bucket).await?.check_acl(acl)
 }
 
-/// Changes access settings under the bucket's exclusive lock, so that two changes can't both pass their checks.
+/// Changes access settings under the bucket's exclusive lock, so that two changes can't both pass
+/// their checks.
 pub(crate) struct ChangeBucketAccess {
     pub(crate) bucket: BucketId,
     pub(crate) change: BucketAccessChange,

@@ -141,7 +141,8 @@ impl TagTests {
 }
 
 impl TagTest {
-    /// Whether an Allow's condition holds, or a Deny's does not. `None` if that depends on the request.
+    /// Whether an Allow's condition holds, or a Deny's does not. `None` if that depends on the
+    /// request.
     fn permits(&self, tags: &Tags) -> Option<bool> {
         let Self::Condition {
             name,

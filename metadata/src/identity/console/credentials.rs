@@ -14,7 +14,8 @@ use crate::identity::console::{RecordKind, SESSION_SECONDS, SIGN_IN_LINK_MINUTES
 use crate::identity::keys::key_is_enabled;
 use crate::sql::{Row, Tx, values};
 
-/// Sorted by name, for paging. Sessions must also be deleted before share links, because they create those.
+/// Sorted by name, for paging. Sessions must also be deleted before share links, because they
+/// create those.
 const KINDS: [RecordKind; 3] = [
     RecordKind::Session,
     RecordKind::Share,
@@ -24,7 +25,8 @@ const KINDS: [RecordKind; 3] = [
 /// A sign-in, share link or sign-in link, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleCredential {
-    /// `KIND:ID`, which selects it in place of an access key. It sorts after the keys of all sessions.
+    /// `KIND:ID`, which selects it in place of an access key. It sorts after the keys of all
+    /// sessions.
     pub name: String,
     /// Its kind.
     pub kind: RecordKind,

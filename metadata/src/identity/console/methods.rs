@@ -11,7 +11,8 @@ use crate::identity::console::{ConsoleRecord, RecordKind};
 /// Sorts after every id.
 const END: &str = "~";
 
-/// Records of the console. All methods fail with `Unavailable` or `Database`. Ids are printable ASCII.
+/// Records of the console. All methods fail with `Unavailable` or `Database`. Ids are printable
+/// ASCII.
 impl Metadata {
     /// The record with this id. Any text may be given.
     #[boxed]
@@ -42,7 +43,8 @@ impl Metadata {
         run_query!(self.reader, table::of_owner(kind, owner, before, limit))
     }
 
-    /// Replaces the detail of a record. Returns false, without a change, if the record is no longer as it was `read`.
+    /// Replaces the detail of a record. Returns false, without a change, if the record is no longer
+    /// as it was `read`.
     #[boxed]
     pub async fn update_console_record(
         &self,

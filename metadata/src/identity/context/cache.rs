@@ -3,9 +3,9 @@
 //! A request's *context* is everything needed to authorize it: the caller with its policies, and
 //! the bucket with its settings. The *generation* is a token that every change of those replaces.
 //!
-//! A cached context is only a guess. A request that takes one holds an [`Assumption`], and its first statement
-//! reads the generation too. Until that has confirmed the guess, the request gets no rows and commits nothing.
-//! See `docs/internals/adr/0016-cached-request-contexts.md`.
+//! A cached context is only a guess. A request that takes one holds an [`Assumption`], and its
+//! first statement reads the generation too. Until that has confirmed the guess, the request gets
+//! no rows and commits nothing. See `docs/internals/adr/0016-cached-request-contexts.md`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(1);
 pub enum CacheUse {
     /// Any. The request does nothing before its first statement.
     Any,
-    /// Only those confirmed in the last 250 ms. The request writes bytes to drives before its first statement,
-    /// and commands that change how bytes are written wait that long before they return.
+    /// Only those confirmed in the last 250 ms. The request writes bytes to drives before its first
+    /// statement, and commands that change how bytes are written wait that long before they return.
     Recent,
 }
 

@@ -1,4 +1,5 @@
-//! Policy documents that were parsed before, by their text. Equal text gives an equal policy, so no entry is ever stale.
+//! Policy documents that were parsed before, by their text. Equal text gives an equal policy, so no
+//! entry is ever stale.
 
 use std::collections::HashMap;
 use std::sync::Arc;

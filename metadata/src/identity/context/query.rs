@@ -5,8 +5,8 @@
 //! the bucket with its settings. The *generation* is a token that every change of those replaces. A
 //! key's *limit* is a policy that caps its rights.
 //!
-//! The statement is a union of rows `(part, a, b, c, d, n)`, where `part` says what the other columns hold. The row of
-//! the part `bucket` also has the bucket's own columns.
+//! The statement is a union of rows `(part, a, b, c, d, n)`, where `part` says what the other
+//! columns hold. The row of the part `bucket` also has the bucket's own columns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -251,6 +251,7 @@ impl Parts {
         Ok(())
     }
 
+    /// Builds the caller from the key's rows. Returns `None` if there is no such key.
     fn caller(
         &self,
         access_key: &str,

@@ -1,8 +1,9 @@
 //! The stored *fingerprints* (hashes of the secret) of the root key and of former root keys. They
 //! let a process recognise its root key without storing the secret.
 //!
-//! Every row reaches the drives through the journal, so none may hold a fast hash of a secret. Releases up to 0.23 stored
-//! those, and can't compare any other. They are converted when the upgrade is finished.
+//! Every row reaches the drives through the journal, so none may hold a fast hash of a secret.
+//! Releases up to 0.23 stored those, and can't compare any other. They are converted when the
+//! upgrade is finished.
 
 use holdfast_sealing::Fingerprint;
 
@@ -28,7 +29,8 @@ pub(crate) async fn stored_form(
     })
 }
 
-/// The fingerprints of former root keys. The row's lock orders processes that start at the same moment.
+/// The fingerprints of former root keys. The row's lock orders processes that start at the same
+/// moment.
 pub(crate) async fn lock_retired(tx: &mut Tx<'_>) -> Result<Vec<String>> {
     let sql = "INSERT INTO settings (name, value) VALUES ($1, '[]') \
                ON CONFLICT (name) DO UPDATE SET value = settings.value";

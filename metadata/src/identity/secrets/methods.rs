@@ -20,19 +20,21 @@ use crate::model::AccessKey;
 
 /// Secrets of access keys.
 impl Metadata {
-    /// Gives this handle and all its clones the master keys of the process. Only the first call counts.
+    /// Gives this handle and all its clones the master keys of the process. Only the first call
+    /// counts.
     pub fn use_keyring(&self, keyring: Keyring) {
         self.inner.secrets.keyring.get_or_init(|| keyring);
     }
 
-    /// Names the root key that the process was started with. While it is the current one, it works without any
-    /// master key. Only the first call counts.
+    /// Names the root key that the process was started with. While it is the current one, it works
+    /// without any master key. Only the first call counts.
     pub fn use_root_key(&self, root: AccessKey) {
         self.inner.secrets.own_root.get_or_init(|| root);
     }
 
-    /// Until [`Metadata::set_root_key`] succeeds, accepts requests with the key of [`Metadata::use_root_key`], and none with the
-    /// `recorded` keys or their sessions. For a read-only store with one process, before its first request.
+    /// Until [`Metadata::set_root_key`] succeeds, accepts requests with the key of
+    /// [`Metadata::use_root_key`], and none with the `recorded` keys or their sessions. For a
+    /// read-only store with one process, before its first request.
     pub fn replace_root_keys_in_memory(&self, recorded: Vec<String>) {
         *self.inner.secrets.replaced_roots.write() = Some(recorded);
     }

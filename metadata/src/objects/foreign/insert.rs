@@ -144,7 +144,8 @@ impl Apply for InsertForeign {
             }
             Arrival::Replica { origin } => {
                 let own = links::place::replica_origin(tx, bucket.id).await?;
-                // A version that returns to its origin is no replica, so later changes of its tags and lock are sent.
+                // A version that returns to its origin is no replica, so later changes of its tags
+                // and lock are sent.
                 content.attributes.provenance =
                     (*origin != own).then(|| Provenance::Replica(origin.as_str().into()));
                 if !is_marker {
@@ -223,6 +224,7 @@ impl Apply for InsertForeign {
 }
 
 impl Slot {
+    /// Writes the new version at this position.
     async fn fill(
         &self,
         tx: &mut Tx<'_>,

@@ -72,8 +72,8 @@ impl Metadata {
     /// Publishes all writes of a group, and returns them by key.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NoSuchGroup`, `OutcomeUnknown`. After `GroupWrite`, `OverQuota`, `SourceChanged` and `Fenced`
-    /// nothing is published, and the group is still open.
+    /// `NoSuchBucket`, `NoSuchGroup`, `OutcomeUnknown`. After `GroupWrite`, `OverQuota`,
+    /// `SourceChanged` and `Fenced` nothing is published, and the group is still open.
     #[boxed]
     pub async fn commit_group(&self, commit: CommitGroup) -> Result<Vec<GroupWrite>> {
         self.run(commit).await

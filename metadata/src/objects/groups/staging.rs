@@ -150,9 +150,9 @@ impl<'s> Staging<'s> {
         }
     }
 
-    /// Stages the write, replacing any earlier write to the same key. `other_writes` holds the statements
-    /// that insert its slices. Returns the row counts of those statements and the response for the
-    /// client.
+    /// Stages the write, replacing any earlier write to the same key. `other_writes` holds the
+    /// statements that insert its slices. Returns the row counts of those statements and the
+    /// response for the client.
     pub(crate) async fn finish(
         &self,
         tx: &mut Tx<'_>,

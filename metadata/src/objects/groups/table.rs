@@ -144,7 +144,8 @@ pub(crate) async fn group(tx: &mut Tx<'_>, bucket: &str, id: &Uuid) -> Result<Gr
     })
 }
 
-/// Removes up to `limit` writes of the groups among the first `limit` uploads that ended in `state` by `before_ms`.
+/// Removes up to `limit` writes of the groups among the first `limit` uploads that ended in `state`
+/// by `before_ms`.
 pub(crate) async fn forget(
     tx: &mut Tx<'_>,
     state: &str,

@@ -20,8 +20,8 @@ use crate::sql::{Reads, Tx};
 /// Far longer than a statement may run (30 s), and than a clock is expected to go back.
 const WAIT_MS: u64 = 3_600_000;
 
-/// How much a round raises the floor. A key with more changes needs more rounds. At one round an hour, a sequence of
-/// 63 bits lasts for millions of years.
+/// How much a round raises the floor. A key with more changes needs more rounds. At one round an
+/// hour, a sequence of 63 bits lasts for millions of years.
 const FLOOR_STEP: u64 = 1 << 24;
 
 /// Runs one step, on up to `limit` keys from the queue and up to `limit` keys from the backfill.
@@ -58,6 +58,7 @@ impl ReclaimHeads {
         Ok(Reclaimed::default())
     }
 
+    /// Deletes the unused heads at or below `floor`, and queues the other keys again.
     async fn delete(&self, tx: &mut Tx<'_>, floor: Floor) -> Result<Reclaimed> {
         let keys = heads::queued(tx, floor.raised_ms, self.limit).await?;
         if keys.is_empty() {

@@ -131,7 +131,8 @@ pub async fn count_slices(tx: &mut Tx<'_>, uid: Uuid, range: Range<u64>) -> Resu
         .await
 }
 
-/// Reads the newest placement in each region of the blobs that hold a range, for [`read_in_region`].
+/// Reads the newest placement in each region of the blobs that hold a range, for
+/// [`read_in_region`].
 pub(crate) fn in_all_regions<'v>(uid: &'v Uuid, range: &Range<u64>) -> Statement<'v> {
     Statement::new(
         concat!(

@@ -216,7 +216,8 @@ pub async fn object_parts(
     rows.iter().map(read_part).collect()
 }
 
-/// The ETag and the checksums of the part that has exactly these bytes of a completed object, if they were recorded.
+/// The ETag and the checksums of the part that has exactly these bytes of a completed object, if
+/// they were recorded.
 #[query(lookup)]
 pub async fn part_digests(
     tx: &mut Tx<'_>,

@@ -13,7 +13,8 @@ use crate::objects::lookup::slices;
 use crate::objects::protection::{self, Scan, Strengthen};
 
 impl Metadata {
-    /// The placements in all regions of the blobs that hold a range of a version. Empty if the version is gone.
+    /// The placements in all regions of the blobs that hold a range of a version. Empty if the
+    /// version is gone.
     #[boxed]
     pub async fn placements_of_range(
         &self,

@@ -5,8 +5,8 @@
 //! A *fallback* is an overwritten version that is kept until its replacement has reached the other
 //! regions.
 //!
-//! A single write sends its statements at once. An atomic group first decides the changes of all its keys, and then
-//! sends many in one message.
+//! A single write sends its statements at once. An atomic group first decides the changes of all
+//! its keys, and then sends many in one message.
 
 use std::collections::BTreeMap;
 
@@ -114,8 +114,10 @@ pub(crate) struct KeyChange<'c> {
     pub(super) sealed: String,
     /// A [`RemovedLock`] as JSON.
     pub(super) removed_lock: Option<String>,
+    /// The version that the change removes, and what happens to its bytes.
     removed: Option<(Unlocked, Disposal)>,
     classes: Option<(ClassChange, Uuid)>,
+    /// Copies to regions that need the version only after this change.
     pub(super) copies: Option<(CopyPlan, StoredBytes, Turn)>,
 }
 
@@ -201,8 +203,8 @@ impl<'c> KeyChange<'c> {
         Self { cut, ..self }
     }
 
-    /// Checks the quota and sends the change after the writes `other_writes`. Returns the number of rows
-    /// that each of those changed.
+    /// Checks the quota and sends the change after the writes `other_writes`. Returns the number of
+    /// rows that each of those changed.
     pub(crate) async fn run(&self, tx: &mut Tx<'_>, other_writes: Writes<'_>) -> Result<Counts> {
         if self.is_limited_by_quota() {
             quota::check(tx, self.writing.bucket, self.growth()).await?;

@@ -60,8 +60,8 @@ impl LifecycleSchedule {
         })
     }
 
-    /// Returns the due time of a new version. `may_be_only_version` means that it may be its key's only
-    /// version.
+    /// Returns the due time of a new version. `may_be_only_version` means that it may be its key's
+    /// only version.
     pub(crate) fn of_new(
         &self,
         key: &[u8],

@@ -1,5 +1,5 @@
-//! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must be
-//! considered for each.
+//! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must
+//! be considered for each.
 //!
 //! The effects are on the key's rows, the undo log of snapshots, the change log, a running import,
 //! copies to regions, quotas and lifecycle. A key's *head* is its row in `heads`, which serves as
@@ -94,7 +94,8 @@ impl KeyChange<'_> {
             // The visible object stays the same.
             Remove(..) | Update(_, Tags(..) | Acl(_)) | Inherit(_) | Reorder(_) => return None,
             Adopt(_, Position::NoncurrentSince(_)) => return None,
-            // Snapshots have no locks. They share the blobs that a transition re-encodes, so they show its class.
+            // Snapshots have no locks. They share the blobs that a transition re-encodes, so they
+            // show its class.
             Lock(..) | SourceLock(..) | Update(_, Class(..)) => return None,
             // An importing bucket has no history.
             Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
@@ -138,7 +139,8 @@ impl KeyChange<'_> {
             }
             // The change happened in another store, and must not be sent back there.
             Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => return None,
-            // Clients saw the inherited object before. An ACL takes no sequence, because the content is unchanged.
+            // Clients saw the inherited object before. An ACL takes no sequence, because the
+            // content is unchanged.
             Inherit(_) | Update(_, Acl(_)) => return None,
         };
         let Writing { bucket, key, head } = self.writing;
@@ -189,14 +191,16 @@ impl KeyChange<'_> {
         match self.kind {
             Remove(old, ..) | Retract(old) => (!old.is_current && tx.has_regions())
                 .then(|| copying::table::pass_age_to_next_version(bucket.id, key, &old.uid)),
-            // The command that attaches the slices queues their copies: only it knows where the bytes are.
+            // The command that attaches the slices queues their copies: only it knows where the
+            // bytes are.
             Write(..) | Adopt(..) | Inherit(_) => None,
             // The bytes stay. For updates, see `further_copies`.
             Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => None,
         }
     }
 
-    /// Ends the null version's fallbacks if they would bring back a deleted object or hide a newer one.
+    /// Ends the null version's fallbacks if they would bring back a deleted object or hide a newer
+    /// one.
     pub(super) fn end_fallbacks(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
         let Writing { bucket, key, .. } = self.writing;
         let ends = match self.kind {

@@ -2,10 +2,11 @@
 //!
 //! A *slice* is a version's or part's reference to a byte range of a blob.
 //!
-//! A command locks a key ([`write`](mod@write)) and describes its change as a [`Kind`]. [`KeyChange`] turns that into
-//! statements, and `effects.rs` decides what else each kind changes. The statements on `versions` are private, so no
-//! command can skip an effect. Two things need no `KeyChange`: the lifecycle date, which only schedules a check
-//! ([`dating`]), and [`slices`], which also belong to parts, fallbacks and history.
+//! A command locks a key ([`write`](mod@write)) and describes its change as a [`Kind`].
+//! [`KeyChange`] turns that into statements, and `effects.rs` decides what else each kind changes.
+//! The statements on `versions` are private, so no command can skip an effect. Two things need no
+//! `KeyChange`: the lifecycle date, which only schedules a check ([`dating`]), and [`slices`],
+//! which also belong to parts, fallbacks and history.
 
 mod change;
 pub(crate) mod dating;

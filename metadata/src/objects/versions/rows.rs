@@ -9,7 +9,8 @@ use crate::objects::versions::LockEdit;
 use crate::objects::versions::write::{NewVersion, Writing};
 use crate::sql::{Statement, values};
 
-/// Inserts a current version, once no other version of its key is current. `attributes` has the row's checksum.
+/// Inserts a current version, once no other version of its key is current. `attributes` has the
+/// row's checksum.
 pub(super) fn insert<'w>(
     version: &'w NewVersion<'w>,
     writing: &Writing<'w>,

@@ -59,7 +59,8 @@ macro_rules! delete_last {
     };
 }
 
-/// Inserts garbage rows for the owner's last `limit` slices, removes those slices, and removes its last `limit` parts.
+/// Inserts garbage rows for the owner's last `limit` slices, removes those slices, and removes its
+/// last `limit` parts.
 pub(super) fn remove_last(owner: &Uuid, limit: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
     // The previous step may have inserted a row for the same blob in the same millisecond.
     let garbage = Statement::new(

@@ -206,9 +206,9 @@ pub(crate) struct Writing<'w> {
 /// Makes `new` the key's current version. Unless versioning is enabled, the null version is removed
 /// and its bytes are freed.
 ///
-/// The command's other writes, `other_writes`, are sent in the same batch and come first. They must insert
-/// the new version's slices, so that a copy onto itself never loses its last reference. Returns the
-/// row counts of those writes, which the caller must check.
+/// The command's other writes, `other_writes`, are sent in the same batch and come first. They must
+/// insert the new version's slices, so that a copy onto itself never loses its last reference.
+/// Returns the row counts of those writes, which the caller must check.
 pub(crate) async fn replace(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,

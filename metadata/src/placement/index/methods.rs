@@ -95,6 +95,8 @@ impl Metadata {
         walk.region.as_ref().unwrap_or(&self.inner.region).clone()
     }
 
+    /// Chooses a walk's first stage. It scans the placements if the index is incomplete or far
+    /// behind.
     async fn start(&self, walk: &mut SetWalk) -> Result<Stage> {
         let state = self.index_state().await?;
         walk.updates = state.updates;
@@ -130,6 +132,7 @@ impl Metadata {
         })
     }
 
+    /// Reads a page of placements directly, bypassing the index.
     async fn scan(&self, walk: &mut SetWalk, after: Option<BlobId>) -> Result<Stage> {
         let (region, only_damaged) = (&self.region_of(walk), walk.filter == SetFilter::Damaged);
         let blobs = run_query!(self.reader, read::scan(region, only_damaged, after, PAGE))?;
@@ -151,6 +154,8 @@ impl Metadata {
         Ok(())
     }
 
+    /// Reads a page of sets from the index, and subtracts the blobs that the walk has already read
+    /// from the queue.
     async fn read_sets(&self, walk: &mut SetWalk, after: (i64, i64)) -> Result<Stage> {
         let region = &self.region_of(walk);
         let rows = self.set_rows(region, &walk.filter, after).await?;
@@ -249,8 +254,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// The placements in this region of those `blobs` that are live, with their debts, by blob. Placements that can't
-    /// be read are left out.
+    /// The placements in this region of those `blobs` that are live, with their debts, by blob.
+    /// Placements that can't be read are left out.
     #[boxed]
     pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
         Ok(self.read_placed(&self.inner.region, blobs).await?.0)
@@ -310,6 +315,8 @@ impl Metadata {
             return Ok(Vec::new());
         };
         let region = first.set.sample.placement.region.clone();
+        // Each set contributes at least this many members at a time. Sets that are no larger are
+        // read together in one query.
         let run = (limit / SETS_AT_ONCE).max(1);
         let (mut page, mut small) = (Vec::new(), Vec::new());
         let mut member_orders: HashMap<BlobId, MemberOrder> = HashMap::new();

@@ -212,8 +212,8 @@ impl SetWalk {
     }
 }
 
-/// A walk over the members of chosen sets of one region; see [`crate::Metadata::next_members`]. Sets of equal rank take turns, so
-/// that a page has blobs on many drives.
+/// A walk over the members of chosen sets of one region; see [`crate::Metadata::next_members`].
+/// Sets of equal rank take turns, so that a page has blobs on many drives.
 #[derive(Debug, Default)]
 pub struct MemberWalk {
     pub(crate) sets: VecDeque<ChosenSet>,

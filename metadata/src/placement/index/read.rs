@@ -212,7 +212,8 @@ pub(crate) async fn members(
     after: Option<BlobId>,
     limit: usize,
 ) -> Result<Vec<BlobId>> {
-    // The row comparison keeps the planner from walking the primary key, which is in the same order.
+    // The row comparison keeps the planner from walking the primary key, which is in the same
+    // order.
     let sql = "SELECT blob_id FROM set_members WHERE (set_id, blob_id) > ($1, $2) AND set_id <= $1 \
                ORDER BY set_id, blob_id LIMIT $3";
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());

@@ -9,8 +9,8 @@
 //! - **A row names no layout.** The region's re-encode worker reads the owners and policies
 //!   afterwards. An extra row is therefore harmless, and processing a blob's last row leaves it
 //!   with the right layout.
-//! - **A row may name an owner** that needs more [protection](crate::objects::protection). That owner may
-//!   not refer to the blob yet.
+//! - **A row may name an owner** that needs more [protection](crate::objects::protection). That
+//!   owner may not refer to the blob yet.
 //! - Requests only append. A change during a check adds a new row, which completing that check does
 //!   not remove.
 
@@ -86,8 +86,8 @@ pub(crate) fn check_version(version: &Uuid) -> Statement<'_> {
     Statement::new(check_slices!("slices.owner = $1", "true"), values![version])
 }
 
-/// Queues the blobs of a version that is copied into a bucket with another policy. A re-encode that has not seen the
-/// copy may be about to weaken them.
+/// Queues the blobs of a version that is copied into a bucket with another policy. A re-encode that
+/// has not seen the copy may be about to weaken them.
 pub(crate) fn check_copied<'v>(version: &'v Uuid, to: &'v Bucket) -> Statement<'v> {
     let sql = check_slices!("slices.owner = $1", has_other_policy!("$2"));
     Statement::new(sql, values![version, &to.policy])

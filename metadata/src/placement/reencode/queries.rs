@@ -151,6 +151,7 @@ struct WalkStatements {
     later_keys: &'static str,
 }
 
+/// Builds the [`WalkStatements`] for one table of versions.
 macro_rules! walk {
     ($table:literal) => {
         WalkStatements {
@@ -173,7 +174,8 @@ macro_rules! walk {
             later_keys: walk!(keys, $table, ">"),
         }
     };
-    // The versions are chosen first. Without statistics, PostgreSQL would join and sort all that are left.
+    // The versions are chosen first. Without statistics, PostgreSQL would join and sort all that
+    // are left.
     (keys, $table:literal, $comparison:literal) => {
         walk!(
             concat!(

@@ -93,6 +93,7 @@ pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<Strin
 /// Ends the multi-region jobs that every region with drives has finished. A forgotten region has no
 /// drives.
 pub(crate) async fn end_finished_jobs(tx: &mut Tx<'_>) -> Result<()> {
+    /// Marks a job as done if no region with drives has unfinished work on it.
     macro_rules! end {
         ($region_of_drive:literal) => {
             concat!(

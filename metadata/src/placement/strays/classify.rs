@@ -8,8 +8,8 @@
 //!
 //! A blob id that has no row is condemned by inserting it into the same table that a publish
 //! inserts into. The primary key lets exactly one of the two succeed. A recorded fragment is not
-//! deleted before its quarantine ends, and even then only after [`super::deletion::CheckStrays`] has
-//! repeated these checks.
+//! deleted before its quarantine ends, and even then only after [`super::deletion::CheckStrays`]
+//! has repeated these checks.
 
 use holdfast_macros::boxed;
 use holdfast_types::mutant::{self, Mutant};

@@ -59,7 +59,8 @@ impl Apply for CheckStrays {
 }
 
 impl CheckStrays {
-    /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that nothing needs.
+    /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that
+    /// nothing needs.
     async fn classify(
         &self,
         tx: &mut Tx<'_>,

@@ -56,7 +56,8 @@ pub struct AccessPlan {
     pub open: Vec<String>,
     /// The objects that will be restored without their later encryption.
     pub unencrypted: Vec<String>,
-    /// Whether the operator must first accept `unencrypted`, or that `open` may have been revoked since.
+    /// Whether the operator must first accept `unencrypted`, or that `open` may have been revoked
+    /// since.
     pub needs_consent: bool,
     /// The changes for [`super::restore`].
     pub revocations: Revocations,
@@ -123,7 +124,8 @@ pub async fn plan_access(
     objects.describe(&old, &mut kept_restrictions, &mut open);
     plan.unencrypted = objects.describe_unencrypted(&old);
     let may_widen = !is_known && !open.is_empty() || !plan.unencrypted.is_empty();
-    // An image without an id is from the journal, and `recover-backup` has put any newer state beside it.
+    // An image without an id is from the journal, and `recover-backup` has put any newer state
+    // beside it.
     plan.needs_consent = may_widen && old.backup.is_some();
     plan.source = (!names.is_empty()).then(|| names.join(" and "));
     plan.revocations = Revocations::between(&old, &restored, objects.changes);

@@ -223,6 +223,7 @@ async fn begin_epoch(
     Ok(())
 }
 
+/// Builds the restored database in a temporary file, and then moves it into place.
 async fn into_sqlite(
     image: ImageReader,
     database: PathBuf,
@@ -279,6 +280,7 @@ async fn epoch_of(database: &std::path::Path) -> u64 {
     found.map_or(0, |position| position.epoch)
 }
 
+/// Loads the backup into an unused PostgreSQL database, in one transaction.
 async fn into_postgres(
     image: ImageReader,
     url: &str,

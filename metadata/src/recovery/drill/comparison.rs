@@ -134,7 +134,8 @@ impl Comparison {
                 mark.execute((table_index as u32, &key))?;
             }
         }
-        // No later entry has a lower stamp. Without this, every row that ever passed through a queue would take space.
+        // No later entry has a lower stamp. Without this, every row that ever passed through a
+        // queue would take space.
         let stamp = entries.last().map_or(0, |it| it.change.stamp.cast_signed());
         staging.execute(
             "DELETE FROM entries WHERE cells IS NULL AND live IS NULL AND stamp < ?1",

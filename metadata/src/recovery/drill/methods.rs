@@ -41,10 +41,12 @@ impl Metadata {
             .filter(|it| !it.is_empty()))
     }
 
-    /// Records a pass or the cause of a failure, and closes the `request` that was open when the drill began.
+    /// Records a pass or the cause of a failure, and closes the `request` that was open when the
+    /// drill began.
     ///
-    /// After a failure PostgreSQL's journal begins a new chain beside the old one. SQLite's is left as it is, because a
-    /// new image would replace the only other copy of a database that may be the damaged side.
+    /// After a failure PostgreSQL's journal begins a new chain beside the old one. SQLite's is left
+    /// as it is, because a new image would replace the only other copy of a database that may be
+    /// the damaged side.
     #[boxed]
     pub async fn finish_drill(
         &self,

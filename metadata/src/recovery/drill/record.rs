@@ -1,4 +1,5 @@
-//! The results of a region's drills, and when the next one is due. They are JSON in the setting `drill/REGION`.
+//! The results of a region's drills, and when the next one is due. They are JSON in the setting
+//! `drill/REGION`.
 //!
 //! A *drill* replays the journal on the drives and compares the result with the live database. Each
 //! drill covers one range of rows, and the next continues where it ended.

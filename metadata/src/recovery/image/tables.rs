@@ -130,7 +130,8 @@ pub(crate) async fn schema_of_postgres(
             "the tables of schema version {version} are unknown to this binary: use a newer one"
         ))
     })?;
-    // With the views of `information_schema`, the time grows with the square of the number of tables.
+    // With the views of `information_schema`, the time grows with the square of the number of
+    // tables.
     let rows = sqlx::query(
         "SELECT CAST(t.relname AS TEXT), CAST(c.attname AS TEXT), c.attidentity <> '', \
          CAST((SELECT array_position(k.conkey, c.attnum) FROM pg_constraint k \

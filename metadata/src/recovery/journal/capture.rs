@@ -110,6 +110,7 @@ impl Captured {
     }
 }
 
+/// Appends the SQL that creates the capturing triggers of the table with index `number`.
 fn triggers(sql: &mut String, number: usize, table: &Table) {
     let name = &table.name;
     let note = |kind: u8, which: &str, columns: &[String]| {

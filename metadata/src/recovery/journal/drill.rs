@@ -137,6 +137,7 @@ impl Source for SqliteSource {
 }
 
 impl Replay {
+    /// Prepares a replay up to `end`, from an image that was taken no later than `start_group`.
     fn open(
         shelves: &[Arc<dyn FileStore>],
         start_group: u64,
@@ -172,6 +173,7 @@ impl Replay {
         })
     }
 
+    /// Returns the next batch of entries: first the image's rows, then the records' changes.
     fn next(&mut self) -> Result<Option<Vec<Replayed>>, DrillError> {
         while let Some(image) = self.images.last_mut() {
             match image.next() {

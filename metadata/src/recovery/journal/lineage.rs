@@ -27,8 +27,8 @@ pub(super) enum Lineage {
 }
 
 impl Survey {
-    /// Compares the journal with a database at position `database_position` that was started `starts` times (0
-    /// if starts were not counted).
+    /// Compares the journal with a database at position `database_position` that was started
+    /// `starts` times (0 if starts were not counted).
     ///
     /// Records of earlier groups do not contradict the database, whatever their term. They come
     /// from drives that were offline.

@@ -74,6 +74,7 @@ pub(crate) struct JournalManager {
     shelves: Vec<Arc<dyn FileStore>>,
     /// The drives that existed when the term began.
     drives: BTreeSet<DriveId>,
+    /// The drives that a commit needs. See [`super::quorum`].
     quorums: Quorums,
     /// Members of the quorum that were removed, or that the operator has declared lost.
     lost: BTreeSet<DriveId>,
@@ -84,9 +85,11 @@ pub(crate) struct JournalManager {
     schema: Schema,
     position: Position,
     term: u64,
+    /// The open segment on each holder, and on each drive that is joining.
     segments: BTreeMap<DriveId, OpenSegment>,
     /// Drives that have this term's notice.
     notified_drives: BTreeSet<DriveId>,
+    /// Drives that have failed recently, and are not retried yet.
     failed: Cooldowns<DriveId>,
     slow: SlowHolders,
     image_task: Option<ImageTask>,
@@ -94,6 +97,7 @@ pub(crate) struct JournalManager {
     /// The earliest time for the next repair image, so that a failing repair is not retried every
     /// second.
     next_repair: Instant,
+    /// Bytes of records since the last image.
     record_bytes: u64,
     image_bytes: u64,
     image_ms: Option<u64>,

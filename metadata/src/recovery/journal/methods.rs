@@ -32,8 +32,8 @@ pub struct ImageStream {
 
 /// The journal.
 impl Metadata {
-    /// Starts the journal of the embedded database. See [`crate::recovery::journal`]. Earlier commits are in
-    /// the image with which the journal begins.
+    /// Starts the journal of the embedded database. See [`crate::recovery::journal`]. Earlier
+    /// commits are in the image with which the journal begins.
     ///
     /// # Errors
     /// The reason, as a message for an operator. The process must not serve after an error. Too few

@@ -37,7 +37,8 @@ pub struct JournalSize {
     /// The largest number of lost drives that any layout survives. The journal is kept on one drive
     /// more.
     pub may_lose: usize,
-    /// Drives that are being emptied. One that goes offline leaves the quorum, and does not return to it.
+    /// Drives that are being emptied. One that goes offline leaves the quorum, and does not return
+    /// to it.
     pub draining: BTreeSet<DriveId>,
     /// Drives that were removed, and may still be open.
     pub removed: BTreeSet<DriveId>,

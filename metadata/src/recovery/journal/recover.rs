@@ -295,6 +295,7 @@ enum Decision {
     RollForward(SqliteConnection, Uuid),
 }
 
+/// Compares an existing database with the journal. Returns an error if the operator must decide.
 async fn decide(survey: &Survey, database: &Path) -> Result<Decision, RecoverError> {
     let name = || database.display().to_string();
     let (connection, ours, starts) = match inspect(database).await {
@@ -456,6 +457,7 @@ pub(super) async fn redo_all(
     Ok(Position::of_sqlite(connection).await?)
 }
 
+/// Rebuilds the database from the drives, and sets any existing file aside.
 async fn restore(
     survey: &Survey,
     database: &Path,

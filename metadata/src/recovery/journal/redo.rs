@@ -20,7 +20,8 @@ pub(crate) enum RedoError {
     Database(#[from] sqlx::Error),
 }
 
-/// Replays `record`, whose tables are `record_schema`, within the current transaction of `connection`.
+/// Replays `record`, whose tables are `record_schema`, within the current transaction of
+/// `connection`.
 pub(crate) async fn redo(
     connection: &mut SqliteConnection,
     record_schema: &Schema,

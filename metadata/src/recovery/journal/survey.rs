@@ -303,7 +303,8 @@ impl Survey {
         newest.map(|newest| *longer_history(&ends, newest).unwrap_or(newest))
     }
 
-    /// Returns whether the newest term has older groups than an earlier term. See [`longer_history`].
+    /// Returns whether the newest term has older groups than an earlier term. See
+    /// [`longer_history`].
     fn has_term_regression(&self) -> bool {
         let ends = self.ends();
         let newest = ends.iter().max_by_key(|(newness, _)| *newness);

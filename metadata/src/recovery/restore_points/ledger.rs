@@ -18,7 +18,8 @@ pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 /// How long a point is kept after the operator's choice. If a weekly job finds its data missing, a
 /// day is left to recover it.
 const RETENTION_MS: u64 = 8 * DAY_MS;
-/// An ended point is remembered this long, so that an older record on a returning drive does not revive it.
+/// An ended point is remembered this long, so that an older record on a returning drive does not
+/// revive it.
 const REMEMBERED_MS: u64 = 90 * DAY_MS;
 /// Maximum lag of a standby. A database that is further behind counts as an old database.
 const MAX_LAG_MS: u64 = 5 * 60_000;
@@ -46,11 +47,13 @@ pub(crate) struct Ledger {
     pub(super) lead_ms: u64,
 }
 
-/// The start of an epoch. It is compared with the drives repeatedly, because those with the lost state may be offline at first.
+/// The start of an epoch. It is compared with the drives repeatedly, because those with the lost
+/// state may be offline at first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Break {
     /// The id of the epoch that claimed the drives.
     pub(super) claimant: Uuid,
+    /// When the break was noticed, in seconds since 1970.
     pub(super) seconds: u64,
     pub(super) new_epoch: u64,
     pub(super) is_rollback: bool,
@@ -69,6 +72,8 @@ pub(crate) struct Evidence {
 }
 
 impl Ledger {
+    /// Collects the points recorded on the drives, and derives a point for the last break if the
+    /// drives have a newer state than the database had.
     pub(crate) fn evidence(&self, survey: &Survey) -> Evidence {
         let lost = self.last_break.as_ref().and_then(|at| {
             let (last, taken_ms) = survey.lost_state(at.new_epoch, at.state_ms, &at.heads)?;

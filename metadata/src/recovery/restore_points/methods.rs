@@ -49,8 +49,8 @@ impl Metadata {
         Ok(run_query!(self.reader, rows::read())?.kept())
     }
 
-    /// Refuses to give up `resource`, such as a drive or a master key, while a point is kept. The database can't tell
-    /// whether the objects that it has lost need it.
+    /// Refuses to give up `resource`, such as a drive or a master key, while a point is kept. The
+    /// database can't tell whether the objects that it has lost need it.
     ///
     /// # Errors
     /// `Conflict` while a point is kept.
@@ -95,7 +95,8 @@ impl Metadata {
         run_command!(self, note_incomplete(region, names))
     }
 
-    /// After a drill: makes this region's journal a restore point, and stops all deletion. Only for PostgreSQL.
+    /// After a drill: makes this region's journal a restore point, and stops all deletion. Only for
+    /// PostgreSQL.
     #[boxed]
     pub async fn note_lost_rows(&self) -> Result<()> {
         let region = self.region();

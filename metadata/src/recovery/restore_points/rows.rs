@@ -74,7 +74,8 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
         .map(drop)
 }
 
-/// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim has changed. Only for PostgreSQL.
+/// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim
+/// has changed. Only for PostgreSQL.
 #[command]
 pub async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
     if !lock_if(tx, new.epoch, new.claim).await? {
@@ -145,8 +146,8 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<Re
     Ok(ledger.points)
 }
 
-/// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points that were open, or
-/// `None` if the database was not waiting.
+/// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points
+/// that were open, or `None` if the database was not waiting.
 ///
 /// # Errors
 /// `Conflict` if a point must be named.

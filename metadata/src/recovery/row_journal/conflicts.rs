@@ -1,7 +1,8 @@
 //! Resolves violations of unique indexes among the rows replayed from PostgreSQL's journal: the row
 //! that was journalled last stays. The rows are in a temporary SQLite file (see `staging`).
 //!
-//! A journal that lacks a deletion has both the deleted row and its successor, and a restore would fail on them.
+//! A journal that lacks a deletion has both the deleted row and its successor, and a restore would
+//! fail on them.
 
 use std::collections::HashSet;
 
@@ -72,6 +73,8 @@ struct StagedTable<'a> {
 type StagedRow = (i64, i64, Vec<u8>, Vec<Cell>);
 
 impl StagedTable<'_> {
+    /// Goes through the candidates from newest to oldest. A row that conflicts with a newer one
+    /// becomes a noncurrent version if possible, and is otherwise removed.
     fn resolve(&self, taken_ms: u64, messages: &mut Vec<String>) -> Result<(), JournalError> {
         let mut taken: HashSet<Vec<u8>> = HashSet::new();
         for (_, _, key, row) in self.conflict_candidates()?.into_iter().rev() {

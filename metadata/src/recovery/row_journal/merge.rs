@@ -1,11 +1,12 @@
-//! Merges runs of small segments. A store that changes every two seconds would otherwise keep 600,000 files.
+//! Merges runs of small segments. A store that changes every two seconds would otherwise keep
+//! 600,000 files.
 //!
 //! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
 //! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
 //! start.
 //!
-//! A run becomes an ordinary segment with the id of its last member and the parent of its first, so older releases read
-//! it too. The states inside the run can no longer be recovered.
+//! A run becomes an ordinary segment with the id of its last member and the parent of its first, so
+//! older releases read it too. The states inside the run can no longer be recovered.
 
 use std::collections::{HashMap, HashSet};
 

@@ -40,8 +40,8 @@ impl RebuildProgress {
     }
 }
 
-/// Writes the newest state at or before `until_ms` to `image`. `staging` is a path for a temporary file of about the
-/// same size.
+/// Writes the newest state at or before `until_ms` to `image`. `staging` is a path for a temporary
+/// file of about the same size.
 ///
 /// # Errors
 /// See [`JournalError`].
@@ -81,6 +81,7 @@ enum Merged {
     Unreadable(FileName),
 }
 
+/// Replays the planned files into the staging database. Stops at a file without an intact copy.
 async fn merge(
     store: &dyn JournalStore,
     survey: &Survey,

@@ -108,6 +108,7 @@ impl Trailer {
         Ok((changes, malformed))
     }
 
+    /// Decodes one entry. Columns that were added after it was journalled get their defaults.
     fn change(&self, stamp: u64, entry: &Entry<'_>) -> Result<Option<Change>, Malformed> {
         let &Entry::Row {
             table,

@@ -144,7 +144,8 @@ impl SegmentWriter {
         Ok(None)
     }
 
-    /// If the chain ends because a table was truncated, stores the changes until then and makes them a restore point.
+    /// If the chain ends because a table was truncated, stores the changes until then and makes
+    /// them a restore point.
     async fn keep_state_before_truncation(
         &self,
         sink: &mut dyn FileSink,
@@ -341,7 +342,8 @@ impl Segment<'_> {
             pending_ms: None,
             ..last.clone()
         };
-        // The queue may lack some of the changes before a chain's first snapshot, and the walk needs none of them.
+        // The queue may lack some of the changes before a chain's first snapshot, and the walk
+        // needs none of them.
         if last.head().is_some() {
             if snapshot_info.snapshot.change_number > last.snapshot.change_number + MAX_LAG_ROWS {
                 return Err(JournalError::Interrupted("it is too far behind"));
@@ -380,6 +382,8 @@ impl Segment<'_> {
     /// Adds the changes since the snapshot `last`. Neither transaction ids nor change numbers are
     /// in commit order, so only that snapshot determines which rows are new.
     async fn add_changes(&mut self, last: &Snapshot) -> Result<(), JournalError> {
+        /// Selects the next queue rows of the transactions `$1`, which were running at the last
+        /// snapshot, and of all later transactions.
         macro_rules! page { () => { "(SELECT transaction_id, change_number, table_name, old_row, new_row FROM journal_queue \
             WHERE transaction_id = ANY (CAST($1 AS BIGINT[])) AND (transaction_id, change_number) > ($2, $3) ORDER BY 1, 2 LIMIT $6) \
             UNION ALL (SELECT transaction_id, change_number, table_name, old_row, new_row FROM journal_queue \
@@ -411,7 +415,8 @@ impl Segment<'_> {
                 {
                     continue;
                 }
-                // A walk reads the row again, so a change that can't be decoded does not block the journal.
+                // A walk reads the row again, so a change that can't be decoded does not block the
+                // journal.
                 self.add_change(row).map_err(|error| match error {
                     JournalError::Damaged(reason) => JournalError::Interrupted(reason),
                     other => other,
@@ -495,7 +500,8 @@ impl Segment<'_> {
         .write(&mut self.entries);
     }
 
-    /// Stores the last file. The others are durable by now, so a last file without them means that they were lost.
+    /// Stores the last file. The others are durable by now, so a last file without them means that
+    /// they were lost.
     async fn finish(
         &mut self,
         snapshot_info: &SnapshotInfo,

@@ -1,4 +1,5 @@
-//! A temporary SQLite file with the newest entry of each key, so that a replay's memory does not grow with the database.
+//! A temporary SQLite file with the newest entry of each key, so that a replay's memory does not
+//! grow with the database.
 
 use std::fs::OpenOptions;
 use std::io;

@@ -79,11 +79,14 @@ pub struct RegionJournal {
     pub gap: u64,
     /// When the chain began, or the gap was found.
     pub since_ms: u64,
+    /// The stamp at which the last finished walk began, or 0.
     pub(super) base: u64,
+    /// The age of the oldest change that no segment has yet.
     pub(super) pending_ms: Option<u64>,
     pub(super) snapshot: Snapshot,
     pub(super) progress: Progress,
-    /// The file that holds the queue now. TRUNCATE replaces it, and the queue has no trigger that would report that.
+    /// The file that holds the queue now. TRUNCATE replaces it, and the queue has no trigger that
+    /// would report that.
     pub(super) queue_file: u64,
 }
 
@@ -100,12 +103,14 @@ pub(super) struct Snapshot {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Progress {
+    /// The last confirmed segment.
     pub(super) head: Option<SegmentId>,
     /// The queue's file when `head` was read. Older releases record none.
     pub(super) queue_file: Option<u64>,
     pub(super) writer: Uuid,
     pub(super) walk: Option<Walk>,
-    /// The first segments of the last two walks that finished an hour or more apart, perhaps in earlier chains.
+    /// The first segments of the last two walks that finished an hour or more apart, perhaps in
+    /// earlier chains.
     pub(super) last_walk: SegmentId,
     pub(super) previous_walk: SegmentId,
     pub(super) walked_ms: u64,
@@ -250,7 +255,8 @@ impl Apply for BeginChain {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // A logical copy brings rows with another server's transaction ids. They would look new for ever.
+        // A logical copy brings rows with another server's transaction ids. They would look new for
+        // ever.
         let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
                        CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
         tx.execute(foreign, values![]).await?;

@@ -43,7 +43,8 @@ pub struct Plan {
     /// The time of a newer segment that can't be used, because it belongs to another region or to a
     /// chain without a finished walk.
     pub unusable_ms: Option<u64>,
-    /// The newest epoch in the journal. The drives refuse a restored database unless it begins a later one.
+    /// The newest epoch in the journal. The drives refuse a restored database unless it begins a
+    /// later one.
     pub epoch: u64,
     /// The files to replay, newest first.
     pub files: Vec<FileName>,
@@ -280,7 +281,8 @@ impl Survey {
                 let parent = complete.get(&last.parent);
                 let oldest_ancestor = parent.map_or(last.segment.stamp, |it| it.oldest_ancestor);
                 let parent_stamp = parent.map_or(u64::MAX, |it| it.last.segment.stamp);
-                // A merged file has the id of the last segment that it replaces, and an earlier parent.
+                // A merged file has the id of the last segment that it replaces, and an earlier
+                // parent.
                 let other = complete.get(&last.segment.random);
                 if other.is_none_or(|it| {
                     (oldest_ancestor, parent_stamp) < (it.oldest_ancestor, it.parent_stamp)

@@ -1,4 +1,5 @@
-//! The statements that begin and settle a batch of copies. `$1` is a list, and `$2` the destination region.
+//! The statements that begin and settle a batch of copies. `$1` is a list, and `$2` the destination
+//! region.
 //!
 //! An *attempt* to copy a blob has its own generation number. To *begin* it reserves the target
 //! drives by recording each fragment as a *stray* (a fragment that no placement lists), so that a
@@ -66,7 +67,8 @@ impl<'r> Batch<'r> {
             "SELECT MAX(last_generation) FROM demand_totals WHERE region = $1 GROUP BY region",
             values![region.as_str()],
         ));
-        // Last, because `drives/commands.rs` needs the transaction to have an id by then. Locking a row gives it one.
+        // Last, because `drives/commands.rs` needs the transaction to have an id by then. Locking a
+        // row gives it one.
         let removed = reads.add(Statement::new(
             "SELECT drive_number FROM drives WHERE duty = 'removed'",
             values![],
@@ -175,7 +177,8 @@ static LOCK: ListSql = ListSql::new(
     "SELECT blob_id, state FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
 );
 
-// In this file, `|| ''` keeps the planner from using the region as an index condition: it would read all of its rows.
+// In this file, `|| ''` keeps the planner from using the region as an index condition: it would
+// read all of its rows.
 static PLACEMENTS: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id FROM placements WHERE blob_id {IN_LIST} AND region || '' = $2",
@@ -187,7 +190,8 @@ static PENDING: ListSql = ListSql::new(
      WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
 
-/// `OFFSET 0` forces one probe for each blob and drive. The statistics usually say that the table is empty.
+/// `OFFSET 0` forces one probe for each blob and drive. The statistics usually say that the table
+/// is empty.
 static STRAYS: ListSql = ListSql::new(
     BLOB,
     "SELECT found.* FROM drives, listed, LATERAL (SELECT blob_id, generation, fragment_index, drive_number, doomed \

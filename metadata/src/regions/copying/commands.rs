@@ -51,6 +51,8 @@ impl Apply for BeginCopies {
 }
 
 impl BeginCopies {
+    /// Reserves drives and a generation for each blob of one region's batch that is still pending
+    /// there.
     async fn begin(
         &self,
         tx: &mut Tx<'_>,
@@ -147,6 +149,7 @@ impl Apply for SettleCopies {
 }
 
 impl SettleCopies {
+    /// Creates the placement of each blob of one region's batch whose reservations are all intact.
     async fn settle(
         &self,
         tx: &mut Tx<'_>,
@@ -210,7 +213,8 @@ impl SettleCopies {
     }
 }
 
-/// Each region's blobs with their indexes in the command. A blob that occurs twice gets the later index.
+/// Each region's blobs with their indexes in the command. A blob that occurs twice gets the later
+/// index.
 fn by_region<'c>(
     copies: impl Iterator<Item = (&'c Region, BlobId)>,
 ) -> BTreeMap<&'c Region, BTreeMap<BlobId, usize>> {

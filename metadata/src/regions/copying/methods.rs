@@ -47,7 +47,8 @@ impl Metadata {
         Ok(unpacked)
     }
 
-    /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for, oldest first.
+    /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for,
+    /// oldest first.
     #[boxed]
     pub async fn owed_for_next_point(
         &self,

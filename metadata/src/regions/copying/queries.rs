@@ -89,6 +89,7 @@ pub(crate) async fn lists(
     region: &Region,
     floor: u64,
 ) -> Result<(Vec<OwedList>, u64)> {
+    /// Selects the time of the oldest row in each of a bucket's three queues.
     macro_rules! first_rows {
         () => {
             "SELECT owing.bucket_id, CAST(turns.turn AS BIGINT), \

@@ -110,7 +110,8 @@ impl Policies {
         self.0.iter().filter(move |policy| policy.names(region))
     }
 
-    /// Whether a bucket's own policy, its rules or one of its storage [`classes`] send objects to a region.
+    /// Whether a bucket's own policy, its rules or one of its storage [`classes`] send objects to a
+    /// region.
     pub(crate) fn replicates(&self, bucket: &Bucket, classes: &[String], region: &Region) -> bool {
         let names = classes.iter().chain([&bucket.policy]);
         may_copy_to(names.filter_map(|name| self.named(name)), bucket, region)
@@ -161,8 +162,8 @@ pub(crate) fn class_of(attributes: &Attributes) -> String {
 const STANDARD: &str = "standard";
 
 /// Queues copies of the blobs and lengths that `$select` yields, with the parameters of
-/// [`CopyPlan::statements`]. A blob that is already queued keeps the higher priority and the earlier
-/// deadline.
+/// [`CopyPlan::statements`]. A blob that is already queued keeps the higher priority and the
+/// earlier deadline.
 macro_rules! queue_blobs {
     ($select:expr) => {
         concat!(
@@ -181,8 +182,8 @@ macro_rules! queue_blobs {
     };
 }
 
-/// Like `queue_blobs!`, for the blobs of `$owners` that the region lacks. Inserts in blob order to avoid
-/// deadlocks.
+/// Like `queue_blobs!`, for the blobs of `$owners` that the region lacks. Inserts in blob order to
+/// avoid deadlocks.
 macro_rules! queue_slices {
     ($owners:literal) => {
         queue_blobs!(concat!(
@@ -241,6 +242,8 @@ impl CopyPlan {
         self.statements(self.to.iter(), sql, values![id], priority, now_ms)
     }
 
+    /// Builds one statement from `sql` for each destination, plus one that records the storage
+    /// class, if needed.
     fn statements<'v>(
         &'v self,
         to: impl Iterator<Item = &'v Destination>,
@@ -340,9 +343,9 @@ pub(crate) fn cancel_for_dead_blobs<'v>(tx: &Tx<'_>, blobs: &'v str) -> [Stateme
     [&OWED, &LOST, &demand::table::END_DEAD].map(|sql| sql.with(tx, values![blobs]))
 }
 
-/// Gives the age and deadline of an old version's pending copies to the next version of its key. The same transaction
-/// deletes the old one. Otherwise a client that deletes each version after writing the next would move the watermark
-/// while no version of the key is ever copied.
+/// Gives the age and deadline of an old version's pending copies to the next version of its key.
+/// The same transaction deletes the old one. Otherwise a client that deletes each version after
+/// writing the next would move the watermark while no version of the key is ever copied.
 pub(crate) fn pass_age_to_next_version<'v>(
     bucket: BucketId,
     key: &'v [u8],

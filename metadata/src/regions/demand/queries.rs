@@ -21,8 +21,8 @@ use crate::regions::pins::{PINNED_MS, RELEASED_MS, is_pinned};
 use crate::regions::queries::region as read_region;
 use crate::sql::{Reads, Statement, Tx, values};
 
-/// Whether the row `holder` of `placements` allows dropping a copy on demand of its blob: it is a full copy without
-/// recorded damage, in a region that is not declared down.
+/// Whether the row `holder` of `placements` allows dropping a copy on demand of its blob: it is a
+/// full copy without recorded damage, in a region that is not declared down.
 macro_rules! allows_drop {
     () => {
         concat!(

@@ -82,8 +82,8 @@ macro_rules! damaged_among {
     };
 }
 
-/// Finds damaged copies, examining up to `limit` candidates from each source. Must run in a database
-/// snapshot.
+/// Finds damaged copies, examining up to `limit` candidates from each source. Must run in a
+/// database snapshot.
 pub(super) async fn all(tx: &mut Tx<'_>, limit: u64) -> Result<Damage> {
     let mut damage = Damage::default();
     let sql = "SELECT region, COUNT(*) FROM (SELECT region FROM debts ORDER BY blob_id LIMIT $1) AS front \
@@ -206,6 +206,7 @@ impl Damage {
         Ok(true)
     }
 
+    /// Adds rows that `damaged_among!` has selected.
     fn add(&mut self, rows: &[Row]) -> Result<()> {
         for row in rows {
             let copy = (region(row, 0)?, row.text(1)?, row.blob(2)?);

@@ -106,7 +106,8 @@ fn front(pending: &Pending, priority: u64, limit: u64) -> Statement<'_> {
     )
 }
 
-/// Raises the amounts of the queues that were not read to their end, from a sample of about `limit` rows.
+/// Raises the amounts of the queues that were not read to their end, from a sample of about `limit`
+/// rows.
 async fn estimate(tx: &mut Tx<'_>, limit: u64, all: &mut [Pending]) -> Result<()> {
     let sql =
         "SELECT pg_relation_size('owed_copies') / CAST(current_setting('block_size') AS BIGINT)";

@@ -129,6 +129,8 @@ pub(crate) struct PinStep {
 
 /// Lists the next objects. Must run in a database snapshot.
 pub(crate) async fn list_next(tx: &mut Tx<'_>, job: &PinJob) -> Result<Option<PinStep>> {
+    /// Selects the listed objects' blobs of which the region `$2` has no intact full copy, each
+    /// with its length and whether the region has a damaged one.
     static BLOBS: ListSql = ListSql::new(
         &[Column::Bytes("uid")],
         concat!(

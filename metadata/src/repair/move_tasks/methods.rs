@@ -32,7 +32,8 @@ impl Metadata {
         })
     }
 
-    /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns their numbers.
+    /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns
+    /// their numbers.
     ///
     /// # Errors
     /// `LeaseLost`; `NotFound` for a handle under no lease.

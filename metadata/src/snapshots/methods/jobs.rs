@@ -24,7 +24,8 @@ use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
 const BUCKETS_AT_ONCE: usize = 4;
 
 impl Metadata {
-    /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run see [`Self::diff`].
+    /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run
+    /// see [`Self::diff`].
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -99,8 +100,9 @@ impl Metadata {
         run_query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
     }
 
-    /// Makes the objects that a fork inherits under these keys its own. This must come before every command that
-    /// changes a key of a fork, and before the lookups for it. It does nothing in other buckets.
+    /// Makes the objects that a fork inherits under these keys its own. This must come before every
+    /// command that changes a key of a fork, and before the lookups for it. It does nothing in
+    /// other buckets.
     #[boxed]
     pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
         for keys in keys

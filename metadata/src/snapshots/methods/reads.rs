@@ -106,7 +106,8 @@ impl Metadata {
         })
     }
 
-    /// Continues a page until it is complete or ends early, and stores the sparse ranges that it has passed.
+    /// Continues a page until it is complete or ends early, and stores the sparse ranges that it
+    /// has passed.
     async fn read_page(
         &self,
         bucket: &Bucket,
@@ -136,8 +137,8 @@ impl Metadata {
         }
     }
 
-    /// Completes a short page in the background, so that later listings find its ranges stored. A process does this
-    /// for one page at a time, and skips the others.
+    /// Completes a short page in the background, so that later listings find its ranges stored. A
+    /// process does this for one page at a time, and skips the others.
     fn store_rest(
         &self,
         bucket: &Bucket,
@@ -163,8 +164,8 @@ impl Metadata {
         });
     }
 
-    /// The keys below `prefix` that differ between two points, or between a point and the present. A page examines up
-    /// to `limit` recorded changes, 1,000 at most.
+    /// The keys below `prefix` that differ between two points, or between a point and the present.
+    /// A page examines up to `limit` recorded changes, 1,000 at most.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -184,7 +185,8 @@ impl Metadata {
     }
 }
 
-/// The objects of up to 1,000 keys as [`crate::Metadata::find_at`] finds them, in the order of the keys.
+/// The objects of up to 1,000 keys as [`crate::Metadata::find_at`] finds them, in the order of the
+/// keys.
 ///
 /// # Errors
 /// `NoSuchBucket`, `History`.

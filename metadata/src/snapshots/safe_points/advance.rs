@@ -122,7 +122,8 @@ pub async fn due_safe_points(tx: &mut Tx<'_>) -> Result<DuePoints> {
     Ok(due)
 }
 
-/// Begins a cut in each of these buckets, in one round trip. Returns the cuts in the order of their buckets.
+/// Begins a cut in each of these buckets, in one round trip. Returns the cuts in the order of their
+/// buckets.
 pub(crate) struct BeginPoints(pub(crate) Vec<BucketId>);
 
 #[boxed]
@@ -226,6 +227,7 @@ static UNRECOVERABLE: ListSql = ListSql::new(
     ),
 );
 
+/// Selects the objects with a blob that the region neither has nor has a pending copy of.
 static UNQUEUED: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(

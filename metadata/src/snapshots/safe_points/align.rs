@@ -27,7 +27,7 @@ use crate::sql::{Tx, values};
 /// which objects the region gets, so that a change of the policies is noticed.
 type Selections = BTreeMap<Region, String>;
 
-/// Returns the rows that a bucket should have, given its existing rows `existing`.
+/// Returns the rows that a bucket should have, given its `existing` rows.
 fn wanted(
     bucket: &Bucket,
     classes: &[String],

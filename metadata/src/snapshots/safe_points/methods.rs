@@ -71,8 +71,8 @@ impl Metadata {
         Ok(arrival)
     }
 
-    /// Makes snapshots of the points that a recovery from the loss of `region` needs. It must precede the removal of
-    /// the region's drives and [`Self::forget_region`].
+    /// Makes snapshots of the points that a recovery from the loss of `region` needs. It must
+    /// precede the removal of the region's drives and [`Self::forget_region`].
     ///
     /// # Errors
     /// If the database fails. It may be repeated.

@@ -277,6 +277,7 @@ pub(crate) async fn points_at_risk(
     tx: &mut Tx<'_>,
     region: &Region,
 ) -> Result<Vec<(BucketId, Region)>> {
+    /// Whether `$owner` has a blob that is not lost yet, and that no region other than `$1` has.
     macro_rules! would_be_lost {
         ($owner:literal) => {
             concat!(

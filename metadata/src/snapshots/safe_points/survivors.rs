@@ -45,6 +45,7 @@ pub(crate) struct Survivor {
     pub(crate) is_deleted: bool,
 }
 
+/// Whether a blob of the version or fallback `$owner` was lost with a region.
 macro_rules! is_lost {
     ($owner:literal) => {
         concat!(
@@ -93,11 +94,13 @@ pub(crate) async fn newest(
 impl Lookup {
     /// Builds the queries for [`Self::choose`]. Each returns at most one row.
     fn statements(&self) -> [Statement<'_>; 7] {
+        /// Whether the key's current object is lost. No row if the key has none.
         const CURRENT: &str = concat!(
             "SELECT CAST(CASE WHEN ",
             is_lost!("versions.uid"),
             " THEN 1 ELSE 0 END AS BIGINT) FROM versions WHERE bucket_id = $1 AND key = $2 AND is_current = 1 AND is_marker = 0"
         );
+        /// The newest surviving row of `versions`. Delete markers count if `$3` is 1.
         const VERSION: &str = concat!(
             "SELECT ",
             version_columns!(),
@@ -105,6 +108,7 @@ impl Lookup {
             has_survived!("versions.uid"),
             " ORDER BY sequence DESC LIMIT 1"
         );
+        /// The newest surviving fallback.
         const FALLBACK: &str = concat!(
             "SELECT ",
             fallback_columns!(),
@@ -121,6 +125,7 @@ impl Lookup {
             has_survived!("history.uid"),
             " ORDER BY key DESC, cut DESC LIMIT 1"
         );
+        /// The key's object in the loss snapshot, unless it is lost.
         const AT_CUT: &str = concat!(
             "SELECT ",
             history_columns!(),
@@ -128,6 +133,7 @@ impl Lookup {
              AS history WHERE uid IS NOT NULL AND NOT ",
             is_lost!("history.uid")
         );
+        /// If the loss snapshot lacks the key: when the key was first written afterwards.
         const ABSENT_UNTIL: &str = "SELECT changed_ms FROM (SELECT * FROM history WHERE bucket_id = $1 AND key = $2 \
              AND cut >= $3 ORDER BY key, cut LIMIT 1) AS history WHERE uid IS NULL AND changed_ms IS NOT NULL";
         let (bucket, key, cut) = (self.bucket.0, &self.key, self.cut.unwrap_or(PRESENT));
@@ -142,6 +148,8 @@ impl Lookup {
         ]
     }
 
+    /// Picks the surviving object with the highest sequence from the results of
+    /// [`Self::statements`].
     fn choose(&self, [current, absent, others @ ..]: [Option<Row>; 7]) -> Result<Option<Survivor>> {
         let is_current_lost = current.map(|row| row.truth(0)).transpose()?;
         if is_current_lost == Some(false) {
@@ -163,7 +171,8 @@ impl Lookup {
                 is_fallback,
             })
         };
-        // The sequences of a fork's base say nothing about the fork's own writes, which are all later.
+        // The sequences of a fork's base say nothing about the fork's own writes, which are all
+        // later.
         let inherited = self
             .inherited
             .clone()

@@ -1,4 +1,7 @@
 //! A command's side of a set. It submits copies of its statements and waits for their results.
+//!
+//! A *set* is concurrent commands, its *members*, that share one PostgreSQL transaction. See
+//! [`super`].
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -62,6 +65,7 @@ impl<'s> Member<'s> {
         self.request(writes, text::of_write, Request::Write).await
     }
 
+    /// Submits owned copies of the statements to the set, and waits for their results.
     async fn request<R>(
         self,
         statements: &[Statement<'_>],

@@ -1,4 +1,7 @@
 //! One round trip of a set: merges the members' statements, and splits the results.
+//!
+//! A *set* is concurrent commands, its *members*, that share one PostgreSQL transaction. A
+//! statement's *set form* takes arrays with one element per member.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +32,8 @@ struct Group<'w> {
     uses: Vec<Use<'w>>,
 }
 
-/// Sends the reads as one message. Members with the same values, such as their bucket's name, share the rows.
+/// Sends the reads as one message. Members with the same values, such as their bucket's name, share
+/// the rows.
 pub(super) async fn read(
     tx: &mut Tx<'_>,
     members: &[Waiting<Vec<Row>>],
@@ -72,7 +76,8 @@ pub(super) async fn read(
     Ok(results)
 }
 
-/// Sends the writes as one statement. Its text depends only on the kinds of writes, so it is prepared already.
+/// Sends the writes as one statement. Its text depends only on the kinds of writes, so it is
+/// prepared already.
 pub(super) async fn write(tx: &mut Tx<'_>, members: &[Waiting<u64>]) -> Result<Vec<Vec<u64>>> {
     let groups = group(members, |write| match write.comes_after {
         true => Phase::AfterOthers,
@@ -133,6 +138,7 @@ impl<'w> Group<'w> {
     }
 }
 
+/// Groups the members' statements by their set form, in the order of their phases.
 fn group<R>(members: &[Waiting<R>], phase: fn(&Statement<'_>) -> Phase) -> Vec<Group<'_>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (member, waiting) in members.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! Lookups of concurrent requests that share one statement, outside any transaction.
 //!
-//! A query runs on [`Connection::Shared`](crate::sql::Connection), which hands each statement to the engine. The engine
-//! gathers those with the same text, and sends them with [`fetch_all`].
+//! A query runs on [`Connection::Shared`](crate::sql::Connection), which hands each statement to
+//! the engine. The engine gathers those with the same text, and sends them with [`fetch_all`].
 
 use std::collections::BTreeMap;
 
@@ -40,10 +40,11 @@ impl SharedRead {
     }
 }
 
-/// Sends reads with the same text as one prepared statement. Those with the same values share their rows.
+/// Sends reads with the same text as one prepared statement. Those with the same values share their
+/// rows.
 ///
-/// PostgreSQL can't see the length of the arrays in this text, so it settles on a generic plan. After a table has
-/// grown severalfold, that takes some dozen executions.
+/// PostgreSQL can't see the length of the arrays in this text, so it settles on a generic plan.
+/// After a table has grown severalfold, that takes some dozen executions.
 pub(crate) async fn fetch_all(tx: &mut Tx<'_>, reads: &[&SharedRead]) -> Result<Vec<Checkable>> {
     let mut distinct = BTreeMap::<&[OwnedValue], Vec<usize>>::new();
     for (member, read) in reads.iter().enumerate() {

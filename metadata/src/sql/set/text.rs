@@ -1,6 +1,8 @@
 //! Rewrites a statement into its set form, in which each placeholder is an array with one element
 //! per member.
 //!
+//! A *set* is concurrent commands, its *members*, that share one PostgreSQL transaction.
+//!
 //! A `SELECT`, or the source of an `INSERT`, becomes a lateral subquery. `OFFSET 0` preserves its
 //! standalone plan, regardless of the planner's estimate of a table's size. Other statements need
 //! [`Statement::in_sets`].

@@ -154,6 +154,8 @@ impl ApplyToVersion {
         }))
     }
 
+    /// Classifies the version for the rules: current, noncurrent, or a delete marker with or
+    /// without older versions.
     async fn standing(&self, tx: &mut Tx<'_>, found: &DueVersion) -> Result<Standing> {
         if let Some(since_ms) = found.since_ms {
             return Ok(Standing::Noncurrent { since_ms });
@@ -197,6 +199,7 @@ impl ApplyToVersion {
         Ok(u32::try_from(rows.len()).map_or(max, |found| found.saturating_sub(1)))
     }
 
+    /// Expires a current object, or permanently removes a noncurrent version or a delete marker.
     async fn act(
         &self,
         tx: &mut Tx<'_>,

@@ -80,6 +80,7 @@ impl Apply for WalkLifecycle {
 }
 
 impl WalkLifecycle {
+    /// Sets the due times of one page of versions and saves the cursor.
     async fn versions(
         &self,
         tx: &mut Tx<'_>,
@@ -173,6 +174,7 @@ impl WalkLifecycle {
         Ok(())
     }
 
+    /// Sets the due times of one page of open uploads, and saves the cursor or ends the walk.
     async fn uploads(
         &self,
         tx: &mut Tx<'_>,

@@ -1,4 +1,5 @@
-//! Notices a leader whose commits stay slow. A COMMIT waits for no lock, so it measures the network, the disk and the standby.
+//! Notices a leader whose commits stay slow. A COMMIT waits for no lock, so it measures the
+//! network, the disk and the standby.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Recognises a connection pooler that gives a connection another backend for each transaction.
 //!
-//! Holdfast keeps advisory locks, settings and prepared statements in its sessions. Behind such a pooler two
-//! servers could use one database, and commits could skip the wait for a standby.
+//! Holdfast keeps advisory locks, settings and prepared statements in its sessions. Behind such a
+//! pooler two servers could use one database, and commits could skip the wait for a standby.
 
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, PgConnection, Row as _};
@@ -12,8 +12,8 @@ pub(crate) const UNSUPPORTED: &str = "the URL leads to a connection pooler such 
      own sessions and startup options, so PgBouncer's transaction mode can't work: connect to PostgreSQL \
      directly, and limit connections with [metadata] connections";
 
-/// Whether a pooler caused this error of a new connection: it refused a startup parameter, or its backend has
-/// the prepared statements of another client.
+/// Whether a pooler caused this error of a new connection: it refused a startup parameter, or its
+/// backend has the prepared statements of another client.
 pub(crate) fn is_cause_of(error: &sqlx::Error) -> bool {
     error.as_database_error().is_some_and(|error| {
         error.message().contains("unsupported startup parameter")
@@ -21,8 +21,8 @@ pub(crate) fn is_cause_of(error: &sqlx::Error) -> bool {
     })
 }
 
-/// Whether `connection` shares its backend with other clients. It must have been opened with `options`, which
-/// switch `enable_hashjoin` off.
+/// Whether `connection` shares its backend with other clients. It must have been opened with
+/// `options`, which switch `enable_hashjoin` off.
 pub(crate) async fn shares_backends(
     connection: &mut PgConnection,
     options: &PgConnectOptions,

@@ -44,7 +44,8 @@ const IS_STREAMING: &str = "SELECT EXISTS (SELECT 1 FROM pg_stat_wal_receiver)";
 const POSITION: &str = "SELECT CAST(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
      ELSE pg_current_wal_flush_lsn() END - '0/0'::pg_lsn AS BIGINT)";
 
-/// Probes the URL's `hosts`, and the configured `servers` that the URL leaves out. Ends within `limit`.
+/// Probes the URL's `hosts`, and the configured `servers` that the URL leaves out. Ends within
+/// `limit`.
 pub(crate) async fn probe(
     hosts: &[PgConnectOptions],
     servers: &[DatabaseServer],

@@ -1,5 +1,5 @@
-//! Checks that a server may refuse: one with its own kind of storage, such as Aurora, has no log positions, and a
-//! managed one may hide them. Each skipped check is logged once.
+//! Checks that a server may refuse: one with its own kind of storage, such as Aurora, has no log
+//! positions, and a managed one may hide them. Each skipped check is logged once.
 
 use std::collections::BTreeSet;
 

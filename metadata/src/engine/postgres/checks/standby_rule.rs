@@ -1,4 +1,5 @@
-//! Checks that `synchronous_standby_names` makes each commit wait for a standby outside the leader's region.
+//! Checks that `synchronous_standby_names` makes each commit wait for a standby outside the
+//! leader's region.
 
 use holdfast_types::Region;
 use sqlx::postgres::PgConnectOptions;

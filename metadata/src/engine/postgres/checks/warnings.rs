@@ -68,7 +68,8 @@ type Facts = (i64, bool, bool, bool, String, i64, i64, i64, i64);
 /// The result of [`check`].
 pub(crate) struct SettingsReport {
     pub(crate) warnings: Vec<String>,
-    /// No standby is connected, or a commit has waited for one for seconds: a frozen standby stays connected.
+    /// No standby is connected, or a commit has waited for one for seconds: a frozen standby stays
+    /// connected.
     pub(crate) lacks_standby: bool,
     /// There are standbys, none is synchronous, and `failover` does not say what they are for.
     pub(crate) is_asynchronous: bool,
@@ -138,7 +139,8 @@ pub(crate) async fn check(
     })
 }
 
-/// If the processes together want more connections than are `available`, each gets the same fraction of its limit.
+/// If the processes together want more connections than are `available`, each gets the same
+/// fraction of its limit.
 fn pool_share(pool_size: u32, wanted: i64, available: i64) -> u32 {
     if wanted <= available {
         return pool_size;

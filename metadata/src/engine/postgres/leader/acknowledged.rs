@@ -55,8 +55,9 @@ impl Acknowledged {
         self.0.lock().clear();
     }
 
-    /// Puts the database into the reconcile state if it lacks any of the writes. Without a `failover` setting, the standby
-    /// was asynchronous, and may have fallen behind before that was recorded.
+    /// Puts the database into the reconcile state if it lacks any of the writes. Without a
+    /// `failover` setting, the standby was asynchronous, and may have fallen behind before that was
+    /// recorded.
     pub(crate) async fn check(
         &self,
         connection: &mut PgConnection,

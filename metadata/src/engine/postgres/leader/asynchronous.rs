@@ -3,9 +3,10 @@
 //! PostgreSQL's *timeline* rises each time a standby is promoted. The *hold* refuses all S3
 //! requests.
 //!
-//! While the leader has only asynchronous standbys and `[metadata] failover` is unset, a row names its timeline. The
-//! row reaches the standbys with the log. So a leader on a later timeline that has the row was one of them, and every
-//! process can see that, also after a restart. The row then causes [`crate::recovery::restore_points::Hold::Promoted`].
+//! While the leader has only asynchronous standbys and `[metadata] failover` is unset, a row names
+//! its timeline. The row reaches the standbys with the log. So a leader on a later timeline that
+//! has the row was one of them, and every process can see that, also after a restart. The row then
+//! causes [`crate::recovery::restore_points::Hold::Promoted`].
 
 use sqlx::PgConnection;
 
@@ -80,7 +81,8 @@ impl Recorder {
     }
 }
 
-/// Starts the hold if a new leader was an asynchronous standby. Returns whether the hold is in effect.
+/// Starts the hold if a new leader was an asynchronous standby. Returns whether the hold is in
+/// effect.
 pub(crate) async fn check(
     connection: &mut PgConnection,
     identity: LeaderIdentity,

@@ -30,7 +30,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// A lease with less time left has missed two renewals.
 pub(super) const OVERDUE: Duration = TERM.saturating_sub(Duration::from_secs(3));
 
-/// A backend that waits for a standby outlives its connection. These locks let a process leave two behind at most.
+/// A backend that waits for a standby outlives its connection. These locks let a process leave two
+/// behind at most.
 const TAKE_SLOT: &str =
     "SELECT CASE WHEN pg_try_advisory_lock($1) THEN true ELSE pg_try_advisory_lock($1 # 1) END";
 
@@ -60,6 +61,8 @@ pub(crate) async fn keep(
     }
 }
 
+/// Opens the connection that renews the lease. Returns `None` if the server lacks the marker, or
+/// the `slot` lock is taken.
 async fn connect(
     options: &PgConnectOptions,
     marker: i64,

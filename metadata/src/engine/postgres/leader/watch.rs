@@ -295,6 +295,7 @@ impl Watch {
         true
     }
 
+    /// Starts a barrier on a connection of its own.
     fn barrier(
         &self,
         options: &PgConnectOptions,

@@ -59,7 +59,8 @@ pub(crate) struct Silence {
     token: CancellationToken,
     /// Has an additional reference while [`Self::found`] is awaited.
     waiters: Arc<()>,
-    /// Whether [`Self::found`] was polled since the last check, as it is whenever its statement receives bytes.
+    /// Whether [`Self::found`] was polled since the last check, as it is whenever its statement
+    /// receives bytes.
     was_woken: AtomicBool,
 }
 
@@ -117,7 +118,8 @@ impl Loans {
             .collect()
     }
 
-    /// Ends a check with the activity of the overdue loans. Returns how many of them it has cancelled.
+    /// Ends a check with the activity of the overdue loans. Returns how many of them it has
+    /// cancelled.
     pub(super) fn cancel_silent(&mut self, activity: &Activity) -> usize {
         let mut cancelled = 0;
         for loan in self.open.values_mut().filter(|loan| loan.checks > 1) {

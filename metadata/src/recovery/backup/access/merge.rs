@@ -73,6 +73,8 @@ impl Merge<'_> {
         self.kept.insert(format!("{subject} {change}"));
     }
 
+    /// Removes the access keys that were deleted since the backup, and carries later restrictions
+    /// over to the others.
     fn keys(&mut self) {
         let old = self.old;
         for (id, key) in old.rows(KEYS).iter().filter(|it| !it.1.is_root_key()) {
@@ -94,6 +96,8 @@ impl Merge<'_> {
         }
     }
 
+    /// Removes the IAM entities that were deleted since the backup, and gives the others their
+    /// later names.
     fn entities(&mut self) {
         let old = self.old;
         for (id, entity) in old.rows(ENTITIES) {
@@ -136,7 +140,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Removes the memberships, attachments and inline policies that were removed since, or whose entity was.
+    /// Removes the memberships, attachments and inline policies that were removed since, or whose
+    /// entity was.
     fn relations(&mut self) {
         let old = self.old;
         for table in [MEMBERS, ATTACHMENTS, INLINE, DOCUMENTS] {
@@ -202,6 +207,7 @@ impl Merge<'_> {
         document
     }
 
+    /// Narrows the inline and managed policies.
     fn documents(&mut self) {
         for (key, mut row) in self.restored.rows(INLINE).clone() {
             let subject = format!(
@@ -337,6 +343,7 @@ impl Merge<'_> {
         }
     }
 
+    /// Narrows the policy and settings of each bucket that exists in both states.
     fn buckets(&mut self) {
         let old = self.old;
         for (id, bucket) in old.rows(BUCKETS) {

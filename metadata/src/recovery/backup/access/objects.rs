@@ -289,6 +289,8 @@ impl VersionScan {
         Ok(is_marker == Some(true))
     }
 
+    /// Records a change if the version's later ACL or tags are more restrictive than those in the
+    /// backup.
     fn narrow(&mut self, version: &Row) -> rusqlite::Result<()> {
         let (text, bucket) = (
             Protection::attributes_json(version),

@@ -21,6 +21,7 @@ pub struct Revocations {
 }
 
 impl Revocations {
+    /// Builds the statements that turn the rows of `old` into those of `restored`.
     pub(super) fn between(old: &State, restored: &State, objects: Option<Changes>) -> Self {
         let (mut deletes, mut inserts) = (Vec::new(), Vec::new());
         for (table, key_columns) in CHANGED_TABLES {
@@ -85,6 +86,7 @@ impl Revocations {
     }
 }
 
+/// Replaces the ACL and tags of one version, and recomputes its row's checksum.
 async fn protect(
     database: &mut Target<'_>,
     uid: Cell,

@@ -18,7 +18,8 @@ use super::{FAILED_DRIVE_BACKOFF, ImageSpeed, JournalManager};
 /// Tracks which holders take much longer to append than the others.
 #[derive(Debug, Default)]
 pub(super) struct SlowHolders {
-    /// For drives whose last append was late: the delays of their consecutive late appends, added up.
+    /// For drives whose last append was late: the delays of their consecutive late appends, added
+    /// up.
     delays: BTreeMap<DriveId, Duration>,
     /// The holder that the last hand-over is replacing.
     leaving: Option<DriveId>,
@@ -88,7 +89,8 @@ impl JournalManager {
         self.candidates().next().filter(|_| is_holder)
     }
 
-    /// Ends the wait of [`crate::Metadata::move_journal_off`] when nothing more can be done for its drive.
+    /// Ends the wait of [`crate::Metadata::move_journal_off`] when nothing more can be done for its
+    /// drive.
     pub(super) fn confirm_departure(&self) {
         let is_done =
             |it: &mut DriveId| self.image_task.is_none() && self.successor_of(*it).is_none();
@@ -105,7 +107,8 @@ impl JournalManager {
         let now = Instant::now();
         self.slow.delays.remove(&slow);
         self.slow.left.insert(slow, now);
-        // A slow drive would delay the new term. A draining one gets its notice, which the quorum may need.
+        // A slow drive would delay the new term. A draining one gets its notice, which the quorum
+        // may need.
         if !self.config.size.draining.contains(&slow) {
             self.failed.record_failure(slow, FAILED_DRIVE_BACKOFF, now);
         }
@@ -113,7 +116,8 @@ impl JournalManager {
     }
 }
 
-/// An append is late if it takes more than this many times the median, and [`LATE_MIN`] longer, as for fragments.
+/// An append is late if it takes more than this many times the median, and [`LATE_MIN`] longer, as
+/// for fragments.
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(100);
 /// A hand-over costs an image of the database, so it waits until commits have lost this much time.

@@ -94,6 +94,8 @@ impl JournalManager {
         }
     }
 
+    /// Starts writing an image to `drives` in the background. `joining` says that they are not
+    /// holders yet.
     fn image(&mut self, drives: Vec<DriveId>, speed: ImageSpeed, term: u64, joining: bool) {
         let shelves = drives
             .into_iter()

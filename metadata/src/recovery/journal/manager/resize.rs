@@ -105,8 +105,8 @@ impl JournalManager {
         self.check_quorums(notified, &self.lost, false)
     }
 
-    /// Whether a process may begin its first term on the `writable` drives. Half of the members are enough only if the
-    /// operator has chosen that half, by declaring another member lost.
+    /// Whether a process may begin its first term on the `writable` drives. Half of the members are
+    /// enough only if the operator has chosen that half, by declaring another member lost.
     pub(super) fn check_start_quorum(&self, writable: &BTreeSet<DriveId>) -> Result<(), String> {
         let is_chosen = self.lost.iter().any(|it| self.quorums.has(*it));
         self.check_quorums(writable, &self.lost, !is_chosen)
@@ -157,7 +157,8 @@ impl JournalManager {
         has_surplus
     }
 
-    /// The next step towards the quorum that the store should have. The caller commits it, and then calls [`JournalManager::adopt`].
+    /// The next step towards the quorum that the store should have. The caller commits it, and then
+    /// calls [`JournalManager::adopt`].
     pub(crate) fn next_quorums(&self) -> Option<Quorums> {
         self.check_ready().ok()?;
         let Quorums {

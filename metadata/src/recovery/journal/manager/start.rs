@@ -138,6 +138,7 @@ impl JournalManager {
         }
     }
 
+    /// Reads the journal on the drives and begins the first term, or postpones the start.
     async fn start(&mut self, connection: &mut SqliteConnection) -> Result<(), String> {
         self.refresh_file_stores();
         let (shelves, writable) = (self.shelves.clone(), self.writable());
@@ -233,7 +234,8 @@ impl JournalManager {
         let recorded = Quorums::read(connection, epoch).await?;
         let mut inherited = self.config.size.inherited(self.members(survey), notice);
         if notice.is_none() && starts > 0 {
-            // An earlier start's notice may be on any of the missing drives, and name only that one.
+            // An earlier start's notice may be on any of the missing drives, and name only that
+            // one.
             inherited.notices = inherited.drives.len();
         }
         self.quorums = recorded.unwrap_or(Quorums {
