@@ -332,10 +332,7 @@ impl PostgresEngine {
         let mut has_logged = false;
         loop {
             let (response, response_receiver) = oneshot::channel();
-            let request = LockRequest {
-                sharing,
-                response: response,
-            };
+            let request = LockRequest { sharing, response };
             let is_sent = self.lock_requests.send(request).await.is_ok();
             let error = match timeout(DEADLINE, response_receiver).await {
                 Ok(Ok(Ok(server))) => return Ok(server),
