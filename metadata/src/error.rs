@@ -89,7 +89,8 @@ pub enum MetadataError {
     /// message names no host.
     #[error("{0}")]
     Conflict(String),
-    /// Read and validate again, then retry: an account, IAM record or key has changed since it was read.
+    /// Read and validate again, then retry: an account, IAM record or key has changed since it was
+    /// read.
     #[error("another IAM change was made at the same time: try again")]
     IamConflict,
     /// Operator error: there is no such policy, key or drive.
@@ -105,7 +106,8 @@ pub enum MetadataError {
     /// the read and the command.
     #[error("the data changed after it was read")]
     SourceChanged,
-    /// Encrypt the parts with these numbers, and retry: the upload got SSE-S3 after they were written.
+    /// Encrypt the parts with these numbers, and retry: the upload got SSE-S3 after they were
+    /// written.
     #[error("an encrypted upload has parts that are not encrypted")]
     PlainParts(Vec<u32>),
     /// Respond with 503: this attempt's id was condemned or aborted and can never be published. The
@@ -132,7 +134,8 @@ pub enum MetadataError {
     /// resolved later.
     #[error("the metadata database did not confirm a commit. {MAY_HAVE_TAKEN_EFFECT}")]
     OutcomeUnknown(Option<OpId>),
-    /// Run the request again without the cache: its key, rights or bucket may have changed. Nothing was changed.
+    /// Run the request again without the cache: its key, rights or bucket may have changed. Nothing
+    /// was changed.
     #[error("the cached request context is outdated")]
     StaleContext,
     /// Give up: the client disconnected before the commit began. Nothing was changed.
@@ -252,7 +255,7 @@ pub enum OpenError {
 impl OpenError {
     /// Returns `NoRoom` if the disk of the database at `path` is full, and otherwise `error`. A
     /// full disk can cause any kind of error.
-    pub(crate) async fn with_room_in_mind(error: Self, path: &Path) -> Self {
+    pub(crate) async fn or_no_room(error: Self, path: &Path) -> Self {
         if !matches!(error, Self::Database(_) | Self::Io { .. }) {
             return error;
         }
@@ -261,13 +264,13 @@ impl OpenError {
 }
 
 /// SQLite's primary result codes for temporary failures: busy, locked, I/O error, can't open.
-const SQLITE_AWAY: [i64; 4] = [5, 6, 10, 14];
+const SQLITE_TRANSIENT: [i64; 4] = [5, 6, 10, 14];
 
 /// PostgreSQL's SQLSTATE prefixes for temporary failures: connection error, read-only standby, idle
 /// transaction timeout, failed login, missing database, insufficient resources, database not
 /// accepting connections, operator intervention, system error. Problems that an operator must fix
 /// are included, because this process recovers from them without a restart.
-const POSTGRES_AWAY: [&str; 9] = ["08", "25006", "25P03", "28", "3D", "53", "55", "57", "58"];
+const POSTGRES_TRANSIENT: [&str; 9] = ["08", "25006", "25P03", "28", "3D", "53", "55", "57", "58"];
 
 /// Replaces PostgreSQL's message, which may be in any language.
 const LOCK_TIMEOUT: &str = "lock timeout: another transaction holds a lock that this one needs";
@@ -322,7 +325,8 @@ impl MetadataError {
         }
     }
 
-    /// Whether the database was offline or busy, before or during a commit. Idempotent work can be repeated later.
+    /// Whether the database was offline or busy, before or during a commit. Idempotent work can be
+    /// repeated later.
     pub const fn is_outage(&self) -> bool {
         matches!(self, Self::Unavailable(_) | Self::OutcomeUnknown(_))
     }
@@ -358,14 +362,16 @@ impl From<sqlx::Error> for MetadataError {
             sqlx::Error::Database(database) => {
                 let code = database.code().unwrap_or_default();
                 let sqlite = code.parse::<i64>().map(|code| code & 0xff);
-                let away = if code.len() == 5 {
-                    POSTGRES_AWAY.iter().any(|class| code.starts_with(class))
+                let is_transient = if code.len() == 5 {
+                    POSTGRES_TRANSIENT
+                        .iter()
+                        .any(|class| code.starts_with(class))
                 } else {
-                    sqlite.is_ok_and(|code| SQLITE_AWAY.contains(&code))
+                    sqlite.is_ok_and(|code| SQLITE_TRANSIENT.contains(&code))
                 };
                 if code == "55P03" {
                     Self::Unavailable(LOCK_TIMEOUT.to_owned())
-                } else if away {
+                } else if is_transient {
                     Self::Unavailable(error.to_string())
                 } else {
                     Self::Database(Arc::new(error))

@@ -1,5 +1,6 @@
 //! The handle through which all code uses the metadata. It is cheap to clone, and has one async
-//! method for each command or query. Most are declared at their SQL, with `#[query]` or `#[command]`.
+//! method for each command or query. Most are declared at their SQL, with `#[query]` or
+//! `#[command]`.
 //!
 //! A command runs to completion even if its caller is cancelled, unless it is a client's command.
 //! Dropping the future never cancels a commit. `Ok` means committed and durable. A query sees
@@ -166,14 +167,15 @@ impl Metadata {
         let metadata = Self::over(engine, engine_context, config);
         metadata.resume_clock().await?;
         // This saves the first requests a query. If it fails, they load the numbers themselves.
-        if let Err(error) = metadata.learn_drives().await {
+        if let Err(error) = metadata.reload_drive_numbers().await {
             tracing::warn!(%error, "can't read the drive numbers yet");
         }
         Ok(metadata)
     }
 
-    /// A handle that refuses every command and query, and offers a [local view](Self::local_view) while the region's
-    /// own PostgreSQL server has the `saved` [position](Self::position_to_save). It never looks for a leader.
+    /// A handle that refuses every command and query, and offers a [local view](Self::local_view)
+    /// while the region's own PostgreSQL server has the `saved` [position](Self::position_to_save).
+    /// It never looks for a leader.
     ///
     /// # Errors
     /// `Address`, `Servers`, `Unsafe`.
@@ -190,7 +192,7 @@ impl Metadata {
 
     fn over(engine: Engine, engine_context: EngineContext, config: &MetadataConfig) -> Self {
         // Opening may have switched the clock to the database's time, so trust its current value.
-        engine_context.guard.begin_anew();
+        engine_context.guard.reset_anchor();
         Self {
             inner: Arc::new(Inner {
                 engine,
@@ -295,8 +297,11 @@ impl Metadata {
     ) -> Result<T> {
         job.term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         job.assumption.clone_from(&self.assumption);
-        let place = self.timer.as_ref().map(|it| it.place(self.now_ms()));
-        job.pin = AuthorizedTarget { place, ..self.pin };
+        let write_order = self.timer.as_ref().map(|it| it.write_order(self.now_ms()));
+        job.pin = AuthorizedTarget {
+            write_order,
+            ..self.pin
+        };
         let engine = &self.inner.engine;
         let outcome = engine.run((job, receiver), &self.requester).await;
         if shapes_new_bytes && may_have_committed(&outcome) {

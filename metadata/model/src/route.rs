@@ -1,5 +1,8 @@
 //! Replication rules whose destination is another bucket. A route is a source bucket with one such
 //! destination.
+//!
+//! A *mirror* is the route that sends an importing bucket's changes back to the import's source. A
+//! *receipt* records the state of a version that the destination has acknowledged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -99,7 +102,8 @@ pub struct RoutePlan {
     /// For a mirror: changes up to this sequence are older than the import, and are not sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after_sequence: Option<u64>,
-    /// The author of the rules. `None` for a mirror, and for rules that an older release saved without checking them.
+    /// The author of the rules. `None` for a mirror, and for rules that an older release saved
+    /// without checking them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,
     /// The client address from which the author saved the rules.

@@ -1,5 +1,8 @@
 //! The deletion horizon: the latest due time for which garbage and strays may be deleted now.
 //!
+//! *Garbage* is the blobs of removed objects, and *strays* are fragments that no placement lists.
+//! Each has a *due time*, at which its grace period ends.
+//!
 //! Data that a backup may still need is never deleted. Nothing is deleted while restored metadata
 //! awaits reconciliation with the drives.
 //!
@@ -12,14 +15,15 @@ use holdfast_types::mutant::{self, Mutant};
 
 use crate::error::{MetadataError, Result};
 use crate::recovery::backup::Backup;
-use crate::recovery::restore_points::rows::PIN;
+use crate::recovery::restore_points::rows::BACKUP_ROW_ID;
 use crate::recovery::row_journal::state::{pending_ms, source};
 use crate::sql::{Row, Tx, values};
 
 /// A horizon before every due time, so that nothing may be deleted.
 pub(crate) const NOTHING: u64 = 0;
 
-/// Deletion waits for the region's journal this long at most, since the journal may be stuck for lack of space.
+/// Deletion waits for the region's journal this long at most, since the journal may be stuck for
+/// lack of space.
 const JOURNAL_HOLD_MS: u64 = 24 * 3_600_000;
 
 /// The start of a statement that selects whether reconciliation is pending, and the time of the
@@ -105,7 +109,7 @@ pub async fn backups(tx: &mut Tx<'_>) -> Result<Vec<Backup>> {
         .fetch(
             "SELECT backup_id, taken_ms, expires_ms, place, bytes FROM backups \
              WHERE backup_id <> $1 ORDER BY taken_ms DESC, backup_id",
-            values![&PIN],
+            values![&BACKUP_ROW_ID],
         )
         .await?;
     rows.iter().map(read_backup).collect()

@@ -47,9 +47,11 @@ impl FromStr for PostgresUrl {
 
     fn from_str(text: &str) -> Result<Self, NotPostgres> {
         let text = text.trim();
-        let is_one =
+        let is_postgres_url =
             SCHEMES.iter().any(|scheme| text.starts_with(scheme)) && options(text).is_some();
-        is_one.then(|| Self(text.to_owned())).ok_or(NotPostgres)
+        is_postgres_url
+            .then(|| Self(text.to_owned()))
+            .ok_or(NotPostgres)
     }
 }
 
@@ -73,10 +75,10 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
     let url = url.trim();
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let (scheme, rest) = address.split_once("://")?;
-    let (place, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let (user, hosts) = place.rsplit_once('@').unwrap_or(("", place));
+    let (hosts_text, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let (user, hosts) = hosts_text.rsplit_once('@').unwrap_or(("", hosts_text));
     let query = query.replace("%2C", ",").replace("%2c", ",");
-    let parameters = query.split('&').filter_map(|one| one.split_once('='));
+    let parameters = query.split('&').filter_map(|server| server.split_once('='));
     // Holdfast finds the leader itself, so `target_session_attrs` is ignored.
     let parameters: Vec<(&str, &str)> = parameters
         .filter(|(name, _)| *name != "target_session_attrs")
@@ -87,32 +89,33 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
     if count == 1 {
         return Some(vec![parse_one(url)?]);
     }
-    let one = |index: usize| {
+    let server = |index: usize| {
         let host = nth(hosts, index, count)?;
         let at = if user.is_empty() { "" } else { "@" };
-        let mut one = format!("{scheme}://{user}{at}{host}/{database}?");
+        let mut server = format!("{scheme}://{user}{at}{host}/{database}?");
         for (name, value) in &parameters {
             let value = if is_list(name) {
                 nth(value, index, count)?
             } else {
                 value
             };
-            one = one + name + "=" + value + "&";
+            server = server + name + "=" + value + "&";
         }
-        parse_one(one.trim_end_matches(['&', '?']))
+        parse_one(server.trim_end_matches(['&', '?']))
     };
-    (count <= MOST_HOSTS)
-        .then(|| (0..count).map(one).collect())
+    (count <= MAX_HOSTS)
+        .then(|| (0..count).map(server).collect())
         .flatten()
 }
 
 fn parse_one(url: &str) -> Option<PgConnectOptions> {
-    // `hostaddr` replaces the host. sqlx would keep it beside the host, and then connect every server that is derived
-    // from these options to the same address.
+    // `hostaddr` replaces the host. sqlx would keep it beside the host, and then connect every
+    // server that is derived from these options to the same address.
     let url = url
         .replace("?hostaddr=", "?host=")
         .replace("&hostaddr=", "&host=");
-    // libpq accepts `USER@/DATABASE?host=SOCKET`, but a URL with a user needs a host. The parameter overrides this one.
+    // libpq accepts `USER@/DATABASE?host=SOCKET`, but a URL with a user needs a host. The parameter
+    // overrides this one.
     let url = match url.split_once('?') {
         Some((address, query)) if query.split('&').any(|it| it.starts_with("host=")) => {
             format!("{}?{query}", address.replacen("@/", "@localhost/", 1))
@@ -156,8 +159,8 @@ pub(crate) fn refuse_shared_address(server_count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Opens a connection, and reads the certificate files again for it. Use it instead of sqlx's `connect`, which keeps
-/// the certificates that it read first.
+/// Opens a connection, and reads the certificate files again for it. Use it instead of sqlx's
+/// `connect`, which keeps the certificates that it read first.
 pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
     // Setting the mode drops the copy's cached certificates.
     let fresh = options.clone().ssl_mode(options.get_ssl_mode());
@@ -165,7 +168,7 @@ pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, 
 }
 
 /// Upper limit on the hosts in a URL, well above the size of any cluster.
-const MOST_HOSTS: usize = 16;
+const MAX_HOSTS: usize = 16;
 
 /// Whether a parameter may have a value for each server.
 fn is_list(name: &str) -> bool {
@@ -191,7 +194,7 @@ pub(crate) fn shown(url: &str) -> String {
         return address.to_owned();
     };
     match rest.rsplit_once('@') {
-        Some((_, place)) => format!("{scheme}://{place}"),
+        Some((_, hosts_text)) => format!("{scheme}://{hosts_text}"),
         // The password contains an unencoded `?`, so the text before it is not a host.
         None if options.contains('@') => format!("{scheme}://..."),
         None => format!("{scheme}://{rest}"),
@@ -233,10 +236,10 @@ mod tests {
     fn several_servers_are_named_as_for_psql() {
         let named = |url: &str| -> Option<Vec<String>> {
             let options = options(url)?;
-            let shown = |one: &PgConnectOptions| {
-                let socket = one.get_socket().map(|path| path.display().to_string());
-                let host = socket.unwrap_or_else(|| one.get_host().to_owned());
-                format!("{}@{host}:{}", one.get_username(), one.get_port())
+            let shown = |server: &PgConnectOptions| {
+                let socket = server.get_socket().map(|path| path.display().to_string());
+                let host = socket.unwrap_or_else(|| server.get_host().to_owned());
+                format!("{}@{host}:{}", server.get_username(), server.get_port())
             };
             Some(options.iter().map(shown).collect())
         };

@@ -11,7 +11,8 @@ use tokio::sync::oneshot;
 use crate::error::{MetadataError, Result};
 use crate::model::OpId;
 
-/// The message for a client whose failed request may have changed something. Clients look for this text.
+/// The message for a client whose failed request may have changed something. Clients look for this
+/// text.
 pub const MAY_HAVE_TAKEN_EFFECT: &str =
     "The request may or may not have taken effect. Please check before you retry.";
 
@@ -25,7 +26,8 @@ pub const fn may_have_committed<T>(result: &Result<T>) -> bool {
     matches!(result, Ok(_) | Err(MetadataError::OutcomeUnknown(_)))
 }
 
-/// Runs a request. Also returns whether any command that it ran in this task was committed, or may have been.
+/// Runs a request. Also returns whether any command that it ran in this task was committed, or may
+/// have been.
 pub async fn watch_commits<T>(request: impl Future<Output = T>) -> (T, bool) {
     let watched = async { (request.await, COMMITS.with(Cell::get) > 0) };
     COMMITS.scope(Cell::new(0), watched).await
@@ -33,17 +35,17 @@ pub async fn watch_commits<T>(request: impl Future<Output = T>) -> (T, bool) {
 
 /// Awaits the outcome of a submitted command.
 pub(super) async fn outcome<T>(
-    verdict: oneshot::Receiver<Result<T>>,
+    result: oneshot::Receiver<Result<T>>,
     op: Option<OpId>,
 ) -> Result<T> {
     // Counted first, because a caller's timeout does not stop a commit.
     let _unwatched = COMMITS.try_with(|it| it.set(it.get() + 1));
-    let verdict = verdict.await;
-    let verdict = verdict.unwrap_or(Err(MetadataError::OutcomeUnknown(op)));
-    if !may_have_committed(&verdict) {
+    let result = result.await;
+    let result = result.unwrap_or(Err(MetadataError::OutcomeUnknown(op)));
+    if !may_have_committed(&result) {
         let _unwatched = COMMITS.try_with(|it| it.set(it.get().saturating_sub(1)));
     }
-    verdict
+    result
 }
 
 #[cfg(test)]
@@ -52,9 +54,9 @@ mod tests {
 
     use super::*;
 
-    async fn command(verdict: Option<Result<()>>) -> Result<()> {
+    async fn command(result: Option<Result<()>>) -> Result<()> {
         let (sender, receiver) = oneshot::channel();
-        drop(verdict.map(|it| sender.send(it)));
+        drop(result.map(|it| sender.send(it)));
         outcome(receiver, None).await
     }
 

@@ -74,7 +74,8 @@ impl Job {
         self.command.send_result();
     }
 
-    /// Reports that the command was not committed, and never will be. The engine must have proof of that.
+    /// Reports that the command was not committed, and never will be. The engine must have proof of
+    /// that.
     pub(super) fn failed(&mut self, error: MetadataError) {
         self.command.store_error(error);
         self.command.send_result();
@@ -102,8 +103,8 @@ impl Job {
 
     /// See [`crate::objects::write_order::WriteOrder::exclude_queue_time`].
     pub(super) fn exclude_queue_time(&mut self, time: Duration) {
-        if let Some(place) = &mut self.pin.place {
-            place.exclude_queue_time(time);
+        if let Some(write_order) = &mut self.pin.write_order {
+            write_order.exclude_queue_time(time);
         }
     }
 

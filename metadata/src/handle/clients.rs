@@ -5,13 +5,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::Metadata;
 use crate::engine::Engine;
-use crate::engine::postgres::{Need, PostgresEngine};
+use crate::engine::postgres::{Access, PostgresEngine};
 use crate::engine::requester::Requester;
 use crate::objects::write_order::RequestTimer;
 
 impl Metadata {
-    /// A handle that uses only the clients' share of PostgreSQL's connections. Dropping the future of one of its commands
-    /// rolls that command back, unless its commit has begun.
+    /// A handle that uses only the clients' share of PostgreSQL's connections. Dropping the future
+    /// of one of its commands rolls that command back, unless its commit has begun.
     #[must_use]
     pub fn for_clients(&self) -> Self {
         Self {
@@ -20,31 +20,33 @@ impl Metadata {
         }
     }
 
-    /// Ties a handle from [`Self::for_clients`] to one request: once `left` is cancelled, commands whose commit has not
-    /// begun fail with `Abandoned`. Other handles are unaffected. With a `timer`, its writes can be `Overtaken`.
-    /// Its commands take turns with those of other callers.
+    /// Ties a handle from [`Self::for_clients`] to one request: once `disconnected` is cancelled,
+    /// commands whose commit has not begun fail with `Abandoned`. Other handles are unaffected.
+    /// With a `timer`, its writes can be `Overtaken`. Its commands take turns with those of other
+    /// callers.
     #[must_use]
     pub fn for_request(
         &self,
         caller: Caller,
-        left: CancellationToken,
+        disconnected: CancellationToken,
         timer: Option<RequestTimer>,
     ) -> Self {
         Self {
             timer,
-            requester: self.requester.for_request(left, caller),
+            requester: self.requester.for_request(disconnected, caller),
             ..self.clone()
         }
     }
 
-    /// False while clients' queries wait too long for PostgreSQL. A new request should then be refused before it does any work.
+    /// False while clients' queries wait too long for PostgreSQL. A new request should then be
+    /// refused before it does any work.
     pub fn admits_read(&self) -> bool {
-        self.admits(Need::Reads)
+        self.admits(Access::Reads)
     }
 
     /// Like `admits_read`, for a request that also sends commands.
     pub fn admits_write(&self) -> bool {
-        self.admits(Need::Writes) && self.admits(Need::Reads)
+        self.admits(Access::Writes) && self.admits(Access::Reads)
     }
 
     /// Returns true if the leader is in another region, a PUT would now get its own transaction,
@@ -55,18 +57,19 @@ impl Metadata {
         engine.is_some_and(PostgresEngine::is_far_and_writes_alone)
     }
 
-    /// Records that a write's condition has failed. Clients may be polling a lock file, and must not queue for its key.
+    /// Records that a write's condition has failed. Clients may be polling a lock file, and must
+    /// not queue for its key.
     pub fn note_refused_condition(&self) {
         if let Some(engine) = self.inner.engine.with_servers() {
             engine.note_refused_condition();
         }
     }
 
-    fn admits(&self, need: Need) -> bool {
+    fn admits(&self, access: Access) -> bool {
         match &self.inner.engine {
             // SQLite's queue is bounded, and its commit groups grow with the load.
             Engine::Sqlite(_) => true,
-            Engine::Postgres(engine) => engine.admits(need),
+            Engine::Postgres(engine) => engine.admits(access),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The rows of access keys, and their last use.
 //!
-//! Keys of releases before 0.24 may have no `status`. Their `disabled` and `policy` count instead: see schema 13.
+//! Keys of releases before 0.24 may have no `status`. Their `disabled` and `policy` count instead:
+//! see schema 13.
 
 pub(crate) mod fingerprints;
 pub(crate) mod root_key;
@@ -21,7 +22,8 @@ use crate::error::{MetadataError, Result};
 use crate::model::{AccessKey, RateLimited};
 use crate::sql::{Row, Tx, values};
 
-/// An SQL condition: the row of `access_keys` is enabled. A row with `policy` has 1 in `disabled`: see schema 2.
+/// An SQL condition: the row of `access_keys` is enabled. A row with `policy` has 1 in `disabled`:
+/// see schema 2.
 macro_rules! key_is_enabled {
     () => {
         "COALESCE(status = 'active', disabled = 0 OR policy IS NOT NULL)"
@@ -82,13 +84,14 @@ fn read_with_secret(row: &Row) -> Result<KeyRow> {
     })
 }
 
-pub(crate) async fn one(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyRow>> {
+pub(crate) async fn find_row(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<KeyRow>> {
     let sql = select_keys!("WHERE access_key = $1");
     let row = tx.fetch_one(sql, values![access_key]).await?;
     row.as_ref().map(read_with_secret).transpose()
 }
 
-/// The keys whose secret is encrypted, but not under `master_key`, and optionally those with a plain one.
+/// The keys whose secret is encrypted, but not under `master_key`, and optionally those with a
+/// plain one.
 pub(crate) async fn not_sealed_by(
     tx: &mut Tx<'_>,
     master_key: &str,
@@ -185,7 +188,7 @@ async fn insert_row(tx: &mut Tx<'_>, key: &AccessKey, secret: &StoredSecret) -> 
 }
 
 pub(crate) async fn set_disabled(tx: &mut Tx<'_>, access_key: &str, disabled: bool) -> Result<()> {
-    let key = one(tx, access_key).await?;
+    let key = find_row(tx, access_key).await?;
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
     // This also converts a row without a `status`.
     delete_row(tx, access_key).await?;

@@ -26,7 +26,8 @@ pub enum SecretFault {
     /// It can't be decrypted.
     #[error("access key {0} can't be used: {1}")]
     Unreadable(String, SecretError),
-    /// The root key was replaced by a process that had no master key, and this process has the former one.
+    /// The root key was replaced by a process that had no master key, and this process has the
+    /// former one.
     #[error(
         "root key {0} was set by a server without a master key: start this server with that root key too"
     )]
@@ -41,7 +42,8 @@ pub enum SecretFault {
 pub enum PlainReason {
     /// No secret needs a master key yet, and some gateway or worker lacks the one in use.
     MasterKeyNotShared,
-    /// All running processes have the master key, but one that ran earlier lacked it and may come back.
+    /// All running processes have the master key, but one that ran earlier lacked it and may come
+    /// back.
     MasterKeyWasNotShared,
     /// Only workers run, so it is not known whether the gateways have the master key.
     NoGateway,
@@ -109,6 +111,8 @@ pub(crate) struct Secrets {
 }
 
 impl Secrets {
+    /// Decrypts a stored secret. For the root key, falls back to the secret that this process was
+    /// started with.
     pub(crate) fn open(
         &self,
         access_key: &str,
@@ -152,14 +156,14 @@ impl Secrets {
         let sql = "SELECT 1 FROM access_keys WHERE sealed_secret IS NOT NULL AND root_fingerprint IS NULL LIMIT 1";
         // A standalone server that waits for the drives that hold its key must not store plain
         // secrets meanwhile.
-        let is_alone = self.keyring.get().is_some_and(|it| !it.is_shared());
-        if (is_alone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
+        let is_standalone = self.keyring.get().is_some_and(|it| !it.is_shared());
+        if (is_standalone && self.wrapping().is_err()) || tx.exists(sql, values![]).await? {
             return Ok(None);
         }
         let processes = cluster::queries::processes(tx).await?;
         let is_shared = self.wrapping().is_ok_and(|key| {
-            let mut serving = processes.iter().filter(|seen| seen.may_serve());
-            serving.all(|seen| seen.process.has_master_key(key.id().as_str()))
+            let mut serving = processes.iter().filter(|heartbeat| heartbeat.may_serve());
+            serving.all(|heartbeat| heartbeat.process.has_master_key(key.id().as_str()))
         });
         if !is_shared {
             return Ok(Some(PlainReason::MasterKeyNotShared));
@@ -168,8 +172,9 @@ impl Secrets {
             return Ok(Some(PlainReason::MasterKeyWasNotShared));
         }
         // A standalone server has no process rows.
-        let is_gateway =
-            |seen: &SeenProcess| seen.may_serve() && seen.process.role == ProcessRole::Gateway;
+        let is_gateway = |heartbeat: &SeenProcess| {
+            heartbeat.may_serve() && heartbeat.process.role == ProcessRole::Gateway
+        };
         let has_gateway = processes.is_empty() || processes.iter().any(is_gateway);
         Ok((!has_gateway).then_some(PlainReason::NoGateway))
     }
@@ -199,7 +204,8 @@ impl Secrets {
         root: &AccessKey,
         fingerprint: String,
     ) -> Result<StoredSecret> {
-        // Processes that are stopped don't matter here: each is started with its own copy of the root key.
+        // Processes that are stopped don't matter here: each is started with its own copy of the
+        // root key.
         if let Some(PlainReason::MasterKeyNotShared) = self.plain_reason(tx).await? {
             return Ok(StoredSecret::Plain(root.secret_key.clone()));
         }

@@ -1,4 +1,9 @@
 //! The start, the progress and the end of an import.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. The local bucket is an *overlay*: a key that has not arrived yet is read from the
+//! source. A *mirror* is the route that sends an importing bucket's changes back to the import's
+//! source.
 
 use holdfast_metadata_macros::{command, query};
 
@@ -138,6 +143,8 @@ pub async fn save_import(tx: &mut Tx<'_>, import: &Import) -> Result<()> {
     update(tx, import, import.revision).await
 }
 
+/// Stores the job with the new `revision`, unless the stored revision has changed since it was
+/// read.
 async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
     let link = import
         .link

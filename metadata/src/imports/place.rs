@@ -1,4 +1,8 @@
 //! The position of an imported version among the versions of its key.
+//!
+//! A key's versions are ordered by *sequence* number. An import brings them newest first, and they
+//! must sort below every local write. They therefore get descending sequences from a reserved low
+//! range.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::query;
@@ -25,11 +29,14 @@ pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
 /// that follow it.
 const GAP: u64 = 1 << 24;
 
-pub(crate) async fn find(
+/// Chooses the sequence of an imported version, and whether it becomes current. Removes an outdated
+/// copy of the same version. Fails with `SourceChanged` if the key is no longer as the worker saw
+/// it.
+pub(crate) async fn find_slot(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
     id: &VersionId,
-    place: &ImportPlace,
+    import_position: &ImportPlace,
     current: Option<&Existing>,
 ) -> Result<Slot> {
     let Writing { bucket, key, .. } = writing;
@@ -43,7 +50,7 @@ pub(crate) async fn find(
             "the source has versioning by now: enable it here too",
         ));
     }
-    if current.is_none() && place.beneath.is_none() {
+    if current.is_none() && import_position.beneath.is_none() {
         return Ok(Slot::Current {
             sequence: GAP,
             replaced: None,
@@ -51,15 +58,15 @@ pub(crate) async fn find(
     }
     let existing = write::exact(tx, bucket.id, key, id).await?;
     let newest = versions::next_older(tx, bucket.id, key, RESERVED_SEQUENCES, u64::MAX).await?;
-    if existing.as_ref().map(|it| it.uid) != place.replaces
-        || place.beneath.is_none() && newest.map(|it| it.uid) != place.newest
+    if existing.as_ref().map(|it| it.uid) != import_position.replaces
+        || import_position.beneath.is_none() && newest.map(|it| it.uid) != import_position.newest
     {
         return Err(MetadataError::SourceChanged);
     }
     if let Some(outdated) = existing {
         remove(tx, writing, outdated).await?;
     }
-    let limit = match &place.beneath {
+    let limit = match &import_position.beneath {
         Some(id) => {
             match versions::version(tx, bucket.id, key, &VersionSelector::Exact(id.clone())).await {
                 Ok(newer) if newer.is_imported() => newer.sequence,
@@ -73,7 +80,7 @@ pub(crate) async fn find(
     };
     let older = versions::next_older(tx, bucket.id, key, limit, u64::MAX).await?;
     let floor = older.as_ref().map_or(0, |it| it.sequence);
-    let sequence = if place.beneath.is_some() {
+    let sequence = if import_position.beneath.is_some() {
         limit - 1
     } else {
         floor + GAP
@@ -104,8 +111,9 @@ pub(crate) async fn find(
     )
 }
 
-/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be deleted. Not for
-/// MinIO's volume: that import stays open for as long as the operator keeps MinIO's files.
+/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be
+/// deleted. Not for MinIO's volume: that import stays open for as long as the operator keeps
+/// MinIO's files.
 pub(crate) async fn defer_compliance(
     tx: &mut Tx<'_>,
     writing: &Writing<'_>,

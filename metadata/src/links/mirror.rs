@@ -1,4 +1,9 @@
 //! Records for an import's mirror which objects of the source this store has seen.
+//!
+//! An *import* copies a bucket from another S3 service, its *source*, while clients already use the
+//! local bucket. A *mirror* is the route that sends an importing bucket's changes back to the
+//! import's source. It may overwrite only an object that this store has seen, and stores that
+//! knowledge as *receipts*.
 
 use holdfast_metadata_macros::command;
 use uuid::Uuid;
@@ -60,7 +65,8 @@ pub(crate) async fn note_imported(
     store(tx, bucket, key, &Receipt::SEEN, &seen).await
 }
 
-/// Lets the bucket's mirror replace the source's object with this ETag, because a client has read it.
+/// Lets the bucket's mirror replace the source's object with this ETag, because a client has read
+/// it.
 #[command(keeps_settings)]
 pub async fn note_seen(tx: &mut Tx<'_>, bucket: BucketId, key: &str, etag: &str) -> Result<()> {
     let Some(route) = route_of(tx, bucket).await? else {

@@ -1,4 +1,8 @@
 //! The table `link_routes`. A bucket's routes change under its exclusive lock.
+//!
+//! A *route* replicates one bucket to one other bucket, and a *link* is a registered S3 service at
+//! which that bucket may be. A *plan* is a route's destination and rules. A *comparison* queues all
+//! keys of a route.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
@@ -76,7 +80,7 @@ pub(crate) async fn replace(
             .position(|it| it.plan.destination == plan.destination);
         let (mut dated, start_ms) = (
             plan.clone(),
-            tx.now_ms().saturating_sub(tx.dates_apart_ms()),
+            tx.now_ms().saturating_sub(tx.max_clock_skew_ms()),
         );
         starts::inherit(
             &mut dated.rules,
@@ -126,6 +130,7 @@ pub(crate) fn refuse_if_confined(bucket: &Bucket) -> Result<()> {
     Ok(())
 }
 
+/// Inserts or updates a route. `before` is the existing route to the same destination.
 async fn store(
     tx: &mut Tx<'_>,
     bucket: BucketId,

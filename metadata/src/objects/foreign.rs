@@ -1,4 +1,7 @@
 //! Versions that were first written elsewhere, and keep their id, ETag and date here.
+//!
+//! Such a *foreign* version arrives from the source of an import, or as a *replica* over a link
+//! from another bucket.
 
 pub(crate) mod insert;
 
@@ -81,7 +84,8 @@ pub enum VersionLocation {
     },
 }
 
-// A copy has the attributes of its source, so the provenance counts only together with the kind of uid.
+// A copy has the attributes of its source, so the provenance counts only together with the kind of
+// uid.
 impl Version {
     /// An empty current version at the source of an import.
     pub fn at_source(bucket: BucketId, key: &str, version_id: VersionId) -> Self {
@@ -113,7 +117,8 @@ impl Version {
         is_inherited(&self.uid) && self.attributes.provenance == Some(Provenance::Import)
     }
 
-    /// Whether the version is the delete marker of a lifecycle rule, which exists in this store only.
+    /// Whether the version is the delete marker of a lifecycle rule, which exists in this store
+    /// only.
     pub(crate) fn is_expiry(&self) -> bool {
         self.attributes.provenance == Some(Provenance::Lifecycle)
     }

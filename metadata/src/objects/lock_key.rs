@@ -1,6 +1,9 @@
 //! The first step of a command on a key: locks the bucket and the key, and reads their current
 //! state.
 //!
+//! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
+//! *sequence*).
+//!
 //! PostgreSQL receives all statements in one message. Each statement sees the commits that the
 //! preceding locks waited for.
 
@@ -19,7 +22,7 @@ use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
 /// Returns the statements that PUT and DELETE begin with on PostgreSQL, for
 /// [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
-    let open = |keys| Open::new("", b"", keys);
+    let open = |keys| LockKey::new("", b"", keys);
     vec![
         Lock::bucket("").share(),
         buckets::commands::by_name(""),
@@ -42,7 +45,7 @@ pub(crate) enum Keys {
 }
 
 /// A request to lock a bucket and a key, and to read one version.
-pub(crate) struct Open<'o> {
+pub(crate) struct LockKey<'o> {
     bucket: &'o str,
     key: &'o [u8],
     keys: Keys,
@@ -50,7 +53,7 @@ pub(crate) struct Open<'o> {
 }
 
 /// The state that was read under the locks.
-pub(crate) struct Opened {
+pub(crate) struct LockedState {
     pub(crate) bucket: Bucket,
     /// The key's head, if the key was locked.
     pub(crate) head: Option<Head>,
@@ -104,7 +107,7 @@ impl KeyRead {
     }
 }
 
-impl Opened {
+impl LockedState {
     pub(crate) fn read(rows: &mut Fetched, bucket: BucketRead, key: KeyRead) -> Result<Self> {
         let pin = bucket.1;
         let bucket = bucket.read(rows)?;
@@ -128,7 +131,7 @@ impl Opened {
     }
 }
 
-impl<'o> Open<'o> {
+impl<'o> LockKey<'o> {
     /// Opens a key with its current version.
     pub(crate) const fn new(bucket: &'o str, key: &'o [u8], keys: Keys) -> Self {
         Self {
@@ -155,15 +158,16 @@ impl<'o> Open<'o> {
     }
 
     /// Locks the bucket and the key, and reads nothing else.
-    pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<Opened> {
+    pub(crate) async fn run(self, tx: &mut Tx<'_>) -> Result<LockedState> {
         let mut reads = Reads::new();
         let bucket = BucketRead::add(tx.pin, &mut reads, self.bucket, None);
         let key = self.add_to(tx, &mut reads);
-        Opened::read(&mut tx.fetch_batch(&reads).await?, bucket, key)
+        LockedState::read(&mut tx.fetch_batch(&reads).await?, bucket, key)
     }
 
     /// Takes the key's lock.
     fn head(&self, dialect: Dialect, now_ms: u64, arrived_ms: u64) -> Statement<'o> {
+        /// Locks the key `$2` in the bucket named `$1`, if the condition `$which` holds.
         macro_rules! of_bucket {
             ($transaction:expr, $which:literal) => {
                 locked_head!(concat!(
@@ -199,8 +203,8 @@ impl<'o> Open<'o> {
         if dialect == Dialect::Sqlite {
             return Statement::new(sqlite, values![bucket, key, now_ms, arrived_ms]);
         }
-        // A set needs one statement for all three `Keys` modes, so that it locks its keys in one
-        // order.
+        // A set (concurrent commands that share a transaction) needs one statement for all three
+        // `Keys` modes, so that it locks its keys in one order.
         Statement::new(postgres, values![bucket, key, now_ms, arrived_ms, self.keys as u32]).in_sets(locked_heads!(
             "SELECT bucket_id FROM buckets WHERE name = ($1)[member] AND (($5)[member] = 0 \
              OR (($5)[member] = 2 AND versioning <> 'unversioned') OR (SELECT 1 FROM heads AS known \

@@ -1,5 +1,9 @@
 //! The lookup that starts a read. One statement fetches the bucket, the version and the location of
 //! the first bytes.
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
+//! which drives hold a blob's fragments in one region. A *packed* result still has drive numbers in
+//! place of drive ids.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -115,8 +119,8 @@ pub(crate) struct PackedLookup {
     pub(crate) durable_in: Vec<Region>,
 }
 
-/// Whether this process has seen a policy or a bucket that sends objects to regions. Until then a lookup leaves out
-/// the columns of the replication status, which cost more than the rest of it.
+/// Whether this process has seen a policy or a bucket that sends objects to regions. Until then a
+/// lookup leaves out the columns of the replication status, which cost more than the rest of it.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationHint(AtomicBool);
 

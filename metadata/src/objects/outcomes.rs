@@ -1,6 +1,11 @@
 //! Records and resolves the outcome of a write attempt, using rows whose primary key only one
 //! transaction can insert.
 //!
+//! An *attempt* is one try of a write, identified by an `OpId`, so that its outcome can be looked
+//! up after a lost reply. A *placement* records which drives hold a blob's fragments in one region.
+//! Fragments that the write did not store become *debts* for repair, and those that it abandoned
+//! become *strays* for deletion.
+//!
 //! An attempt that publishes bytes inserts its blob's row. Any other attempt inserts an outcome
 //! row. To learn the outcome for certain, a caller inserts the same id as `aborted` into both
 //! tables. If the attempt's row was there first, the attempt committed. Otherwise it can never
@@ -244,7 +249,11 @@ impl<'p> PublishedBlob<'p> {
                 writes.push(debts::insertion(fragment, *drive, kind, now_ms));
             }
             for (fragment, drive) in &placed.strays {
-                writes.push(strays::leaving(*drive, fragment, self.strays_not_before_ms));
+                writes.push(strays::insertion(
+                    *drive,
+                    fragment,
+                    self.strays_not_before_ms,
+                ));
             }
         }
     }
@@ -309,6 +318,8 @@ impl Apply for Resolve {
 }
 
 impl Resolve {
+    /// Inserts the attempt as aborted into both tables. An existing row may show that it has
+    /// committed.
     async fn find(&self, tx: &mut Tx<'_>) -> Result<Resolved> {
         let blob = BlobId::from_bytes(*self.op.0.as_bytes());
         // This waits for the attempt's own transaction if that is still running.

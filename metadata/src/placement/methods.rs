@@ -1,4 +1,7 @@
 //! Queries for the placements of one blob, of a page of blobs, or of all blobs in a walk.
+//!
+//! A *placement* records which drives hold a blob's fragments in one region. A *walk* pages through
+//! all placements of this region in blob order.
 
 use holdfast_macros::boxed;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
@@ -37,7 +40,7 @@ impl Metadata {
         let is_strange = |blob| unpack_blob(numbers, blob).is_err();
         if packed.placed.iter().any(is_strange) {
             // A number that is not known yet may be a new drive's.
-            self.learn_drives().await?;
+            self.reload_drive_numbers().await?;
         }
         let mut page = PlacementPage {
             placed: Vec::with_capacity(packed.placed.len()),
@@ -82,7 +85,7 @@ impl Metadata {
     ) -> Result<Option<BlobLocation>> {
         let found = run_query!(
             self.reader,
-            placements::one(&self.inner.region, blob, generation)
+            placements::of_generation(&self.inner.region, blob, generation)
         )?;
         self.named(|numbers| {
             let placed = found.as_ref().map(|blob| unpack_blob(numbers, blob));
@@ -91,7 +94,8 @@ impl Metadata {
         .await
     }
 
-    /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the drive.
+    /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the
+    /// drive.
     ///
     /// # Errors
     /// `Corrupt` if a placement can't be read: it may name the drive.

@@ -1,5 +1,9 @@
 //! Metadata requests and results for re-encoding.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *stray* is a row for
+//! a fragment that may be on a drive although no placement lists it. The sweep deletes a stray's
+//! fragment when it falls due.
+//!
 //! Re-encoding gives a blob a *new generation* of its placement: fragments in another layout, on
 //! newly chosen drives. The steps are those of a repair, applied to the whole blob:
 //!
@@ -106,7 +110,8 @@ pub struct LayoutCheck {
     pub is_owed: bool,
     /// The blob, if it is live and in the region.
     pub placed: Option<BlobLocation>,
-    /// If set, the check only gives the blob the [protection](crate::objects::protection) that this owner needs.
+    /// If set, the check only gives the blob the [protection](crate::objects::protection) that this
+    /// owner needs.
     pub owner: Option<BlobOwner>,
     /// Whether that owner was already committed when the check was queued.
     pub is_underprotected: bool,

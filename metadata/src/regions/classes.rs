@@ -7,6 +7,9 @@
 //!   safe points pick up the class.
 //! - The row lasts as long as the bucket, because a job that deletes its last checkpoint is the one
 //!   that most needs the safe point.
+//!
+//! A *safe point* is the newest cut of a bucket whose objects have all reached a region. A class is
+//! named after the storage policy that implements it.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +27,7 @@ pub(crate) fn record(bucket: BucketId, class: &str) -> Statement<'_> {
 }
 
 /// Returns the recorded classes of one bucket.
-pub(crate) async fn of(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<String>> {
+pub(crate) async fn of_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<String>> {
     let sql = "SELECT value FROM bucket_settings WHERE bucket_id = $1 AND substr(name, 1, 13) = 'copied_class:'";
     let rows = tx.fetch(sql, values![bucket.0]).await?;
     rows.iter().map(|row| row.text(0)).collect()

@@ -1,11 +1,15 @@
 //! Defines "a region has a blob": its placement there has at least K fragments without a debt.
 //!
+//! A *placement* records which drives hold a blob's fragments in one region. A *debt* is a row that
+//! records a missing or damaged fragment for repair. K is the number of fragments that a read
+//! needs.
+//!
 //! Every report, commit check and decision about copies in regions builds its SQL from these
 //! conditions. The existence of a placement only means that the region needs no *new* copy, since
 //! repair rebuilds a damaged one from another region.
 //!
-//! A copy on demand (`demand.rs`) may be dropped at any time. It can be read and copied, but does
-//! not count as protection.
+//! A copy on demand (a cached copy, see `demand.rs`) may be dropped at any time. It can be read and
+//! copied, but does not count as protection.
 
 use crate::placement::drive_numbers::NUMBER_LEN;
 
@@ -73,7 +77,8 @@ macro_rules! is_readable {
     };
 }
 
-/// Whether a region has the blob `$blob`. `$which` selects the regions, as in `"= $1"` or `"<> $1"`.
+/// Whether a region has the blob `$blob`. `$which` selects the regions, as in `"= $1"` or
+/// `"<> $1"`.
 macro_rules! is_held {
     ($blob:literal, $which:expr) => {
         concat!(
@@ -101,7 +106,8 @@ macro_rules! is_complete {
     };
 }
 
-/// Whether each blob of the version or fallback `$owner` is in some region. `$which` is as in [`is_held!`].
+/// Whether each blob of the version or fallback `$owner` is in some region. `$which` is as in
+/// [`is_held!`].
 macro_rules! has_source {
     ($owner:literal $(, $which:literal)?) => {
         concat!(
@@ -129,7 +135,8 @@ macro_rules! is_damaged {
     };
 }
 
-/// Whether a region's full copy of a blob is damaged beyond its parity, so that it depends on another region.
+/// Whether a region's full copy of a blob is damaged beyond its parity, so that it depends on
+/// another region.
 macro_rules! is_damaged_copy {
     ($blob:literal, $region:literal) => {
         concat!(

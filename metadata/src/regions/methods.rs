@@ -1,4 +1,8 @@
-//! Regions and their pending copies. See [`crate::regions`].
+//! The handle's methods for regions: pending (*owed*) copies, replication lag, backfills and the
+//! loss of a region. See [`crate::regions`].
+//!
+//! A *backfill* scans a bucket for existing objects that a newly added destination region lacks. To
+//! *forget* a region is to give it up permanently, with the data that only it had.
 
 use futures::{TryStreamExt as _, stream};
 use holdfast_macros::boxed;
@@ -11,9 +15,9 @@ use crate::error::Result;
 use crate::handle::{MAX_ROWS, Metadata, run_command, run_query, unpack_blob};
 use crate::model::{BucketId, MOST_COUNTED};
 use crate::regions::commands::{
-    ForgetUnwanted, QueueAwaitedCopies, forget_owed, note_searches, search_on,
+    CancelUnwantedCopies, QueueAwaitedCopies, forget_owed, note_searches, search_on,
 };
-use crate::regions::copying::table::Owed;
+use crate::regions::copying::table::CopyPlan;
 use crate::regions::fallbacks::commands::review_fallback;
 use crate::regions::forget_region::{await_publishers, forget_region};
 use crate::regions::{
@@ -38,11 +42,16 @@ impl Metadata {
     #[boxed]
     pub async fn everywhere(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
         let packed = run_query!(self.reader, queries::everywhere(blob))?;
-        self.named(|numbers| packed.iter().map(|one| unpack_blob(numbers, one)).collect())
-            .await
+        self.named(|numbers| {
+            packed
+                .iter()
+                .map(|fallback| unpack_blob(numbers, fallback))
+                .collect()
+        })
+        .await
     }
 
-    /// Returns those `promises` that are not fulfilled yet.
+    /// Returns the requirements that are not met yet.
     ///
     /// # Errors
     /// `Lost` if a promise can never be fulfilled, because its bytes were lost with a
@@ -50,27 +59,31 @@ impl Metadata {
     #[boxed]
     pub async fn unmet_requirements(
         &self,
-        promises: Vec<CommitRequirement>,
+        requirements: Vec<CommitRequirement>,
     ) -> Result<Vec<CommitRequirement>> {
-        run_query!(self.reader, queries::unmet_requirements(&promises))
+        run_query!(self.reader, queries::unmet_requirements(&requirements))
     }
 
     /// Queues copies to other regions for bytes that do not belong to a version yet.
     #[boxed]
-    pub async fn owe_early(&self, bucket: BucketId, promises: &[CommitRequirement]) -> Result<()> {
-        let debt = |promise: &CommitRequirement| {
-            let (policy, to) = (promise.policy.clone(), promise.destinations.clone());
+    pub async fn owe_early(
+        &self,
+        bucket: BucketId,
+        requirements: &[CommitRequirement],
+    ) -> Result<()> {
+        let debt = |requirement: &CommitRequirement| {
+            let (policy, to) = (requirement.policy.clone(), requirement.destinations.clone());
             (
-                Owed {
+                CopyPlan {
                     bucket,
                     policy,
                     to,
                     class: None,
                 },
-                promise.bytes,
+                requirement.bytes,
             )
         };
-        self.run(QueueAwaitedCopies(promises.iter().map(debt).collect()))
+        self.run(QueueAwaitedCopies(requirements.iter().map(debt).collect()))
             .await
     }
 
@@ -90,7 +103,7 @@ impl Metadata {
     pub async fn forget_unwanted(&self, policy: &str, region: &Region) -> Result<()> {
         let mut after = None;
         loop {
-            let forget = ForgetUnwanted {
+            let forget = CancelUnwantedCopies {
                 policy: policy.to_owned(),
                 region: region.clone(),
                 after,
@@ -109,13 +122,13 @@ impl Metadata {
         self.lags_up_to(MOST_COUNTED).await
     }
 
-    /// Like `lags`, but reads up to about `most` rows.
+    /// Like `lags`, but reads up to about `limit` rows.
     #[boxed]
-    pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
+    pub async fn lags_up_to(&self, limit: u64) -> Result<Lags> {
         // Read the time before the snapshot begins, so that the snapshot includes every write
         // acknowledged by then.
         let as_of_ms = run_query!(self.reader, lag::as_of_ms())?;
-        run_query!(self.snapshot, lag::lags(as_of_ms, most))
+        run_query!(self.snapshot, lag::lags(as_of_ms, limit))
     }
 
     /// Returns the versions after `after` of which a region lacks some bytes. Each version is
@@ -150,7 +163,8 @@ impl Metadata {
         Ok(forgotten)
     }
 
-    /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not reached its end since.
+    /// Whether the region was [marked](Self::mark_forgotten), and [`Self::forget_region`] has not
+    /// reached its end since.
     #[boxed]
     pub async fn is_partly_forgotten(&self, region: &Region) -> Result<bool> {
         Ok(self.forgetting_since_ms(region).await?.is_some())
@@ -173,7 +187,8 @@ impl Metadata {
         self.put_setting(&forgotten_setting(region), &now_ms).await
     }
 
-    /// A value that changes whenever a region of this name is given up; `None` if that never happened.
+    /// A value that changes whenever a region of this name is given up; `None` if that never
+    /// happened.
     #[boxed]
     pub async fn forgotten_mark(&self, region: &Region) -> Result<Option<String>> {
         self.setting(&forgotten_setting(region)).await
@@ -190,8 +205,8 @@ impl Metadata {
         Ok(records.iter().all(|it| it.duty == DriveDuty::Removed))
     }
 
-    /// Whether the first region [is forgotten](Self::is_forgotten), and was not added again. Other regions lose their row
-    /// instead.
+    /// Whether the first region [is forgotten](Self::is_forgotten), and was not added again. Other
+    /// regions lose their row instead.
     #[boxed]
     pub async fn is_first_region_closed(&self, first: &Region) -> Result<bool> {
         Ok(self.is_forgotten(first).await?
@@ -224,24 +239,24 @@ impl Metadata {
     pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
         let floor = self.time_floors().fallbacks;
         let due = run_query!(self.reader, fallbacks::commands::due(floor, limit))?;
-        let looked_at = due.len() as u64;
+        let reviewed = due.len() as u64;
         // One at a time for each key, so that a write of the key waits for one review at most.
         let mut by_key = std::collections::BTreeMap::<_, Vec<_>>::new();
-        for one in due {
+        for fallback in due {
             by_key
-                .entry((one.bucket.0, one.key.clone()))
+                .entry((fallback.bucket.0, fallback.key.clone()))
                 .or_default()
-                .push(one);
+                .push(fallback);
         }
         stream::iter(by_key.into_values().map(Ok))
-            .try_for_each_concurrent(REVIEWS_AT_ONCE, |of_key| self.review_in_turn(of_key))
+            .try_for_each_concurrent(REVIEWS_AT_ONCE, |of_key| self.review_sequentially(of_key))
             .await?;
-        Ok(looked_at)
+        Ok(reviewed)
     }
 
-    async fn review_in_turn(&self, due: Vec<fallbacks::commands::DueFallback>) -> Result<()> {
-        for one in due {
-            run_command!(self, review_fallback(one))?;
+    async fn review_sequentially(&self, due: Vec<fallbacks::commands::DueFallback>) -> Result<()> {
+        for fallback in due {
+            run_command!(self, review_fallback(fallback))?;
         }
         Ok(())
     }

@@ -6,9 +6,11 @@
 //!
 //! The destination region makes the copy in three steps:
 //!
-//! 1. *Begin* allocates an unused generation and records a stray for each target drive.
+//! 1. *Begin* allocates an unused generation number for the attempt. It reserves each target drive
+//!    with a *stray* row, so that the fragments are deleted if the attempt fails.
 //! 2. The copy worker writes the fragments.
-//! 3. *Settle* creates the placement and removes the pending copy in one transaction.
+//! 3. *Settle* creates the placement (the record of the blob's drives in the region) and removes
+//!    the pending copy in one transaction.
 
 pub(crate) mod backfill;
 pub mod bandwidth;
@@ -117,7 +119,8 @@ pub enum StoredBytes {
 pub struct CommitRequirement {
     /// The bytes.
     pub bytes: StoredBytes,
-    /// The numbers of an upload's parts that the object will not contain, sorted. They are not waited for.
+    /// The numbers of an upload's parts that the object will not contain, sorted. They are not
+    /// waited for.
     pub unlisted_parts: Vec<u32>,
     /// The regions that count towards `least`.
     pub regions: Vec<Region>,
@@ -267,6 +270,7 @@ pub struct Unsearched {
     pub bucket: String,
     /// Number of versions scanned so far.
     pub versions: u64,
-    /// Whether the cause is not a backfill, but that the region has too much damage to find every unreadable copy.
+    /// Whether the cause is not a backfill, but that the region has too much damage to find every
+    /// unreadable copy.
     pub is_damaged: bool,
 }

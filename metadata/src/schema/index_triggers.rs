@@ -1,11 +1,12 @@
-//! The triggers of schema 14 that queue changed blobs for the placement index.
+//! The triggers of schema 14 that queue changed blobs for the placement index, which finds the
+//! blobs on a drive without reading all placements.
 //!
 //! With triggers, no command can omit the update, and older binaries perform it too.
 
 use super::Dialect;
 
-/// Table, event, and the row that names the blob. On PostgreSQL the tables are locked in the order in which
-/// commands write them.
+/// Table, event, and the row that names the blob. On PostgreSQL the tables are locked in the order
+/// in which commands write them.
 const WATCHED: [(&str, &str, &str); 6] = [
     ("blobs", "UPDATE OF state", "NEW"),
     ("placements", "INSERT", "NEW"),

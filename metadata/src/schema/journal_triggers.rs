@@ -1,15 +1,16 @@
-//! The triggers that copy each changed row of PostgreSQL into `journal_queue`.
+//! The triggers that copy each changed row of PostgreSQL into `journal_queue`. A worker writes that
+//! queue to the drives, as the journal from which the database can be rebuilt.
 //!
 //! With triggers, no command can bypass the journal, and the changes of older binaries are captured
 //! too.
 
 use super::own_tables::{self, DERIVED};
-use crate::recovery::row_journal::{LEFT_OUT, QUEUE_LIMIT_ROWS, TRIM_LOCK};
+use crate::recovery::row_journal::{QUEUE_LIMIT_ROWS, TRIM_LOCK, UNJOURNALLED_TABLE};
 
 const FIRST_VERSION: u64 = 19;
 
-/// The only column whose updates are captured, for tables that are updated every few seconds in an idle cluster.
-/// A restore does not rely on their other columns being recent.
+/// The only column whose updates are captured, for tables that are updated every few seconds in an
+/// idle cluster. A restore does not rely on their other columns being recent.
 pub(crate) const WATCHED_COLUMNS: [(&str, &str); 2] = [
     ("drive_marks", "behind_ms"),
     ("worker_leases", "generation"),
@@ -18,7 +19,7 @@ pub(crate) const WATCHED_COLUMNS: [(&str, &str); 2] = [
 /// The statements that follow a schema step, so that the journal continues across it.
 pub(super) fn after_step(version: u64, only_adds: bool) -> String {
     let mut tables = own_tables::as_of(version);
-    tables.retain(|it| !DERIVED.contains(it) && *it != LEFT_OUT);
+    tables.retain(|it| !DERIVED.contains(it) && *it != UNJOURNALLED_TABLE);
     let mut statements = Vec::new();
     if version == FIRST_VERSION {
         statements.push(function());

@@ -8,7 +8,8 @@ use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 use super::{STEPS, own_tables, text};
 use crate::sql::Dialect;
 
-/// Tables that grow with the objects, or that every write passes through. `journal_queue` has settings of its own.
+/// Tables that grow with the objects, or that every write passes through. `journal_queue` has
+/// settings of its own.
 const LARGE_OR_BUSY: &str = "blobs,changed_blobs,changes,debts,deleted_keys,demand_copies,garbage,heads,history,\
      import_seen,kept_versions,link_queue,link_receipts,object_parts,outcomes,owed_copies,parts,placements,samples,\
      set_members,slices,strays,uploads,usage_deltas,versions";
@@ -18,7 +19,8 @@ const LARGE_OR_BUSY: &str = "blobs,changed_blobs,changes,debts,deleted_keys,dema
 const THRESHOLDS: &str =
     "autovacuum_vacuum_scale_factor=0.01,autovacuum_vacuum_insert_scale_factor=0.05";
 
-/// Sets the thresholds that an operator has not set. Returns false if a table was left out because it is being vacuumed.
+/// Sets the thresholds that an operator has not set. Returns false if a table was left out because
+/// it is being vacuumed.
 ///
 /// It blocks no request, and waits neither for a lock nor for a standby.
 pub(crate) async fn set_thresholds(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
@@ -52,7 +54,7 @@ pub(crate) async fn set_thresholds(connection: &mut PgConnection) -> Result<bool
 ///
 /// Returns false, with the transaction aborted, if a table is still in use after a few seconds.
 /// That is long enough for an ordinary autovacuum to yield.
-pub(super) async fn keep_out(
+pub(super) async fn block_vacuums(
     connection: &mut PgConnection,
     from: u64,
 ) -> Result<bool, sqlx::Error> {
@@ -72,7 +74,7 @@ pub(super) async fn keep_out(
     }
 }
 
-/// The log message after [`keep_out`] has failed.
+/// The log message after [`block_vacuums`] has failed.
 pub(super) async fn describe_wait(
     connection: &mut PgConnection,
     from: u64,
@@ -100,14 +102,14 @@ fn changed_tables(from: u64) -> BTreeSet<&'static str> {
     let steps = STEPS.iter().filter(|step| step.version > from);
     let sql: String = steps.map(|it| text(it, Dialect::Postgres) + "\n").collect();
     let lines = sql.lines().filter(|it| !it.trim_start().starts_with("--"));
-    let words = Vec::from_iter(lines.flat_map(|it| it.split([' ', '(', ';'])));
+    let tokens = Vec::from_iter(lines.flat_map(|it| it.split([' ', '(', ';'])));
     let is_named = |table: &str| {
-        let mut pairs = words.windows(2);
+        let mut pairs = tokens.windows(2);
         pairs.any(|it| ["TABLE", "ON"].contains(&it[0]) && it[1] == table)
     };
     let mut tables = own_tables::as_of(from);
-    // `make_way` locks `buckets` for every step.
-    tables.retain(|it| is_named(it) || (*it == "buckets" && !words.is_empty()));
+    // `prepare_migration` locks `buckets` for every step.
+    tables.retain(|it| is_named(it) || (*it == "buckets" && !tokens.is_empty()));
     tables
 }
 

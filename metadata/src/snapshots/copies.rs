@@ -1,9 +1,11 @@
 //! Copies snapshots to regions.
 //!
-//! The worker walks a snapshot twice. The first walk queues the blobs that the region lacks. The
-//! second checks that each has arrived, and waits at the first page with a missing blob. Only then
-//! is the snapshot complete in the region. If an earlier snapshot is complete there, both walks
-//! cover only the keys written since.
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name.
+//!
+//! The history worker walks a snapshot twice. The first walk queues the blobs that the region
+//! lacks. The second checks that each has arrived, and waits at the first page with a missing blob.
+//! Only then is the snapshot complete in the region. If an earlier snapshot is complete there, both
+//! walks cover only the keys written since.
 
 use std::collections::HashSet;
 
@@ -79,6 +81,7 @@ pub(crate) struct CopyStep {
     lacking: Vec<Version>,
 }
 
+/// Plans the next step of one pending snapshot copy of the bucket. Returns `None` if there is none.
 pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<CopyStep>> {
     let sql = "SELECT region, cut, since_cut, progress FROM snapshot_copies AS copies WHERE bucket_id = $1 \
                AND complete_ms IS NULL AND cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1) \
@@ -197,17 +200,17 @@ pub(super) async fn queue(
     }
     let (policies, mut debts) = (Policies::fetch(tx).await?, Vec::new());
     for object in objects {
-        let mut owed = policies.owed(
+        let mut copy_plan = policies.owed(
             bucket,
             &Candidate::new(&object.key, &object.attributes, object.size),
         );
-        owed.to = vec![Destination {
+        copy_plan.to = vec![Destination {
             region: region.clone(),
             objective_seconds: None,
         }];
-        debts.push((owed, StoredBytes::Version(object.uid)));
+        debts.push((copy_plan, StoredBytes::Version(object.uid)));
     }
-    copying::table::owe_all(tx, &debts, Turn::Older).await
+    copying::table::queue_all(tx, &debts, Turn::Older).await
 }
 
 #[boxed]

@@ -6,6 +6,10 @@
 //! 2. The caller waits for the running [`writers`], which may have read an older cut and are then
 //!    ordered before it.
 //! 3. [`Confirm`] makes the cut readable.
+//!
+//! A *point* is a client's reference to a past state: a snapshot's name, a time or a safe point. A
+//! *safe point* is the newest cut of a bucket whose objects have all reached a region. A history
+//! *window* keeps a cut for each recent second with writes.
 
 use holdfast_macros::boxed;
 use holdfast_model::history::point::time_text;
@@ -54,7 +58,8 @@ macro_rules! is_used_by_job {
     };
 }
 
-/// Whether a user's snapshot, the window or a job needs the row `$cuts`. Other cuts are safe points, or about to be dropped.
+/// Whether a user's snapshot, the window or a job needs the row `$cuts`. Other cuts are safe
+/// points, or about to be dropped.
 macro_rules! is_users_cut {
     ($cuts:literal) => {
         concat!(
@@ -149,7 +154,7 @@ impl Apply for Confirm {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         // The time must not be before that of any write in the cut, by any process's clock.
-        let now_ms = tx.now_ms() + tx.dates_apart_ms();
+        let now_ms = tx.now_ms() + tx.max_clock_skew_ms();
         let mut writes = Vec::new();
         for cut in &self.0 {
             writes.push(Statement::new(
@@ -186,6 +191,7 @@ pub(super) async fn resolve(tx: &mut Tx<'_>, bucket: &Bucket, point: &Point) -> 
     row.ok_or_else(missing)?.number(0)
 }
 
+/// Returns the cut that was current at `at_ms`. Fails if that time is outside the bucket's window.
 async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64> {
     let (name, at) = (&bucket.name, time_text(at_ms));
     let outside = |message| Err(HistoryError::OutsideWindow(message).into());

@@ -1,4 +1,6 @@
-//! Forks: buckets that inherit the objects of another bucket's cut until they change them.
+//! Forks: buckets that inherit the objects of a past state (a *cut*) of another bucket, their
+//! *base*, until they change them. *Detaching* a fork copies all inherited objects into it, so that
+//! it no longer needs its base.
 //!
 //! Before a fork's key is written, [`Inherit`] copies the inherited object's metadata into the fork
 //! and records the key in `fork_keys`. Clients can't observe this step, so it runs in its own
@@ -32,7 +34,8 @@ use crate::sql::{Row, Tx, Writes, values};
 /// Number of objects that one transaction copies or deletes.
 pub(crate) const OBJECTS_AT_ONCE: usize = 50;
 
-/// Creates a private bucket with the owner, the storage policy and the default encryption of its base.
+/// Creates a private bucket with the owner, the storage policy and the default encryption of its
+/// base.
 pub(crate) struct CreateFork {
     pub(crate) name: String,
     pub(crate) base: String,
@@ -201,8 +204,8 @@ impl Apply for Inherit {
     }
 }
 
-/// Generates a time-ordered uid for an inherited or foreign version. Its UUID version marks that
-/// the change log need not have a row for it.
+/// Generates a time-ordered uid for an inherited, imported or replicated version. Its UUID version
+/// marks that the change log need not have a row for it.
 pub(crate) fn inherited_uid() -> Uuid {
     let ordered = uuid::Builder::from_bytes(Uuid::now_v7().into_bytes());
     ordered.with_version(uuid::Version::Custom).into_uuid()
@@ -221,14 +224,14 @@ async fn copy_in(
     let origin = Origin::default();
     let new = NewVersion::copy(writing.bucket, inherited_uid(), object, &origin);
     let candidate = Candidate::new(writing.key, &object.attributes, object.size);
-    let owed = policies.owed(
+    let copy_plan = policies.owed(
         writing.bucket,
         &candidate.written_at(object.last_modified_ms),
     );
     let bytes = StoredBytes::Version(object.uid);
     let mut writes = Writes::new();
     writes.extend(slices::copy(&object.uid, &new.uid));
-    writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));
+    writes.extend(copy_plan.stored(&bytes, Turn::Older, tx.now_ms()));
     let change = KeyChange::new(tx, writing, Kind::Inherit(&new), Disposal::Now)?;
     change.run(tx, writes).await.map(drop)
 }
@@ -308,6 +311,7 @@ pub(crate) enum ForkStep {
     Clean(BucketId, ForkState),
 }
 
+/// Plans the next step of a fork that is being detached or deleted.
 pub(crate) async fn plan(tx: &mut Tx<'_>, fork: BucketId) -> Result<Option<ForkStep>> {
     let Some(row) = tx
         .fetch_one(
@@ -369,6 +373,7 @@ impl Apply for ForkStep {
     }
 }
 
+/// Deletes one batch of a fork's objects or rows. See [`ForkStep::Clean`].
 async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<()> {
     let fork = crate::buckets::queries::of_id(tx, id)
         .await?

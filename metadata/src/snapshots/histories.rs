@@ -1,6 +1,11 @@
 //! A bucket's row in `histories`, which serves as the lock on its cuts, and the commands that
 //! configure history.
 //!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
+//! history *window* keeps a cut for each recent second with writes. A *safe point* is the newest
+//! cut of a bucket whose objects have all reached a region. The *review* is the history worker's
+//! periodic pass over a bucket, which drops unneeded cuts.
+//!
 //! Lock order: the bucket's lock, then this row. Object writes never lock this row.
 
 use holdfast_macros::boxed;
@@ -20,12 +25,16 @@ use crate::sql::{Row, Tx, values};
 pub(crate) struct HistoryRow {
     pub(super) bucket: BucketId,
     pub(super) settings: HistorySettings,
+    /// The number of the newest cut.
     pub(super) last_cut: u64,
+    /// The newest cut that is readable, because its writers have ended.
     pub(super) confirmed_cut: u64,
     pub(super) confirmed_ms: u64,
+    /// The oldest cut of the history window, if there is a window.
     pub(super) window_cut: Option<u64>,
     pub(super) schedule_due_ms: Option<u64>,
     pub(super) review_due_ms: Option<u64>,
+    /// The removed versions that only history holds.
     pub(super) kept: Kept,
     /// Versions that only safe points hold. They count towards no limit.
     pub(super) kept_for_points: Kept,
@@ -145,7 +154,7 @@ impl HistoryRow {
 
     pub(super) fn mode(&self) -> HistoryMode {
         match self.settings.max_bytes {
-            Some(most) if self.kept.bytes >= most => HistoryMode::Full,
+            Some(limit) if self.kept.bytes >= limit => HistoryMode::Full,
             _ => HistoryMode::On,
         }
     }
@@ -191,7 +200,8 @@ impl Apply for SwitchOn {
     }
 }
 
-/// Replaces a bucket's settings. Returns the cut that starts a new window, which is still to be confirmed.
+/// Replaces a bucket's settings. Returns the cut that starts a new window, which is still to be
+/// confirmed.
 pub(crate) struct SetHistory {
     pub(crate) bucket: String,
     pub(crate) settings: HistorySettings,

@@ -1,9 +1,10 @@
 //! Tracks the last ACL, tags and encryption of a deleted key, which restrict the object that a
 //! restore brings back.
 //!
-//! `history` has only the states at cuts. A version's state at its removal is in `kept_versions`,
-//! but that row is released unless history refers to it. The state then passes to the key's
-//! previous kept version, as the member `successor` of its attributes.
+//! The undo log `history` has only the states at *cuts*, the moments that snapshots capture. A
+//! version's state at its removal is in `kept_versions`, but that row is released unless history
+//! refers to it. The state then passes to the key's previous kept version, as the member
+//! `successor` of its attributes.
 
 use std::collections::BTreeMap;
 
@@ -88,6 +89,8 @@ pub(super) async fn of_version(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Att
 /// Preserves the last state of the kept versions that the caller is about to release. The caller
 /// holds the bucket's history row.
 pub(super) async fn pass_on(tx: &mut Tx<'_>, released: &[Uuid]) -> Result<()> {
+    /// Pairs each released version with its key's previous kept version that history still refers
+    /// to.
     static PAIRS: ListSql = ListSql::new(
         UID,
         "SELECT previous.uid, previous.sequence, previous.attributes, released.sequence, released.attributes \

@@ -1,4 +1,8 @@
-//! Snapshots and the settings of history.
+//! The handle's methods for snapshots and for the settings of a bucket's history.
+//!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. Taking
+//! a cut has three steps: commit it, wait for the writes that were running, and *confirm* it, which
+//! makes it readable. A history *window* keeps a cut for each recent second with writes.
 
 mod jobs;
 mod reads;
@@ -28,8 +32,9 @@ const WRITERS_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_DELETED: usize = 1000;
 
 impl Metadata {
-    /// Takes a snapshot of one or several buckets. It has every write that was acknowledged before the call, and none
-    /// that began after its return. No writer waits for it, except once when a bucket's history is switched on.
+    /// Takes a snapshot of one or several buckets. It has every write that was acknowledged before
+    /// the call, and none that began after its return. No writer waits for it, except once when a
+    /// bucket's history is switched on.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`. After `Unavailable` the snapshot may still appear.

@@ -1,4 +1,5 @@
-//! The table `snapshots`: cuts with names and locks.
+//! The table `snapshots`. A snapshot is a name for a *cut*, a numbered, consistent state of a
+//! bucket. It can be locked against deletion until some time, and copied to regions.
 
 use holdfast_macros::boxed;
 use holdfast_metadata_macros::command;
@@ -22,14 +23,14 @@ use crate::sql::{Tx, values};
 const MAX_SNAPSHOTS: u64 = 10_000;
 
 /// A snapshot to insert.
-pub(super) struct Named<'n> {
+pub(super) struct NewSnapshotRow<'n> {
     pub(super) name: &'n SnapshotName,
     pub(super) locked_until_ms: Option<u64>,
     pub(super) every_seconds: Option<u64>,
     pub(super) regions: &'n [Region],
 }
 
-impl Named<'_> {
+impl NewSnapshotRow<'_> {
     /// Inserts the snapshot. Returns `false` if the name is taken. The caller holds the bucket's
     /// [`HistoryRow`].
     pub(super) async fn insert(&self, tx: &mut Tx<'_>, cut: Cut) -> Result<bool> {
@@ -54,7 +55,7 @@ pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
 }
 
 /// Rejects reserved names. A schedule can't take its snapshot if the name exists, and a recovery
-/// would use any snapshot named like a loss snapshot.
+/// would mistake a snapshot named `loss-TIME` for one that was saved at the loss of a region.
 pub(super) fn check_name(name: &SnapshotName) -> Result<()> {
     let owner = if name.is_of_schedule() {
         "schedules"
@@ -92,7 +93,8 @@ pub(super) fn check_regions(tx: &Tx<'_>, bucket: &Bucket, regions: &[Region]) ->
     }
 }
 
-/// Deletes a snapshot's name and copies. The review drops its cut. The caller holds the bucket's [`HistoryRow`].
+/// Deletes a snapshot's name and copies. The review drops its cut. The caller holds the bucket's
+/// [`HistoryRow`].
 pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<()> {
     let sql = "DELETE FROM snapshots WHERE bucket_id = $1 AND name = $2";
     tx.execute(sql, values![cut.bucket.0, name]).await?;

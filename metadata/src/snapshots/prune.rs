@@ -1,6 +1,10 @@
 //! Removes the undo log rows that no cut needs, and predicts how much space deleting snapshots
 //! would free.
 //!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. The
+//! table `history` is an undo log: it saves a key's old state at the key's first change after a
+//! cut.
+//!
 //! A row is needed while some cut is later than the key's previous row and not later than the row
 //! itself. Dropping a cut therefore affects only the rows from that cut up to the next cut.
 
@@ -30,7 +34,8 @@ macro_rules! is_needed {
     };
 }
 
-/// A subquery: up to `$6` rows of the bucket `$2` after the cut `$3` and key `$4`, and before the cut `$5`.
+/// A subquery: up to `$6` rows of the bucket `$2` after the cut `$3` and key `$4`, and before the
+/// cut `$5`.
 macro_rules! rows_after {
     () => {
         "(SELECT bucket_id, key, cut, uid FROM history WHERE bucket_id = $2 AND (cut, key) > ($3, $4) AND cut < $5 \
@@ -46,7 +51,8 @@ pub(crate) async fn dropped(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Vec<u64
     rows.iter().map(|row| row.number(0)).collect()
 }
 
-/// Prunes the next rows of dropped cuts. The caller has waited for the writers that may have read these cuts.
+/// Prunes the next rows of dropped cuts. The caller has waited for the writers that may have read
+/// these cuts.
 pub(crate) struct Prune {
     pub(crate) bucket: BucketId,
     pub(crate) cuts: Vec<u64>,
@@ -59,10 +65,10 @@ impl Apply for Prune {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let history = HistoryRow::lock(tx, self.bucket).await?;
-        let mut room = ROWS_AT_ONCE;
+        let mut remaining = ROWS_AT_ONCE;
         for cut in &self.cuts {
-            room -= self.prune(tx, *cut, room).await?;
-            if room == 0 {
+            remaining -= self.prune(tx, *cut, remaining).await?;
+            if remaining == 0 {
                 return Ok(());
             }
         }

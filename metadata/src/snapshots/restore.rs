@@ -1,5 +1,5 @@
-//! Restores a bucket to a cut. The job applies the differences between the cut and the present as
-//! ordinary copies and deletes.
+//! Restores a bucket to a *cut*: a numbered past state, such as a snapshot. The job applies the
+//! differences between the cut and the present as ordinary copies and deletes.
 //!
 //! It first takes a snapshot, and then walks the diff between the two cuts, which never changes.
 //! Each step writes some keys and its position in one transaction. A key that was written after the
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cuts::{self, Cut};
 use super::histories::request_review;
-use super::named::{self, Named};
+use super::named::{self, NewSnapshotRow};
 use super::take::require_bucket;
 use super::view::View;
 use super::{
@@ -183,7 +183,7 @@ async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName> {
     let mut at_ms = tx.now_ms();
     loop {
         let name = SnapshotName::timed("undo", at_ms);
-        let named = Named {
+        let named = NewSnapshotRow {
             name: &name,
             locked_until_ms: None,
             every_seconds: None,
@@ -251,12 +251,12 @@ pub(crate) async fn plan(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<Res
             ROWS_AT_ONCE,
         )
         .await?;
-        let makes_room = |it: &DiffEntry| match (&it.from, &it.to) {
+        let frees_quota = |it: &DiffEntry| match (&it.from, &it.to) {
             (Some(old), Some(new)) => before.progress.shrinks_first && old.size < new.size,
             (_, new) => new.is_some(),
         };
         let (mut first, others): (Vec<_>, Vec<_>) =
-            written.entries.into_iter().partition(makes_room);
+            written.entries.into_iter().partition(frees_quota);
         first.retain(|it| it.from.is_some() || !restore.keep_new);
         let (rows, writes) = match before.progress.is_deleting {
             true => (first.len() as u64, first),

@@ -1,4 +1,9 @@
-//! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for the further steps.
+//! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for
+//! the further steps.
+//!
+//! A *cut* is a numbered, consistent state of a bucket, and a snapshot is a cut with a name. A
+//! history *window* keeps a cut for each recent second with writes. A *schedule* takes snapshots
+//! periodically.
 
 use holdfast_macros::boxed;
 
@@ -6,7 +11,7 @@ use holdfast_model::history::settings::check_lock_end;
 
 use super::cuts::{self, Cut};
 use super::histories::{HistoryRow, has_uncut_changes};
-use super::named::{self, Named};
+use super::named::{self, NewSnapshotRow};
 use super::{HistoryError, NewSnapshot, Schedule};
 use crate::buckets;
 use crate::engine::apply::Apply;
@@ -52,7 +57,7 @@ impl Apply for NewSnapshot {
             let cut = cuts::insert(tx, &mut history).await?;
             let (name, locked_until_ms, regions) =
                 (&self.name, self.locked_until_ms, &self.regions);
-            if !(Named {
+            if !(NewSnapshotRow {
                 name,
                 locked_until_ms,
                 every_seconds: None,
@@ -74,7 +79,8 @@ impl Apply for NewSnapshot {
     }
 }
 
-/// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while that is held.
+/// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while
+/// that is held.
 pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
     let found = buckets::queries::of_id(tx, bucket)
         .await?
@@ -149,7 +155,7 @@ async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<()> {
     let schedules = history.settings.schedules.clone();
     for schedule in &schedules {
         if !is_taken(tx, history.bucket, schedule).await? {
-            let named = Named {
+            let named = NewSnapshotRow {
                 name: &schedule.name_at(now_ms),
                 locked_until_ms: schedule.lock_seconds.map(|it| now_ms + it * 1000),
                 every_seconds: Some(schedule.every_seconds),

@@ -1,5 +1,9 @@
 //! Views: the objects of a bucket at a cut, including those that a fork inherits.
 //!
+//! A *cut* is a numbered, consistent state of a bucket. The table `history` is an undo log: it
+//! saves a key's old state at the key's first change after a cut. A *fork* inherits the objects of
+//! a cut of its *base* bucket, and `fork_keys` lists the keys that it has taken over.
+//!
 //! A view is a stack of layers: the bucket, its base if it is a fork, and so on. A layer's own
 //! objects and its `fork_keys` hide the objects of lower layers. Every function here must run in a
 //! database snapshot.
@@ -136,6 +140,8 @@ impl View {
     /// Returns the objects of these keys. Each has the `bucket` of its layer.
     pub(crate) async fn objects(&self, tx: &mut Tx<'_>, keys: &[Vec<u8>]) -> Result<Objects> {
         const KEY: &[Column] = &[Column::Bytes("wanted")];
+        /// Builds the SQLite and the PostgreSQL statement that look up one row of `$table` for each
+        /// listed key.
         macro_rules! of_each_key {
             ($columns:expr, $table:literal, $which:expr, $also:expr) => {
                 [
@@ -250,11 +256,11 @@ impl View {
                 bounds.push(reads.add(Statement::new(sql, values![layer.bucket.0, from, rows])));
             }
         }
-        let (mut found, mut least) = (tx.fetch_batch(&reads).await?, end.to_vec());
+        let (mut found, mut min) = (tx.fetch_batch(&reads).await?, end.to_vec());
         for row in bounds.into_iter().filter_map(|bound| found.row(bound)) {
-            least = least.min(row.bytes(0)?);
+            min = min.min(row.bytes(0)?);
         }
-        Ok(least)
+        Ok(min)
     }
 
     /// Returns the objects from `from` up to `until`, which must be the [`Self::bound`] for `rows`.
@@ -327,7 +333,7 @@ impl View {
                 objects.remove(&row.bytes(0)?);
             }
             for row in layer.objects.into_iter().flat_map(|it| rows.take(it)) {
-                let version = self.shown(read(&row)?);
+                let version = self.as_seen_in_view(read(&row)?);
                 objects.insert(version.key.clone(), version);
             }
         }
@@ -336,7 +342,7 @@ impl View {
 
     /// Strips the version id and the lock, which a view does not have, and the ACL of an inherited
     /// object.
-    fn shown(&self, mut version: Version) -> Version {
+    fn as_seen_in_view(&self, mut version: Version) -> Version {
         if version.bucket != self.bucket() {
             version.attributes.access = None;
         }

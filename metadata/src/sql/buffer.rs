@@ -32,7 +32,8 @@ pub(crate) const SHOW_WARNINGS: &str = "SET LOCAL client_min_messages = warning;
 /// dozen.
 const MAX_PREPARED: usize = 128;
 
-/// The definitions of the buffered statements that one connection has prepared. Each is named after its index.
+/// The definitions of the buffered statements that one connection has prepared. Each is named after
+/// its index.
 #[derive(Default)]
 pub(crate) struct PreparedWrites(Vec<String>);
 
@@ -78,7 +79,8 @@ impl<'c> Tx<'c> {
             .is_some_and(|it| !it.pending.is_empty())
     }
 
-    /// Buffers the writes as one statement, if this transaction has a buffer and no count is needed from the server.
+    /// Buffers the writes as one statement, if this transaction has a buffer and no count is needed
+    /// from the server.
     pub(super) fn try_buffer(&mut self, writes: &[Statement<'_>]) -> bool {
         let is_known = |it: &Statement<'_>| !it.is_counted || it.expected.is_some();
         let Some(buffer) = &mut self.buffer else {
@@ -127,6 +129,7 @@ impl<'c> Tx<'c> {
 }
 
 impl WriteBuffer<'_> {
+    /// Sends one message with the buffered writes, a `PREPARE` for each new one, and `commit`.
     async fn send(
         &mut self,
         connection: &mut PgConnection,
@@ -170,8 +173,8 @@ impl Buffered {
         let mut checks = String::from("true");
         for (number, write) in writes.iter().enumerate() {
             let is_trusted = mutant::active(Mutant::TrustAssumedCounts);
-            if let Some((least, most)) = write.expected.filter(|_| !is_trusted) {
-                values.extend([Value::from(least), Value::from(most)]);
+            if let Some((min, max)) = write.expected.filter(|_| !is_trusted) {
+                values.extend([Value::from(min), Value::from(max)]);
                 write_check(&mut checks, number, write, &mut values);
             }
         }
@@ -200,26 +203,26 @@ fn write_check(
     write: &Statement<'_>,
     values: &mut Vec<Value<'_>>,
 ) {
-    let (least, most) = (values.len() - 1, values.len());
+    let (min, max) = (values.len() - 1, values.len());
     let _ = match (write.id_column, &write.values[..]) {
         (Some(id), [Value::Array(members), ..]) => {
             values.push(Value::from(members.len()));
             write!(
                 sql,
-                " AND NOT EXISTS (SELECT 1 FROM write_{number} GROUP BY {id} HAVING COUNT(*) NOT BETWEEN ${least} AND ${most}) \
-                 AND (${least} = 0 OR (SELECT COUNT(DISTINCT {id}) FROM write_{number}) = ${})",
+                " AND NOT EXISTS (SELECT 1 FROM write_{number} GROUP BY {id} HAVING COUNT(*) NOT BETWEEN ${min} AND ${max}) \
+                 AND (${min} = 0 OR (SELECT COUNT(DISTINCT {id}) FROM write_{number}) = ${})",
                 values.len()
             )
         }
         _ => write!(
             sql,
-            " AND (SELECT COUNT(*) FROM write_{number}) BETWEEN ${least} AND ${most}"
+            " AND (SELECT COUNT(*) FROM write_{number}) BETWEEN ${min} AND ${max}"
         ),
     };
 }
 
-/// PostgreSQL logs the text of a message that fails, and a buffered write has its values in that text. A wrapped key in a
-/// log would outlive its object and the rotation of its master key.
+/// PostgreSQL logs the text of a message that fails, and a buffered write has its values in that
+/// text. A wrapped key in a log would outlive its object and the rotation of its master key.
 fn has_key_material(write: &Statement<'_>) -> bool {
     let count = |text| write.sql.matches(text).count();
     count("wrapped_key") > count("wrapped_key = NULL") || write.values.iter().any(describes_key)

@@ -1,5 +1,7 @@
 //! Lifecycle: the rules, the versions and uploads that are due, and the walk that sets the due
 //! times of rows older than the rules.
+//!
+//! Each version and upload has a *due time*, at which the lifecycle worker applies the rules to it.
 
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use uuid::Uuid;
 
 use super::queries;
 use crate::buckets;
-use crate::buckets::lifecycle::commands::examine::{ExamineUpload, ExamineVersion};
+use crate::buckets::lifecycle::commands::apply_rules::{ApplyToUpload, ApplyToVersion};
 use crate::buckets::lifecycle::commands::rules::{SETTING, SetLifecycle};
 use crate::buckets::lifecycle::commands::walk::WalkLifecycle;
 use crate::buckets::lifecycle::{
@@ -73,7 +75,7 @@ impl Metadata {
     pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleOutcome> {
         match due.subject {
             LifecycleSubject::Version => {
-                self.run(ExamineVersion {
+                self.run(ApplyToVersion {
                     bucket: due.bucket,
                     key: due.key,
                     uid: due.id,
@@ -81,7 +83,7 @@ impl Metadata {
                 .await
             }
             LifecycleSubject::Upload => {
-                self.run(ExamineUpload {
+                self.run(ApplyToUpload {
                     bucket: due.bucket,
                     key: due.key,
                     id: due.id,

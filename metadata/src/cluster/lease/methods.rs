@@ -1,4 +1,6 @@
-//! Leases of workers: see [`crate::cluster::lease`].
+//! The handle's methods for leases. A *lease* is a time-limited right of one process to run a
+//! background task. Its *generation* rises with each new holder. A *fence* carries that generation
+//! with each command, so that a former holder can change nothing. See [`crate::cluster::lease`].
 
 use futures::future::BoxFuture;
 use holdfast_macros::boxed;
@@ -65,14 +67,14 @@ impl Metadata {
     /// that is long enough for a killed process to disappear.
     pub fn serve_alone(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
         Box::pin(async {
-            let alone = self.inner.engine.serve(Sharing::Alone).await?;
-            if alone.is_some()
+            let guard = self.inner.engine.serve(Sharing::Exclusive).await?;
+            if guard.is_some()
                 && let Err(error) = self.end_leases_of(None).await
             {
                 tracing::warn!(%error, "can't release the previous server's leases: background work starts when \
                      they expire");
             }
-            Ok(alone)
+            Ok(guard)
         })
     }
 
@@ -82,7 +84,7 @@ impl Metadata {
     /// # Errors
     /// `InUse` if a standalone server is running.
     pub fn serve_together(&self) -> BoxFuture<'_, Result<Option<SoleServer>, OpenError>> {
-        Box::pin(self.inner.engine.serve(Sharing::Together))
+        Box::pin(self.inner.engine.serve(Sharing::Shared))
     }
 
     /// Runs a command that does not depend on this handle's lease or cached context.

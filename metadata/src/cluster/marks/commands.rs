@@ -1,6 +1,11 @@
 //! Changes to the epoch and to the drives' mark records. The database and the drives both record
 //! these numbers, to detect that either was rolled back.
 //!
+//! A *mark* is the epoch, which rises with each restore, plus a counter for each drive. The
+//! database *issues* a counter, and it is *acknowledged* once the drive has stored it. The *claim*
+//! says whether the drives belong to this database. After a restore or rollback, the database is in
+//! the *reconcile* state: nothing is deleted until an operator has compared it with the drives.
+//!
 //! The caller decides from earlier reads, and the database may have changed or been rolled back
 //! since. Each command therefore checks the caller's assumptions in its own transaction, and does
 //! nothing if they no longer hold. All commands are idempotent.
@@ -146,7 +151,8 @@ pub async fn note_rollback(tx: &mut Tx<'_>, drive: DriveId, mark: Mark) -> Resul
     Ok(true)
 }
 
-/// Enters the reconcile state because acknowledged commits are missing, unless another process has done so.
+/// Enters the reconcile state because acknowledged commits are missing, unless another process has
+/// done so.
 pub(crate) async fn note_lost_commits(tx: &mut Tx<'_>) -> Result<()> {
     let sql = "SELECT value FROM meta WHERE name = $1 FOR UPDATE";
     let row = tx.fetch_one(sql, values![EPOCH_ROW]).await?;

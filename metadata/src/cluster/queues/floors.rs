@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::time_floors::{Sighting, TimeFloorTracker};
+use super::time_floors::{TimeFloorTracker, TimeObservation};
 use crate::error::Result;
 use crate::sql::Row;
 
@@ -27,7 +27,8 @@ pub(crate) use history;
 /// The floors return to 0 this often, in case an operator has changed a queue or its sequence.
 const LIFETIME: Duration = Duration::from_secs(600);
 
-/// The columns of an [`Observation`]. `age` counts from the next unused transaction id, which is read after the sequences.
+/// The columns of an [`Observation`]. `age` counts from the next unused transaction id, which is
+/// read after the sequences.
 pub(super) const COLUMNS: &str = concat!(
     "\
     (SELECT MIN(transaction_id) FROM changes WHERE transaction_id >= changes_floor), \
@@ -69,7 +70,7 @@ pub(crate) struct Observation {
     first: Floors,
     oldest_running: u64,
     drawn: SequenceValues,
-    times: Sighting,
+    times: TimeObservation,
 }
 
 /// The floors of one process.
@@ -79,7 +80,9 @@ pub(crate) struct FloorTracker {
     pub(crate) times: TimeFloorTracker,
     /// Sequence values whose transactions have all ended.
     settled: SequenceValues,
+    /// Newer sequence values, which become `settled` once their transactions have ended.
     unsettled: SequenceValues,
+    /// When the floors were last reset to 0.
     since: Option<Instant>,
 }
 
@@ -100,15 +103,17 @@ impl Observation {
                 usage_deltas: row.number(6)?,
                 next_transaction: row.number(7)?,
             },
-            times: Sighting::read(&row.without(9))?,
+            times: TimeObservation::read(&row.without(9))?,
         })
     }
 }
 
 impl FloorTracker {
-    pub(crate) fn advance(&mut self, seen: &Observation) {
-        let (now, before) = (seen.drawn, self.unsettled);
-        let history = seen.first.history;
+    /// Raises the floors after a poll. A floor stays below every position at which a running
+    /// transaction could still insert a row.
+    pub(crate) fn advance(&mut self, observation: &Observation) {
+        let (now, before) = (observation.drawn, self.unsettled);
+        let history = observation.first.history;
         if history != self.floors.history
             || self.since.get_or_insert_with(Instant::now).elapsed() > LIFETIME
         {
@@ -116,15 +121,24 @@ impl FloorTracker {
             self.floors.history = history;
             return;
         }
-        self.times.advance(&seen.times, now.next_transaction);
-        if before.next_transaction <= seen.oldest_running {
+        self.times.advance(&observation.times, now.next_transaction);
+        if before.next_transaction <= observation.oldest_running {
             (self.settled, self.unsettled) = (before, now);
         }
         self.floors = Floors {
-            changes: seen.first.changes.min(seen.oldest_running),
-            journal_queue: seen.first.journal_queue.min(seen.oldest_running),
-            changed_blobs: seen.first.changed_blobs.min(self.settled.changed_blobs),
-            usage_deltas: seen.first.usage_deltas.min(self.settled.usage_deltas),
+            changes: observation.first.changes.min(observation.oldest_running),
+            journal_queue: observation
+                .first
+                .journal_queue
+                .min(observation.oldest_running),
+            changed_blobs: observation
+                .first
+                .changed_blobs
+                .min(self.settled.changed_blobs),
+            usage_deltas: observation
+                .first
+                .usage_deltas
+                .min(self.settled.usage_deltas),
             history,
         };
     }

@@ -1,5 +1,7 @@
 //! Lets only one command per key go to the database at a time.
 //!
+//! A command's *turn* is the time for which it is at the front of its key's queue.
+//!
 //! Other commands would only wait there for the key's lock, each occupying a connection. The
 //! database's locks still decide the order between processes, so a collision of two keys' hashes
 //! costs only time.
@@ -145,7 +147,8 @@ mod tests {
 
     use super::{KeyQueues, MetadataError};
 
-    /// Sends 200 writes at twice the key's capacity. Returns how many were stored, and how many refused.
+    /// Sends 200 writes at twice the key's capacity. Returns how many were stored, and how many
+    /// refused.
     async fn overload(client_timeout: Duration) -> (usize, usize) {
         let queues = &KeyQueues::default();
         let writes = (0..200).map(|number| async move {

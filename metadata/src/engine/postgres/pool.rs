@@ -7,6 +7,9 @@
 //!
 //! If the server has too few connections for all pools, each shrinks to its
 //! [share](Pool::set_share).
+//!
+//! A *loan* is one use of a connection. A connection is *silent* if the network drops its packets
+//! without an error. Its backend on the server is then an *orphan*, which must be terminated.
 
 pub(crate) mod loans;
 
@@ -26,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::BEGIN_SNAPSHOT;
-use super::leader::hosts::PATIENCE;
+use super::leader::hosts::RESPONSE_TIMEOUT;
 use super::queues::QueuePlace;
 use crate::config::postgres_url;
 use crate::engine::DEADLINE;
@@ -69,7 +72,8 @@ struct Open {
     used: Instant,
 }
 
-/// A borrowed connection. If it is dropped, its pending responses are awaited in the background before it is reused.
+/// A borrowed connection. If it is dropped, its pending responses are awaited in the background
+/// before it is reused.
 pub(crate) struct Pooled {
     /// `None` only while it is being returned.
     borrowed: Option<(Open, Ticket)>,
@@ -151,7 +155,8 @@ impl Pool {
         opening.await.map_err(|_| sqlx::Error::PoolClosed)?
     }
 
-    /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to each query's future.
+    /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to
+    /// each query's future.
     fn connect(&self) -> BoxFuture<'_, Result<Option<Open>, sqlx::Error>> {
         Box::pin(async move {
             let connecting = postgres_url::connect(&self.options);
@@ -230,7 +235,8 @@ impl Pool {
         Ok(())
     }
 
-    /// Limits the pool to `share` connections. Borrowed ones beyond it are closed soon after they return.
+    /// Limits the pool to `share` connections. Borrowed ones beyond it are closed soon after they
+    /// return.
     pub(super) fn set_share(&self, share: u32) {
         self.state.lock().excess = self.size.saturating_sub(share);
         self.withhold_excess();
@@ -313,7 +319,7 @@ impl Open {
     }
 
     async fn close(self) {
-        let _ = timeout(PATIENCE, self.connection.close()).await;
+        let _ = timeout(RESPONSE_TIMEOUT, self.connection.close()).await;
     }
 }
 
@@ -344,7 +350,8 @@ impl Pooled {
         ticket.pool.state.lock().loans.end(ticket.loan);
     }
 
-    /// Begins a transaction that reads one snapshot, and is rolled back when the connection is dropped. Can be cancelled.
+    /// Begins a transaction that reads one snapshot, and is rolled back when the connection is
+    /// dropped. Can be cancelled.
     pub(super) async fn begin_snapshot(&mut self) -> Result<(), sqlx::Error> {
         self.cleanup = Cleanup::RollBack;
         sqlx::raw_sql(BEGIN_SNAPSHOT)
@@ -367,7 +374,8 @@ impl Pooled {
         }
     }
 
-    /// Returns a connection that has received all its responses, and is in no transaction other than a snapshot.
+    /// Returns a connection that has received all its responses, and is in no transaction other
+    /// than a snapshot.
     pub(crate) fn give_back(mut self) {
         if self.cleanup != Cleanup::RollBack
             && let Some((open, ticket)) = self.borrowed.take()

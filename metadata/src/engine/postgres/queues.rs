@@ -1,9 +1,10 @@
 //! The queues in which clients wait for a connection to the leader: one for queries and one for
 //! commands.
 //!
-//! Each queue may use three quarters of the pool. Writes that wait for locks therefore leave
-//! connections for reads. The process's own work bypasses both queues, and never waits behind more
-//! than half a pool of clients.
+//! Each queue may use three quarters of the pool, its *slots*. A *hold* is the time for which one
+//! client uses a slot. Writes that wait for locks therefore leave connections for reads. The
+//! process's own work bypasses both queues, and never waits behind more than half a pool of
+//! clients.
 //!
 //! A long queue serves only clients that are about to time out. Each queue therefore estimates its
 //! wait, and the gateway refuses new requests while the estimate is too long. A request that was
@@ -95,7 +96,8 @@ impl ClientQueue {
         self.backlog.lock().waiting > 0
     }
 
-    /// Whether a new request would get a slot soon enough. `in_sets` further requests wait in sets, which have one place each.
+    /// Whether a new request would get a slot soon enough. `in_sets` further requests wait in sets,
+    /// which have one place each.
     pub(super) fn admits(&self, in_sets: u32) -> bool {
         let mut backlog = self.backlog.lock();
         backlog.in_sets = in_sets;
@@ -115,7 +117,8 @@ impl Drop for QueuePlace {
 
 impl Backlog {
     fn new(slots: u32) -> Self {
-        // The first hold of each slot includes a handshake, and must not count as an overload by itself.
+        // The first hold of each slot includes a handshake, and must not count as an overload by
+        // itself.
         let holds = vec![Duration::ZERO; slots as usize].into();
         Self {
             slots,
@@ -142,6 +145,8 @@ impl Backlog {
         self.holds.push_back(hold);
     }
 
+    /// Whether a new request may join the queue. The tolerated wait is longer in a burst, and
+    /// shorter after a recent refusal.
     fn admits(&mut self, now: Instant) -> bool {
         let is_overloaded = self
             .last_refusal

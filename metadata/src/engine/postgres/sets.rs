@@ -1,5 +1,7 @@
 //! Gathers concurrent commands into sets, each of which is one transaction (`sql/set.rs`).
 //!
+//! A set's *members* are its commands. A few *slots* limit how many sets run at once.
+//!
 //! No command waits for others to arrive. A set accepts members while it waits for a slot and then
 //! for a connection, so its size follows the load. If a set is rolled back, its members are retried
 //! individually. If specific members caused the rollback, they drop out and the rest are retried
@@ -93,7 +95,8 @@ impl Sets {
 }
 
 impl SetQueue {
-    /// Adds the member to the oldest set that has space and lacks its key. Returns that set, and whether it is new.
+    /// Adds the member to the oldest set that has space and lacks its key. Returns that set, and
+    /// whether it is new.
     fn join(&self, entry: Entry) -> (Arc<OpenSet>, bool) {
         let mut open = self.open.lock();
         let known = open.iter().find(|set| {
@@ -155,8 +158,8 @@ impl Shared {
             return returned.ok();
         }
         // A member can leave only while its set is open.
-        let left = set.members.lock().extract_if(.., |it| it.key == key).next();
-        match left {
+        let leaving = set.members.lock().extract_if(.., |it| it.key == key).next();
+        match leaving {
             Some(entry) => Some((entry.job, None)),
             None => returned.await.ok(),
         }
@@ -177,6 +180,8 @@ impl Shared {
         }
     }
 
+    /// Closes the set once it has a connection, and runs it until no member drops out, at most
+    /// [`ROUNDS`] times.
     async fn run_set(&self, queue: &SetQueue, set: &Arc<OpenSet>) {
         let (mut members, mut afterwards) = (Vec::new(), Vec::new());
         let (mut deadline, mut outcome) = (Instant::now() + DEADLINE, None);

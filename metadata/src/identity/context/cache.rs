@@ -1,8 +1,11 @@
 //! Request contexts that were read from PostgreSQL's leader, and the requests that rely on them.
 //!
-//! A cached context is only a guess. A request that takes one holds an [`Assumption`], and its first statement
-//! reads the generation too. Until that has confirmed the guess, the request gets no rows and commits nothing.
-//! See `docs/internals/adr/0016-cached-request-contexts.md`.
+//! A request's *context* is everything needed to authorize it: the caller with its policies, and
+//! the bucket with its settings. The *generation* is a token that every change of those replaces.
+//!
+//! A cached context is only a guess. A request that takes one holds an [`Assumption`], and its
+//! first statement reads the generation too. Until that has confirmed the guess, the request gets
+//! no rows and commits nothing. See `docs/internals/adr/0016-cached-request-contexts.md`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,8 +34,8 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(1);
 pub enum CacheUse {
     /// Any. The request does nothing before its first statement.
     Any,
-    /// Only those confirmed in the last 250 ms. The request writes bytes to drives before its first statement,
-    /// and commands that change how bytes are written wait that long before they return.
+    /// Only those confirmed in the last 250 ms. The request writes bytes to drives before its first
+    /// statement, and commands that change how bytes are written wait that long before they return.
     Recent,
 }
 
@@ -60,7 +63,7 @@ impl ContextCache {
 
     /// Waits while half the pool is loading contexts. One of those loads may fetch the context that
     /// the caller needs.
-    pub(crate) async fn turn_to_load(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn load_permit(&self) -> Option<SemaphorePermit<'_>> {
         timeout(MAX_LOAD_WAIT, self.loads.acquire())
             .await
             .ok()?

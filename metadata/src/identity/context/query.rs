@@ -1,7 +1,12 @@
-//! Reads a request's context in one statement, and so from one state. A fork needs a second one for its bases.
+//! Reads a request's context in one statement, and so from one state. A fork of a bucket needs a
+//! second one for the policies of its base buckets.
 //!
-//! The statement is a union of rows `(part, a, b, c, d, n)`, where `part` says what the other columns hold. The row of
-//! the part `bucket` also has the bucket's own columns.
+//! A request's *context* is everything needed to authorize it: the caller with its policies, and
+//! the bucket with its settings. The *generation* is a token that every change of those replaces. A
+//! key's *limit* is a policy that caps its rights.
+//!
+//! The statement is a union of rows `(part, a, b, c, d, n)`, where `part` says what the other
+//! columns hold. The row of the part `bucket` also has the bucket's own columns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -207,10 +212,10 @@ impl Parts {
         // PostgreSQL refuses text with U+0000, which no name has.
         let [caller, bucket] =
             [caller, bucket].map(|name| name.filter(|name| !name.contains('\0')));
-        let places = bucket.map(place_prefix);
+        let backup_prefix = bucket.map(place_prefix);
         let mut parts = Self::default();
         for row in tx
-            .fetch(sql, values![caller, bucket, places.as_deref()])
+            .fetch(sql, values![caller, bucket, backup_prefix.as_deref()])
             .await?
         {
             parts.add(&row.text(0)?, row.without(1))?;
@@ -246,6 +251,7 @@ impl Parts {
         Ok(())
     }
 
+    /// Builds the caller from the key's rows. Returns `None` if there is no such key.
     fn caller(
         &self,
         access_key: &str,

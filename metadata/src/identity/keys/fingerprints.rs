@@ -1,7 +1,9 @@
-//! The stored fingerprints of the root key and of former root keys.
+//! The stored *fingerprints* (hashes of the secret) of the root key and of former root keys. They
+//! let a process recognise its root key without storing the secret.
 //!
-//! Every row reaches the drives through the journal, so none may hold a fast hash of a secret. Releases up to 0.23 stored
-//! those, and can't compare any other. They are converted when the upgrade is finished.
+//! Every row reaches the drives through the journal, so none may hold a fast hash of a secret.
+//! Releases up to 0.23 stored those, and can't compare any other. They are converted when the
+//! upgrade is finished.
 
 use holdfast_sealing::Fingerprint;
 
@@ -27,7 +29,8 @@ pub(crate) async fn stored_form(
     })
 }
 
-/// The fingerprints of former root keys. The row's lock orders processes that start at the same moment.
+/// The fingerprints of former root keys. The row's lock orders processes that start at the same
+/// moment.
 pub(crate) async fn lock_retired(tx: &mut Tx<'_>) -> Result<Vec<String>> {
     let sql = "INSERT INTO settings (name, value) VALUES ($1, '[]') \
                ON CONFLICT (name) DO UPDATE SET value = settings.value";
@@ -45,7 +48,7 @@ pub(crate) async fn write_retired(tx: &mut Tx<'_>, retired: &[String]) -> Result
     settings::commands::put_setting(tx, RETIRED.to_owned(), json(&retired)?).await
 }
 
-/// Whether [`slow_down`] has anything to do.
+/// Whether [`harden`] has anything to do.
 pub(crate) async fn has_fast(tx: &mut Tx<'_>) -> Result<bool> {
     let sql = "SELECT 1 FROM access_keys WHERE root_fingerprint NOT LIKE 'argon2id:%' \
                UNION ALL SELECT 1 FROM console_records WHERE owner LIKE '% ________________' LIMIT 1";
@@ -55,7 +58,7 @@ pub(crate) async fn has_fast(tx: &mut Tx<'_>) -> Result<bool> {
 
 /// Converts the fast fingerprints to slow ones, and removes the fingerprints from the `owner` of
 /// the console's links and jobs.
-pub(crate) async fn slow_down(tx: &mut Tx<'_>) -> Result<()> {
+pub(crate) async fn harden(tx: &mut Tx<'_>) -> Result<()> {
     overwrite_deleted(tx, "PRAGMA secure_delete = ON").await?;
     let mut retired = lock_retired(tx).await?;
     for at in 0..retired.len() {

@@ -1,4 +1,7 @@
 //! The encryption of the secrets of access keys.
+//!
+//! To *seal* a secret is to encrypt it with a master key. A *fingerprint* is a hash of the root
+//! key's secret. Older releases stored fast hashes, which are replaced by slow ones.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +12,7 @@ use holdfast_sealing::Keyring;
 use crate::cluster::master_keys::wrapping_key::{self, confirm_shared};
 use crate::error::Result;
 use crate::handle::{Metadata, run_command, run_query};
-use crate::identity::keys::fingerprints::{self, slow_down};
+use crate::identity::keys::fingerprints::{self, harden};
 use crate::identity::secrets::resealing::{self, reseal};
 use crate::identity::{SecretsReport, keys};
 use crate::links::registry;
@@ -17,19 +20,21 @@ use crate::model::AccessKey;
 
 /// Secrets of access keys.
 impl Metadata {
-    /// Gives this handle and all its clones the master keys of the process. Only the first call counts.
+    /// Gives this handle and all its clones the master keys of the process. Only the first call
+    /// counts.
     pub fn use_keyring(&self, keyring: Keyring) {
         self.inner.secrets.keyring.get_or_init(|| keyring);
     }
 
-    /// Names the root key that the process was started with. While it is the current one, it works without any
-    /// master key. Only the first call counts.
+    /// Names the root key that the process was started with. While it is the current one, it works
+    /// without any master key. Only the first call counts.
     pub fn use_root_key(&self, root: AccessKey) {
         self.inner.secrets.own_root.get_or_init(|| root);
     }
 
-    /// Until [`Metadata::set_root_key`] succeeds, accepts requests with the key of [`Metadata::use_root_key`], and none with the
-    /// `recorded` keys or their sessions. For a read-only store with one process, before its first request.
+    /// Until [`Metadata::set_root_key`] succeeds, accepts requests with the key of
+    /// [`Metadata::use_root_key`], and none with the `recorded` keys or their sessions. For a
+    /// read-only store with one process, before its first request.
     pub fn replace_root_keys_in_memory(&self, recorded: Vec<String>) {
         *self.inner.secrets.replaced_roots.write() = Some(recorded);
     }
@@ -50,7 +55,7 @@ impl Metadata {
     /// `Secret` if it can't be decrypted.
     #[boxed]
     pub async fn key_secret(&self, access_key: &str) -> Result<Option<String>> {
-        let row = run_query!(self.reader(Lookup), keys::one(access_key))?;
+        let row = run_query!(self.reader(Lookup), keys::find_row(access_key))?;
         let secret = row.map(|row| self.inner.secrets.open(access_key, &row.secret));
         Ok(secret.transpose()?)
     }
@@ -65,7 +70,7 @@ impl Metadata {
     pub async fn reseal_secrets(&self) -> Result<u64> {
         let secrets = Arc::clone(&self.inner.secrets);
         if !secrets.are_fingerprints_slow.load(Ordering::Relaxed) {
-            let is_done = self.slow_down_fingerprints().await?;
+            let is_done = self.harden_fingerprints().await?;
             (secrets.are_fingerprints_slow).store(is_done, Ordering::Relaxed);
         }
         let Ok(to) = secrets.wrapping() else {
@@ -81,18 +86,18 @@ impl Metadata {
 
     /// Runs one step of removing the fast hashes of secrets that older releases stored. Returns
     /// whether none is left.
-    async fn slow_down_fingerprints(&self) -> Result<bool> {
+    async fn harden_fingerprints(&self) -> Result<bool> {
         if !self.is_upgraded().await? {
             return Ok(false);
         }
         if run_query!(self.reader, fingerprints::has_fast())? {
-            run_command!(self, slow_down())?;
+            run_command!(self, harden())?;
         }
         if self.setting(fingerprints::IN_JOURNAL).await?.as_deref() != Some("1") {
             return Ok(true);
         }
-        // Wait for an image that this process took. An earlier process may have stopped before it
-        // removed the older files.
+        // Wait for a new base image of the journal that this process took. An earlier process may
+        // have stopped before it removed the older files.
         let secrets = &self.inner.secrets;
         let since_ms = *secrets.image_wanted_ms.get_or_init(|| self.now_ms());
         if (self.journal_status()).is_some_and(|it| it.image_ms <= Some(since_ms)) {

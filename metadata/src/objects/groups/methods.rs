@@ -1,4 +1,6 @@
-//! Atomic groups: see [`crate::objects::groups`].
+//! The handle's methods for atomic groups. An atomic *group* is a set of writes that become visible
+//! together. Until its commit, the writes are *staged*: stored but invisible. See
+//! [`crate::objects::groups`].
 
 use holdfast_macros::boxed;
 use uuid::Uuid;
@@ -70,8 +72,8 @@ impl Metadata {
     /// Publishes all writes of a group, and returns them by key.
     ///
     /// # Errors
-    /// `NoSuchBucket`, `NoSuchGroup`, `OutcomeUnknown`. After `GroupWrite`, `OverQuota`, `SourceChanged` and `Fenced`
-    /// nothing is published, and the group is still open.
+    /// `NoSuchBucket`, `NoSuchGroup`, `OutcomeUnknown`. After `GroupWrite`, `OverQuota`,
+    /// `SourceChanged` and `Fenced` nothing is published, and the group is still open.
     #[boxed]
     pub async fn commit_group(&self, commit: CommitGroup) -> Result<Vec<GroupWrite>> {
         self.run(commit).await

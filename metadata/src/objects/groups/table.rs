@@ -1,5 +1,9 @@
 //! The staged writes of atomic groups. See [`crate::objects::groups`].
 //!
+//! An atomic *group* is a set of writes that become visible together. Until its commit, the writes
+//! are *staged*: stored but invisible. A group is stored as a multipart upload, with one part per
+//! write.
+//!
 //! - A group has one write per key. A later write replaces the earlier one, so that clients can
 //!   retry.
 //! - Rows change only while the group is open, under its upload's shared lock.
@@ -140,7 +144,8 @@ pub(crate) async fn group(tx: &mut Tx<'_>, bucket: &str, id: &Uuid) -> Result<Gr
     })
 }
 
-/// Removes up to `limit` writes of the groups among the first `limit` uploads that ended in `state` by `before_ms`.
+/// Removes up to `limit` writes of the groups among the first `limit` uploads that ended in `state`
+/// by `before_ms`.
 pub(crate) async fn forget(
     tx: &mut Tx<'_>,
     state: &str,

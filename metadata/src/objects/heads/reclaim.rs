@@ -1,6 +1,10 @@
 //! Reclaims the heads of deleted keys. Each round raises the sequence floor, waits, and then
 //! processes the keys that were queued before the floor was raised.
 //!
+//! A key's *head* is its row in `heads`, which serves as its lock and counts its changes (its
+//! *sequence*). A new head starts above a store-wide *floor*, so a key's sequence never decreases
+//! although its head was deleted.
+//!
 //! A writer reads the floor in the statement that creates the head, before it waits for the row.
 //! The wait between raising the floor and deleting outlasts every such statement, so no writer
 //! starts at a sequence below a deleted head. See `heads.rs` and ADR 22.
@@ -16,8 +20,8 @@ use crate::sql::{Reads, Tx};
 /// Far longer than a statement may run (30 s), and than a clock is expected to go back.
 const WAIT_MS: u64 = 3_600_000;
 
-/// How much a round raises the floor. A key with more changes needs more rounds. At one round an hour, a sequence of
-/// 63 bits lasts for millions of years.
+/// How much a round raises the floor. A key with more changes needs more rounds. At one round an
+/// hour, a sequence of 63 bits lasts for millions of years.
 const FLOOR_STEP: u64 = 1 << 24;
 
 /// Runs one step, on up to `limit` keys from the queue and up to `limit` keys from the backfill.
@@ -32,14 +36,14 @@ impl Apply for ReclaimHeads {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
         let backfilled = heads::backfill(tx, self.limit).await?;
-        let mut reclaimed = self.work_off_queue(tx).await?;
+        let mut reclaimed = self.process_queue(tx).await?;
         reclaimed.examined += backfilled;
         Ok(reclaimed)
     }
 }
 
 impl ReclaimHeads {
-    async fn work_off_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
+    async fn process_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed> {
         let Some(oldest_ms) = heads::oldest_queued_ms(tx).await? else {
             return Ok(Reclaimed::default());
         };
@@ -54,6 +58,7 @@ impl ReclaimHeads {
         Ok(Reclaimed::default())
     }
 
+    /// Deletes the unused heads at or below `floor`, and queues the other keys again.
     async fn delete(&self, tx: &mut Tx<'_>, floor: Floor) -> Result<Reclaimed> {
         let keys = heads::queued(tx, floor.raised_ms, self.limit).await?;
         if keys.is_empty() {

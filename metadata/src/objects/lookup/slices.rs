@@ -1,6 +1,10 @@
 //! Reads the slices (byte ranges of blobs) that make up a range of a version. Only the rows that
 //! overlap the range are read, regardless of the number of parts.
 //!
+//! A *blob* is the stored bytes of one PUT or part. A *placement* records which drives hold a
+//! blob's fragments in one region. A *packed* placement lists its drives by their 4-byte numbers,
+//! as stored in its row.
+//!
 //! A version's slices are contiguous from its first byte to its last. Each slice is checked against
 //! its neighbours, so that a corrupt length or offset causes an error instead of returning wrong
 //! bytes.
@@ -127,7 +131,8 @@ pub async fn count_slices(tx: &mut Tx<'_>, uid: Uuid, range: Range<u64>) -> Resu
         .await
 }
 
-/// Reads the newest placement in each region of the blobs that hold a range, for [`read_in_region`].
+/// Reads the newest placement in each region of the blobs that hold a range, for
+/// [`read_in_region`].
 pub(crate) fn in_all_regions<'v>(uid: &'v Uuid, range: &Range<u64>) -> Statement<'v> {
     Statement::new(
         concat!(
@@ -193,7 +198,7 @@ fn read(row: &Row, uid: &Uuid, region: &Region) -> Result<PackedSlice> {
         blob: (blob, row.number(4)?, placements::read(row, 5, &placed_in)?),
         seal: seal(row, 8)?,
     };
-    check_place(row, &slice).map_err(|what| {
+    check_adjacent(row, &slice).map_err(|what| {
         MetadataError::Corrupt(format!(
             "the slice at byte {} of version {uid} {what}",
             slice.start
@@ -203,7 +208,7 @@ fn read(row: &Row, uid: &Uuid, region: &Region) -> Result<PackedSlice> {
 }
 
 /// Checks that a slice adjoins its neighbours, whose bounds are in columns 12 and 13.
-fn check_place(row: &Row, slice: &PackedSlice) -> Result<(), String> {
+fn check_adjacent(row: &Row, slice: &PackedSlice) -> Result<(), String> {
     let column = |column: usize| {
         row.optional_number(column)
             .map_err(|error| error.to_string())

@@ -1,4 +1,6 @@
 //! Queries for the versions of a key and for the parts of a multipart object.
+//!
+//! A version's `uid` is unique in the store, and its *sequence* orders it within its key.
 
 use holdfast_metadata_macros::query;
 use uuid::Uuid;
@@ -214,7 +216,8 @@ pub async fn object_parts(
     rows.iter().map(read_part).collect()
 }
 
-/// The ETag and the checksums of the part that has exactly these bytes of a completed object, if they were recorded.
+/// The ETag and the checksums of the part that has exactly these bytes of a completed object, if
+/// they were recorded.
 #[query(lookup)]
 pub async fn part_digests(
     tx: &mut Tx<'_>,

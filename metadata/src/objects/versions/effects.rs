@@ -1,5 +1,11 @@
-//! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must be
-//! considered for each.
+//! The effects of each kind of change. Each effect is one exhaustive match, so that a new kind must
+//! be considered for each.
+//!
+//! The effects are on the key's rows, the undo log of snapshots, the change log, a running import,
+//! copies to regions, quotas and lifecycle. A key's *head* is its row in `heads`, which serves as
+//! its lock and counts its changes (its *sequence*). A *fallback* is an overwritten version that is
+//! kept until its replacement has reached the other regions. A region's *safe point* is the newest
+//! state of the bucket of which it has all objects.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -15,7 +21,7 @@ use crate::error::Result;
 use crate::imports::overrides;
 use crate::model::{Attributes, Bucket, ChangeEvent, Logged, Version, Versioning};
 use crate::objects::heads;
-use crate::regions::copying::table::Owed;
+use crate::regions::copying::table::CopyPlan;
 use crate::regions::destinations::Candidate;
 use crate::regions::{StoredBytes, Turn, copying, fallbacks};
 use crate::snapshots::undo_log;
@@ -88,7 +94,8 @@ impl KeyChange<'_> {
             // The visible object stays the same.
             Remove(..) | Update(_, Tags(..) | Acl(_)) | Inherit(_) | Reorder(_) => return None,
             Adopt(_, Position::NoncurrentSince(_)) => return None,
-            // Snapshots have no locks. They share the blobs that a transition re-encodes, so they show its class.
+            // Snapshots have no locks. They share the blobs that a transition re-encodes, so they
+            // show its class.
             Lock(..) | SourceLock(..) | Update(_, Class(..)) => return None,
             // An importing bucket has no history.
             Retract(_) | Hide(_) | Update(_, SourceTags(..)) => return None,
@@ -132,7 +139,8 @@ impl KeyChange<'_> {
             }
             // The change happened in another store, and must not be sent back there.
             Adopt(..) | Retract(_) | SourceLock(..) | Update(_, SourceTags(..)) => return None,
-            // Clients saw the inherited object before. An ACL takes no sequence, because the content is unchanged.
+            // Clients saw the inherited object before. An ACL takes no sequence, because the
+            // content is unchanged.
             Inherit(_) | Update(_, Acl(_)) => return None,
         };
         let Writing { bucket, key, head } = self.writing;
@@ -183,14 +191,16 @@ impl KeyChange<'_> {
         match self.kind {
             Remove(old, ..) | Retract(old) => (!old.is_current && tx.has_regions())
                 .then(|| copying::table::pass_age_to_next_version(bucket.id, key, &old.uid)),
-            // The command that attaches the slices queues their copies: only it knows where the bytes are.
+            // The command that attaches the slices queues their copies: only it knows where the
+            // bytes are.
             Write(..) | Adopt(..) | Inherit(_) => None,
             // The bytes stay. For updates, see `further_copies`.
             Hide(_) | Update(..) | Lock(..) | SourceLock(..) | Reorder(_) => None,
         }
     }
 
-    /// Ends the null version's fallbacks if they would bring back a deleted object or hide a newer one.
+    /// Ends the null version's fallbacks if they would bring back a deleted object or hide a newer
+    /// one.
     pub(super) fn end_fallbacks(&self, tx: &Tx<'_>) -> Option<Statement<'_>> {
         let Writing { bucket, key, .. } = self.writing;
         let ends = match self.kind {
@@ -239,15 +249,15 @@ impl KeyChange<'_> {
         match self.kind {
             Remove(old, ..) => {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
-                dating.one_less(tx, bucket.id, key, old).await
+                dating.after_removal(tx, bucket.id, key, old).await
             }
             Update(old, Tags(tags, ..)) => {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
-                dating.other_tags(tx, key, old, tags).await
+                dating.after_tag_change(tx, key, old, tags).await
             }
             Adopt(new, _) if bucket.lifecycle_generation != 0 && !bucket.mode.is_importing() => {
                 let dating = LifecycleSchedule::of(tx, bucket).await?;
-                let mut due = dating.one_more_noncurrent(tx, bucket.id, key);
+                let mut due = dating.after_new_noncurrent(tx, bucket.id, key);
                 due.push(rows::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
                 tx.fetch_in_turn(&due).await.map(drop)
             }
@@ -269,8 +279,8 @@ pub(super) fn further_copies(
     old: &Version,
     new: &Attributes,
     edit: Edit<'_>,
-) -> Option<(Owed, StoredBytes, Turn)> {
-    let (policies, written_ms, turn) = match edit {
+) -> Option<(CopyPlan, StoredBytes, Turn)> {
+    let (policies, written_ms, priority) = match edit {
         Tags(_, policies, _) => (policies, Some(old.last_modified_ms), Turn::Written),
         // An imported version counts as a new write, whatever its date.
         SourceTags(_, policies) => (policies, None, Turn::Written),
@@ -280,12 +290,13 @@ pub(super) fn further_copies(
         // No filter selects by ACL.
         Acl(_) => return None,
     };
-    let [before, mut owed] = [&old.attributes, new].map(|attributes| {
+    let [before, mut copy_plan] = [&old.attributes, new].map(|attributes| {
         let mut object = Candidate::new(&old.key, attributes, old.size);
         object.written_ms = written_ms;
         policies.owed(bucket, &object)
     });
-    owed.to
+    copy_plan
+        .to
         .retain(|to| before.to.iter().all(|it| it.region != to.region));
-    Some((owed, StoredBytes::Version(old.uid), turn))
+    Some((copy_plan, StoredBytes::Version(old.uid), priority))
 }

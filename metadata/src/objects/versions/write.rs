@@ -1,8 +1,11 @@
 //! The steps of every write to a key: lock the key, read its existing versions, insert the new
 //! version, and free the old version's bytes.
 //!
-//! The key's row in `heads` is the lock. It also assigns the sequence and Last-Modified, so neither
-//! depends on ids or on a clock that may go back.
+//! The key's row in `heads`, its *head*, is the lock. It also assigns the *sequence* (the number
+//! that orders the key's changes) and Last-Modified, so neither depends on ids or on a clock that
+//! may go back.
+//!
+//! A statement's *set form* does its work for several commands at once (see [`crate::sql::set`]).
 
 use uuid::Uuid;
 
@@ -18,7 +21,7 @@ use crate::objects::lookup::row_check::{self, Columns};
 use crate::objects::object_lock;
 use crate::objects::versions::dating::LifecycleSchedule;
 use crate::objects::versions::drop_bytes::Disposal;
-use crate::objects::versions::{Before, KeyChange, Kind};
+use crate::objects::versions::{AffectedVersions, KeyChange, Kind};
 use crate::sql::{Counts, Row, Statement, Tx, Writes, values};
 
 /// The values that a write gets when it locks a key.
@@ -28,7 +31,7 @@ pub(crate) struct Head {
     pub(crate) last_modified_ms: u64,
     /// The transaction id under which the change is logged. See the schema.
     pub(crate) transaction_id: u64,
-    /// The time of the change. A foreign version has another Last-Modified.
+    /// The time of the change. An imported or replicated version has a different Last-Modified.
     pub(super) changed_ms: u64,
     /// See [`crate::objects::write_order`].
     pub(super) is_overtaken: bool,
@@ -59,8 +62,8 @@ pub(crate) struct NewVersion<'v> {
     pub(crate) parts: Option<u32>,
     pub(crate) attributes: &'v Attributes,
     pub(crate) lock: LockState,
-    /// Whether a copy to another region is pending. If so, the replaced version is kept as a
-    /// fallback.
+    /// Whether a copy to another region is pending. If so, the replaced version is kept until that
+    /// copy has arrived.
     pub(crate) is_owed: bool,
     pub(crate) logged: Logged<'v>,
 }
@@ -203,15 +206,15 @@ pub(crate) struct Writing<'w> {
 /// Makes `new` the key's current version. Unless versioning is enabled, the null version is removed
 /// and its bytes are freed.
 ///
-/// The command's other writes, `with`, are sent in the same batch and come first. They must insert
-/// the new version's slices, so that a copy onto itself never loses its last reference. Returns the
-/// row counts of those writes, which the caller must check.
+/// The command's other writes, `other_writes`, are sent in the same batch and come first. They must
+/// insert the new version's slices, so that a copy onto itself never loses its last reference.
+/// Returns the row counts of those writes, which the caller must check.
 pub(crate) async fn replace(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
     current: Option<&Existing>,
     new: &NewVersion<'_>,
-    with: Writes<'_>,
+    other_writes: Writes<'_>,
 ) -> Result<Counts> {
     let Writing { bucket, key, .. } = writing;
     let mut null = current
@@ -222,13 +225,13 @@ pub(crate) async fn replace(
         null = exact(tx, bucket.id, key, &VersionId::null()).await?;
     }
     let dating = LifecycleSchedule::of(tx, bucket).await?;
-    let before = Before {
+    let before = AffectedVersions {
         current,
         null: null.as_ref(),
     };
     let kind = Kind::Write(new, before, &dating);
     let change = KeyChange::new(tx, writing, kind, Disposal::Now)?;
-    change.run(tx, with).await
+    change.run(tx, other_writes).await
 }
 
 impl<'v> NewVersion<'v> {

@@ -212,15 +212,15 @@ impl SetWalk {
     }
 }
 
-/// A walk over the members of chosen sets of one region; see [`crate::Metadata::next_members`]. Sets of equal rank take turns, so
-/// that a page has blobs on many drives.
+/// A walk over the members of chosen sets of one region; see [`crate::Metadata::next_members`].
+/// Sets of equal rank take turns, so that a page has blobs on many drives.
 #[derive(Debug, Default)]
 pub struct MemberWalk {
-    pub(crate) sets: VecDeque<Chosen>,
+    pub(crate) sets: VecDeque<ChosenSet>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Chosen {
+pub(crate) struct ChosenSet {
     pub(crate) set: PlacementSet,
     pub(crate) rank: i16,
     /// The last member that was returned.
@@ -232,7 +232,7 @@ impl MemberWalk {
     /// `rank`.
     pub fn push(&mut self, set: PlacementSet, rank: i16) {
         let after = None;
-        self.sets.push_back(Chosen { set, rank, after });
+        self.sets.push_back(ChosenSet { set, rank, after });
     }
 
     /// Whether all members were returned.

@@ -1,4 +1,9 @@
-//! The queries that walk placement sets and their members.
+//! The queries that page through the placement index.
+//!
+//! A *placement set* is the blobs that have the same layout, drives and missing fragments. The
+//! placement index counts and lists the members of each set. A *debt* is the record of a missing
+//! fragment. Changed blobs wait in a queue until they are indexed. A queue's *floor* is a position
+//! below which it has no live rows, so that PostgreSQL need not scan its deleted rows.
 
 use holdfast_types::{BlobId, Region};
 
@@ -207,7 +212,8 @@ pub(crate) async fn members(
     after: Option<BlobId>,
     limit: usize,
 ) -> Result<Vec<BlobId>> {
-    // The row comparison keeps the planner from walking the primary key, which is in the same order.
+    // The row comparison keeps the planner from walking the primary key, which is in the same
+    // order.
     let sql = "SELECT blob_id FROM set_members WHERE (set_id, blob_id) > ($1, $2) AND set_id <= $1 \
                ORDER BY set_id, blob_id LIMIT $3";
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());

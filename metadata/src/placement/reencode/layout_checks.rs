@@ -1,13 +1,16 @@
 //! The queue of blobs whose layout may no longer match the owner with the hottest storage class.
 //!
+//! A blob's *owners* are the versions and parts that refer to it. They can be in different storage
+//! classes, and the *hottest* (the one meant for the most frequent reads) decides the layout.
+//!
 //! - **A transaction that changes a blob's owners or their classes adds a row**: a transition, a
 //!   copy into another class or policy, a rename across a policy's rule, or a sweep that finds a
 //!   dropped blob still in use. Each region that has the blob or a pending copy of it gets a row.
 //! - **A row names no layout.** The region's re-encode worker reads the owners and policies
 //!   afterwards. An extra row is therefore harmless, and processing a blob's last row leaves it
 //!   with the right layout.
-//! - **A row may name an owner** that needs more [protection](crate::objects::protection). That owner may
-//!   not refer to the blob yet.
+//! - **A row may name an owner** that needs more [protection](crate::objects::protection). That
+//!   owner may not refer to the blob yet.
 //! - Requests only append. A change during a check adds a new row, which completing that check does
 //!   not remove.
 
@@ -83,8 +86,8 @@ pub(crate) fn check_version(version: &Uuid) -> Statement<'_> {
     Statement::new(check_slices!("slices.owner = $1", "true"), values![version])
 }
 
-/// Queues the blobs of a version that is copied into a bucket with another policy. A re-encode that has not seen the
-/// copy may be about to weaken them.
+/// Queues the blobs of a version that is copied into a bucket with another policy. A re-encode that
+/// has not seen the copy may be about to weaken them.
 pub(crate) fn check_copied<'v>(version: &'v Uuid, to: &'v Bucket) -> Statement<'v> {
     let sql = check_slices!("slices.owner = $1", has_other_policy!("$2"));
     Statement::new(sql, values![version, &to.policy])
@@ -161,22 +164,24 @@ pub(crate) async fn due(
     rows.iter().map(read).collect()
 }
 
-/// Counts a region's checks, up to `most`.
-pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, most: usize) -> Result<u64> {
+/// Counts a region's checks, up to `limit`.
+pub(crate) async fn count(tx: &mut Tx<'_>, region: &Region, limit: usize) -> Result<u64> {
     let sql =
         "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 LIMIT $2) AS pending";
-    tx.number_or_zero(sql, values![region.as_str(), most]).await
+    tx.number_or_zero(sql, values![region.as_str(), limit])
+        .await
 }
 
-/// Counts a region's checks for committed, underprotected owners, up to `most`.
+/// Counts a region's checks for committed, underprotected owners, up to `limit`.
 pub(crate) async fn count_underprotected(
     tx: &mut Tx<'_>,
     region: &Region,
-    most: u64,
+    limit: u64,
 ) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 AND is_underprotected = 1 \
                LIMIT $2) AS pending";
-    tx.number_or_zero(sql, values![region.as_str(), most]).await
+    tx.number_or_zero(sql, values![region.as_str(), limit])
+        .await
 }
 
 pub(crate) fn remove(check: u64) -> Statement<'static> {

@@ -1,5 +1,9 @@
 //! Queries for re-encoding: the jobs, and a walk over the blobs that a bucket's versions and parts
 //! refer to.
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. A *placement* records
+//! which drives hold a blob's fragments in one region. A *packed* placement lists its drives by
+//! their 4-byte numbers, as stored in its row.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,7 +32,7 @@ pub(crate) struct PackedVisitedBlob {
 }
 
 /// The columns of a slice, its blob, the blob's placement and the owner's attributes.
-macro_rules! met_columns {
+macro_rules! visited_columns {
     ($owner:literal) => {
         concat!(
             "slices.start, slices.blob_id, blobs.len, placements.generation, placements.layout, \
@@ -95,7 +99,7 @@ async fn parts(
         .fetch(
             concat!(
                 "SELECT uploads.key, uploads.upload_id, parts.part_number, ",
-                met_columns!("uploads"),
+                visited_columns!("uploads"),
                 "FROM (SELECT upload_id, part_number, uid FROM parts WHERE (upload_id, part_number) >= ($3, $4) \
                  AND (SELECT 1 FROM uploads WHERE bucket_id = $2 AND state = 'open' ORDER BY key LIMIT 1) IS NOT NULL \
                  AND (SELECT 1 FROM uploads WHERE uploads.upload_id = parts.upload_id AND bucket_id = $2 \
@@ -128,7 +132,7 @@ async fn parts(
             number: row.small(2)?,
             start: row.number(3)?,
         };
-        found.push(met(row, 3, region, key, cursor)?);
+        found.push(read_visited(row, 3, region, key, cursor)?);
     }
     Ok(found)
 }
@@ -140,16 +144,17 @@ pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// The statements that walk a table of versions.
-struct Walk {
+struct WalkStatements {
     later_slices: &'static str,
     older_versions: &'static str,
     first_keys: &'static str,
     later_keys: &'static str,
 }
 
+/// Builds the [`WalkStatements`] for one table of versions.
 macro_rules! walk {
     ($table:literal) => {
-        Walk {
+        WalkStatements {
             later_slices: walk!(
                 $table,
                 "WHERE versions.bucket_id = $2 AND versions.key = $3 AND versions.sequence = $4 \
@@ -169,7 +174,8 @@ macro_rules! walk {
             later_keys: walk!(keys, $table, ">"),
         }
     };
-    // The versions are chosen first. Without statistics, PostgreSQL would join and sort all that are left.
+    // The versions are chosen first. Without statistics, PostgreSQL would join and sort all that
+    // are left.
     (keys, $table:literal, $comparison:literal) => {
         walk!(
             concat!(
@@ -186,7 +192,7 @@ macro_rules! walk {
     ($from:expr, $rest:literal) => {
         concat!(
             "SELECT versions.key, versions.sequence, ",
-            met_columns!("versions"),
+            visited_columns!("versions"),
             "FROM ",
             $from,
             " AS versions JOIN slices ON slices.owner = versions.uid ",
@@ -209,8 +215,8 @@ async fn versions(
     let mut found = BTreeMap::new();
     for walk in [walk!("versions"), walk!("kept_versions")] {
         for row in walk.page(tx, region, bucket, prefix, after, limit).await? {
-            let place = (row.bytes(0)?, Reverse(row.number(1)?), row.number(2)?);
-            found.entry(place).or_insert(row);
+            let position = (row.bytes(0)?, Reverse(row.number(1)?), row.number(2)?);
+            found.entry(position).or_insert(row);
         }
     }
     let mut page = Vec::new();
@@ -220,12 +226,12 @@ async fn versions(
             sequence,
             start,
         };
-        page.push(met(&row, 2, region, key, cursor)?);
+        page.push(read_visited(&row, 2, region, key, cursor)?);
     }
     Ok(page)
 }
 
-impl Walk {
+impl WalkStatements {
     async fn page(
         &self,
         tx: &mut Tx<'_>,
@@ -261,7 +267,7 @@ impl Walk {
 }
 
 /// Reads a `PackedVisitedBlob` from a row whose column `at` is the slice's start.
-fn met(
+fn read_visited(
     row: &Row,
     at: usize,
     region: &Region,

@@ -1,5 +1,7 @@
 //! The progress of re-encode jobs in the regions other than the first.
 //!
+//! The *first region* is the one with which the store was created.
+//!
 //! - **Each region walks the bucket independently** and moves its own placements, so no bytes cross
 //!   regions and no region waits for another. The first region keeps its progress in the job's row,
 //!   as in a single-region store.
@@ -91,6 +93,7 @@ pub(crate) async fn save(tx: &mut Tx<'_>, save: &SaveJob) -> Result<Option<Strin
 /// Ends the multi-region jobs that every region with drives has finished. A forgotten region has no
 /// drives.
 pub(crate) async fn end_finished_jobs(tx: &mut Tx<'_>) -> Result<()> {
+    /// Marks a job as done if no region with drives has unfinished work on it.
     macro_rules! end {
         ($region_of_drive:literal) => {
             concat!(

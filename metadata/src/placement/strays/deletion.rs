@@ -1,8 +1,12 @@
 //! Decides which strays (fragments that no placement uses) may be deleted.
 //!
-//! A stray is marked as doomed under its blob's lock before it is deleted, so that a repair and a
-//! sweep cannot both claim it. Each command takes a batch of one drive's strays and sends the same
-//! few statements for any batch size.
+//! A *placement* records which drives hold a blob's fragments in one region. A *debt* is a row that
+//! records a missing or damaged fragment for repair. A drive's *mark* is a counter that both the
+//! drive and the database record, to detect that either was rolled back.
+//!
+//! A stray is marked as *doomed* (irrevocably to be deleted) under its blob's lock before it is
+//! deleted, so that a repair and a sweep cannot both claim it. Each command takes a batch of one
+//! drive's strays and sends the same few statements for any batch size.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +25,7 @@ use crate::repair::StrayVerdict;
 use crate::sql::Tx;
 
 /// Decides which of these strays may be deleted from a drive that has this mark.
-pub(crate) struct JudgeStrays {
+pub(crate) struct CheckStrays {
     pub(crate) drive: DriveId,
     pub(crate) mark: Option<Mark>,
     pub(crate) fragments: Vec<FragmentId>,
@@ -30,7 +34,7 @@ pub(crate) struct JudgeStrays {
 }
 
 #[boxed]
-impl Apply for JudgeStrays {
+impl Apply for CheckStrays {
     type Outcome = Vec<StrayVerdict>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayVerdict>> {
@@ -40,23 +44,24 @@ impl Apply for JudgeStrays {
             return Ok(vec![StrayVerdict::Kept; self.fragments.len()]);
         }
         let number = tx.drives().stored_number(Some(self.drive))?;
-        let (placed, unwanted) = self.sort(tx, number).await?;
+        let (placed, unwanted) = self.classify(tx, number).await?;
         for fragment in &placed {
             strays::forget_placed(tx, number, fragment).await?;
         }
         let doomed = doom(tx, number, &unwanted, self.sooner_ms).await?;
-        let verdict = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
+        let decision = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
             (true, _) => StrayVerdict::Placed,
             (_, true) => StrayVerdict::Doomed,
             _ => StrayVerdict::Kept,
         };
-        Ok(self.fragments.iter().map(verdict).collect())
+        Ok(self.fragments.iter().map(decision).collect())
     }
 }
 
-impl JudgeStrays {
-    /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that nothing needs.
-    async fn sort(
+impl CheckStrays {
+    /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that
+    /// nothing needs.
+    async fn classify(
         &self,
         tx: &mut Tx<'_>,
         number: u32,
@@ -67,8 +72,8 @@ impl JudgeStrays {
         let (mut placed, mut unwanted) = (BTreeSet::new(), Vec::new());
         // A damaged placement does not show which fragments are needed.
         let damaged = locked.damaged();
-        let judged = |it: &&FragmentId| !damaged.contains(&it.blob);
-        for fragment in self.fragments.iter().filter(judged) {
+        let is_decidable = |it: &&FragmentId| !damaged.contains(&it.blob);
+        for fragment in self.fragments.iter().filter(is_decidable) {
             let is_live = locked.is_live(fragment.blob);
             // An id whose row has expired is condemned again, so that it cannot be published now.
             if is_live.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {
@@ -113,7 +118,7 @@ async fn doom(
     if fragments.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let Some(mut due) = strays::Due::read(tx, sooner_ms).await? else {
+    let Some(mut due) = strays::Horizons::read(tx, sooner_ms).await? else {
         return Ok(BTreeSet::new());
     };
     if mutant::active(Mutant::IgnoreIntents) {

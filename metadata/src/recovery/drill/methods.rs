@@ -1,4 +1,5 @@
-//! The requests for drills and their results: see [`crate::recovery::drill`].
+//! Requests recovery drills and stores their results. A *drill* replays the journal on the drives
+//! and compares the result with the live database. See [`crate::recovery::drill`].
 
 use std::collections::BTreeMap;
 
@@ -40,10 +41,12 @@ impl Metadata {
             .filter(|it| !it.is_empty()))
     }
 
-    /// Records a pass or the cause of a failure, and closes the `request` that was open when the drill began.
+    /// Records a pass or the cause of a failure, and closes the `request` that was open when the
+    /// drill began.
     ///
-    /// After a failure PostgreSQL's journal begins a new chain beside the old one. SQLite's is left as it is, because a
-    /// new image would replace the only other copy of a database that may be the damaged side.
+    /// After a failure PostgreSQL's journal begins a new chain beside the old one. SQLite's is left
+    /// as it is, because a new image would replace the only other copy of a database that may be
+    /// the damaged side.
     #[boxed]
     pub async fn finish_drill(
         &self,
@@ -75,9 +78,9 @@ impl Metadata {
     /// Makes SQLite's journal begin with a new image.
     pub(crate) fn request_journal_image(&self) {
         if let Engine::Sqlite(engine) = &self.inner.engine
-            && let Some(board) = engine.journal_board()
+            && let Some(shared_state) = engine.shared_journal_state()
         {
-            board.lock().wants_image = true;
+            shared_state.lock().wants_image = true;
         }
     }
 }

@@ -1,5 +1,8 @@
 //! The list of tables, with their columns in order and their key columns. It is read from the
 //! database itself, so a new table cannot be missed.
+//!
+//! Images (complete copies of the metadata) and the journals use it. They leave out the *derived*
+//! tables, such as the placement index, which can be rebuilt from the others.
 
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, Row as _, SqliteConnection};
@@ -41,15 +44,15 @@ impl Schema {
 
 impl Table {
     /// Returns the index of `column`.
-    pub(crate) fn place(&self, column: &str) -> Option<usize> {
+    pub(crate) fn column_index(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|name| name == column)
     }
 
     /// Returns the indexes of the key's columns, in the key's order.
-    pub(crate) fn key_places(&self) -> Vec<usize> {
+    pub(crate) fn key_indexes(&self) -> Vec<usize> {
         self.key
             .iter()
-            .filter_map(|column| self.place(column))
+            .filter_map(|column| self.column_index(column))
             .collect()
     }
 }
@@ -85,9 +88,9 @@ pub(crate) async fn schema_of_sqlite(
         let mut key: Vec<(i64, String)> = Vec::new();
         for row in rows {
             let column: String = row.try_get(0)?;
-            let place: i64 = row.try_get(1)?;
-            if place > 0 {
-                key.push((place, column.clone()));
+            let position: i64 = row.try_get(1)?;
+            if position > 0 {
+                key.push((position, column.clone()));
             }
             columns.push(column);
         }
@@ -127,7 +130,8 @@ pub(crate) async fn schema_of_postgres(
             "the tables of schema version {version} are unknown to this binary: use a newer one"
         ))
     })?;
-    // With the views of `information_schema`, the time grows with the square of the number of tables.
+    // With the views of `information_schema`, the time grows with the square of the number of
+    // tables.
     let rows = sqlx::query(
         "SELECT CAST(t.relname AS TEXT), CAST(c.attname AS TEXT), c.attidentity <> '', \
          CAST((SELECT array_position(k.conkey, c.attnum) FROM pg_constraint k \
@@ -162,8 +166,8 @@ pub(crate) async fn schema_of_postgres(
         if row.try_get(2)? {
             table.identity = Some(column.clone());
         }
-        if let Some(place) = row.try_get::<Option<i64>, _>(3)? {
-            key.push((place, column.clone()));
+        if let Some(position) = row.try_get::<Option<i64>, _>(3)? {
+            key.push((position, column.clone()));
         }
         table.columns.push(column);
     }

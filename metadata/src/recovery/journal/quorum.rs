@@ -1,5 +1,9 @@
 //! How many drives hold the journal, and how many a commit needs.
 //!
+//! The *holders* are the drives that store the journal. A *term* is a period with one set of
+//! holders, and a *notice* is the file that announces a term on each drive. The *members* are the
+//! drives that count towards the quorum.
+//!
 //! A term commits only when at least half of the members have its notice, and a start needs more
 //! than half. Every start therefore sees the newest term, even if its database is missing or an old
 //! copy, and two halves never both commit.
@@ -33,7 +37,8 @@ pub struct JournalSize {
     /// The largest number of lost drives that any layout survives. The journal is kept on one drive
     /// more.
     pub may_lose: usize,
-    /// Drives that are being emptied. One that goes offline leaves the quorum, and does not return to it.
+    /// Drives that are being emptied. One that goes offline leaves the quorum, and does not return
+    /// to it.
     pub draining: BTreeSet<DriveId>,
     /// Drives that were removed, and may still be open.
     pub removed: BTreeSet<DriveId>,
@@ -239,12 +244,12 @@ mod tests {
         for (count, layout) in (1..=9).flat_map(|count| layouts.map(|it| (count, it))) {
             let size = JournalSize::of(layout.parse().unwrap());
             let (quorum, none) = (size.quorum(drives(count)), BTreeSet::new());
-            let least = |is_start| {
+            let min = |is_start| {
                 let accepts = |it: &u8| quorum.check(&drives(*it), &none, is_start).is_ok();
                 usize::from((0..=count).find(accepts).unwrap())
             };
-            assert_eq!(size.drives_to_commit(count.into()), least(false));
-            assert_eq!(size.drives_to_start(count.into()), least(true));
+            assert_eq!(size.drives_to_commit(count.into()), min(false));
+            assert_eq!(size.drives_to_start(count.into()), min(true));
         }
     }
 

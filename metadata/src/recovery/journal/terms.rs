@@ -1,4 +1,6 @@
-//! Makes the journal's terms increase with every start, whichever drives a start sees.
+//! Makes the journal's terms increase with every start, whichever drives a start sees. A *term*
+//! numbers a period in which one set of drives holds the journal, and recovery trusts the highest
+//! term.
 //!
 //! Two starts need not see any drive in common. If a start took the term after the newest on *its*
 //! drives, drives that were offline could return with a higher term and older records, and be
@@ -18,7 +20,7 @@ const TERMS_PER_START: u64 = 1 << 20;
 
 /// Number of starts that are skipped after a database was rebuilt from the drives. Offline drives
 /// may record starts that the available drives do not.
-const STARTS_UNHEARD_OF: u64 = 1000;
+const STARTS_SKIPPED_AFTER_REBUILD: u64 = 1000;
 
 /// Returns the start that began `term`, or 0 for terms of releases that did not count starts.
 pub(super) const fn start_of(term: u64) -> u64 {
@@ -59,7 +61,7 @@ pub(super) async fn begin_after(
     connection: &mut SqliteConnection,
     newest: u64,
 ) -> Result<(), sqlx::Error> {
-    set_starts(connection, start_of(newest) + STARTS_UNHEARD_OF).await
+    set_starts(connection, start_of(newest) + STARTS_SKIPPED_AFTER_REBUILD).await
 }
 
 async fn set_starts(connection: &mut SqliteConnection, starts: u64) -> Result<(), sqlx::Error> {

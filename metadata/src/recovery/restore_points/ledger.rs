@@ -1,4 +1,9 @@
 //! The rules that create, update and expire restore points. They do not access the database.
+//!
+//! A *restore point* is a state that PostgreSQL has lost, for example by a rollback, but that the
+//! journal on the drives still has. The event that lost it is a *break*. A point is *open* until
+//! the operator chooses between it and the database, and *kept* until it expires or is released. A
+//! *segment* is one increment of the journal, and the *epoch* rises with each restore or rollback.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +17,9 @@ use crate::recovery::row_journal::{SegmentId, Survey, rfc3339};
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 /// How long a point is kept after the operator's choice. If a weekly job finds its data missing, a
 /// day is left to recover it.
-const KEPT_MS: u64 = 8 * DAY_MS;
-/// An ended point is remembered this long, so that an older record on a returning drive does not revive it.
+const RETENTION_MS: u64 = 8 * DAY_MS;
+/// An ended point is remembered this long, so that an older record on a returning drive does not
+/// revive it.
 const REMEMBERED_MS: u64 = 90 * DAY_MS;
 /// Maximum lag of a standby. A database that is further behind counts as an old database.
 const MAX_LAG_MS: u64 = 5 * 60_000;
@@ -32,7 +38,7 @@ pub(crate) struct Ledger {
     /// Whether the database waits for `reconcile --confirm`.
     #[serde(skip)]
     pub(super) is_pending: bool,
-    /// The trusted time, against which points expire.
+    /// The time against which points expire. It stands still while the clock is not trusted.
     #[serde(skip)]
     pub(super) now_ms: u64,
     /// How far the clock is ahead of `now_ms`. After loading an old dump, the trusted time may
@@ -41,11 +47,13 @@ pub(crate) struct Ledger {
     pub(super) lead_ms: u64,
 }
 
-/// The start of an epoch. It is compared with the drives repeatedly, because those with the lost state may be offline at first.
+/// The start of an epoch. It is compared with the drives repeatedly, because those with the lost
+/// state may be offline at first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Break {
     /// The id of the epoch that claimed the drives.
     pub(super) claimant: Uuid,
+    /// When the break was noticed, in seconds since 1970.
     pub(super) seconds: u64,
     pub(super) new_epoch: u64,
     pub(super) is_rollback: bool,
@@ -64,6 +72,8 @@ pub(crate) struct Evidence {
 }
 
 impl Ledger {
+    /// Collects the points recorded on the drives, and derives a point for the last break if the
+    /// drives have a newer state than the database had.
     pub(crate) fn evidence(&self, survey: &Survey) -> Evidence {
         let lost = self.last_break.as_ref().and_then(|at| {
             let (last, taken_ms) = survey.lost_state(at.new_epoch, at.state_ms, &at.heads)?;
@@ -108,7 +118,7 @@ impl Ledger {
             {
                 point.is_open = false;
                 point.keep_until(
-                    point.expires_ms.max(now_ms + self.lead_ms + KEPT_MS),
+                    point.expires_ms.max(now_ms + self.lead_ms + RETENTION_MS),
                     now_ms,
                 );
             }
@@ -116,7 +126,7 @@ impl Ledger {
         self.points
             .retain(|it| it.is_kept(now_ms.saturating_sub(REMEMBERED_MS)));
         self.last_break
-            .take_if(|it| !self.is_pending && it.seconds * 1000 + KEPT_MS < now_ms);
+            .take_if(|it| !self.is_pending && it.seconds * 1000 + RETENTION_MS < now_ms);
     }
 
     /// Adds a point for a truncation, and returns whether it is new. Every region reports the same
@@ -198,7 +208,7 @@ impl Ledger {
                 "restore point {name} is kept until you restore it or confirm the database: `holdfast admin status` shows both ways"
             )));
         }
-        // A day back is in the past on every machine's clock.
+        // Expire the point a day ago, so that the time has passed on every machine's clock.
         point.keep_until(now_ms.saturating_sub(DAY_MS), now_ms);
         Ok(*point)
     }
@@ -244,7 +254,7 @@ impl Ledger {
             last,
             taken_ms,
             is_open: true,
-            expires_ms: self.now_ms + self.lead_ms + KEPT_MS,
+            expires_ms: self.now_ms + self.lead_ms + RETENTION_MS,
             changed_ms: self.now_ms,
         }
     }

@@ -1,4 +1,7 @@
-//! Restore points, and the holds on S3 requests: see [`crate::recovery::restore_points`].
+//! Reads and updates restore points, and the *hold*: the reason why S3 requests are refused
+//! although the database works. A *restore point* is a state that PostgreSQL has lost, for example
+//! by a rollback, but that the journal on the drives still has. See
+//! [`crate::recovery::restore_points`].
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,8 +49,8 @@ impl Metadata {
         Ok(run_query!(self.reader, rows::read())?.kept())
     }
 
-    /// Refuses to give up `resource`, such as a drive or a master key, while a point is kept. The database can't tell
-    /// whether the objects that it has lost need it.
+    /// Refuses to give up `resource`, such as a drive or a master key, while a point is kept. The
+    /// database can't tell whether the objects that it has lost need it.
     ///
     /// # Errors
     /// `Conflict` while a point is kept.
@@ -71,8 +74,8 @@ impl Metadata {
         let stored = run_query!(self.reader, rows::read())?;
         let (evidence, mut updated) = (stored.evidence(survey), stored.clone());
         updated.update(&evidence);
-        // The pin of kept points is rewritten every time, because an older release lets an operator
-        // remove it.
+        // Always rewrite the row of `backups` that protects the points' data, because an older
+        // release lets an operator remove it.
         if updated == stored && stored.kept().is_empty() {
             return Ok(stored.points);
         }
@@ -92,7 +95,8 @@ impl Metadata {
         run_command!(self, note_incomplete(region, names))
     }
 
-    /// After a drill: makes this region's journal a restore point, and stops all deletion. Only for PostgreSQL.
+    /// After a drill: makes this region's journal a restore point, and stops all deletion. Only for
+    /// PostgreSQL.
     #[boxed]
     pub async fn note_lost_rows(&self) -> Result<()> {
         let region = self.region();

@@ -1,4 +1,6 @@
-//! Stores the [`Ledger`] as a row of `meta`, together with two rows derived from it.
+//! Stores the [`Ledger`] of restore points as a row of `meta`, together with two rows derived from
+//! it. A *restore point* is a state that PostgreSQL has lost, for example by a rollback, but that
+//! the journal on the drives still has.
 //!
 //! The first is a row of `backups` with the earliest possible time, so that older releases delete
 //! nothing either. A later time would be wrong, because this database's garbage may be live in a
@@ -18,7 +20,7 @@ use crate::recovery::row_journal::{RegionJournal, state};
 use crate::sql::{Tx, values};
 
 /// The id of the row in `backups`.
-pub(crate) const PIN: Uuid = Uuid::max();
+pub(crate) const BACKUP_ROW_ID: Uuid = Uuid::max();
 /// The row of `meta` with the time of the state that was last restored.
 pub(crate) const RESTORED_ROW: &str = "restored_state_ms";
 /// The row of `meta` with the timeline that has only asynchronous standbys, or with [`PROMOTED`].
@@ -58,16 +60,22 @@ async fn write(tx: &mut Tx<'_>, ledger: &Ledger) -> Result<()> {
     set(tx, "holds_writes", &ledger.holds_writes().to_string()).await?;
     let Some(expires_ms) = ledger.kept().iter().map(|it| it.expires_ms).max() else {
         return tx
-            .execute("DELETE FROM backups WHERE backup_id = $1", values![&PIN])
+            .execute(
+                "DELETE FROM backups WHERE backup_id = $1",
+                values![&BACKUP_ROW_ID],
+            )
             .await
             .map(drop);
     };
     let sql = "INSERT INTO backups (backup_id, taken_ms, expires_ms, place, bytes) VALUES ($1, 0, $2, 'restore points', 0) \
                ON CONFLICT (backup_id) DO UPDATE SET expires_ms = excluded.expires_ms";
-    tx.execute(sql, values![&PIN, expires_ms]).await.map(drop)
+    tx.execute(sql, values![&BACKUP_ROW_ID, expires_ms])
+        .await
+        .map(drop)
 }
 
-/// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim has changed. Only for PostgreSQL.
+/// Records the database's state for [`crate::Metadata::update_restore_points`], unless its claim
+/// has changed. Only for PostgreSQL.
 #[command]
 pub async fn note_new_epoch(tx: &mut Tx<'_>, new: NewEpoch) -> Result<()> {
     if !lock_if(tx, new.epoch, new.claim).await? {
@@ -138,8 +146,8 @@ pub(crate) async fn update(tx: &mut Tx<'_>, evidence: Evidence) -> Result<Vec<Re
     Ok(ledger.points)
 }
 
-/// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points that were open, or
-/// `None` if the database was not waiting.
+/// Ends the wait after a restore, and accepts the loss of the `named` points. Returns the points
+/// that were open, or `None` if the database was not waiting.
 ///
 /// # Errors
 /// `Conflict` if a point must be named.

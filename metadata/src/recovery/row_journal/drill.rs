@@ -1,4 +1,9 @@
 //! Gives a [drill](crate::recovery::drill) access to PostgreSQL and to one region's journal chain.
+//!
+//! A *drill* replays the journal on the drives and compares the result with the live database.
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start. A segment's *stamp* is a rising number that orders it in the chain.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +14,7 @@ use holdfast_types::{DriveId, JournalStore};
 use super::catalog::{Catalog, decode_record, table_of};
 use super::file::{Trailer, WALKED};
 use super::replay::ChainReader;
-use super::segment::ask;
+use super::segment::query_raw;
 use super::staging::{Change, blocking};
 use super::{JournalError, RegionJournal, Survey};
 use crate::Metadata;
@@ -36,7 +41,7 @@ impl PostgresSource {
     ) -> Result<Self, DrillError> {
         let start = complete_journal(&metadata).await?;
         let mut reader = metadata.journal_snapshot().await?;
-        let catalog = ask(&mut reader, (), |it, ()| Box::pin(Catalog::read(it))).await?;
+        let catalog = query_raw(&mut reader, (), |it, ()| Box::pin(Catalog::read(it))).await?;
         Ok(Self {
             metadata,
             store,
@@ -95,7 +100,7 @@ impl Source for PostgresSource {
         limit: usize,
     ) -> Result<Vec<(usize, Vec<Cell>)>, DrillError> {
         let mut reader = self.metadata.journal_snapshot().await?;
-        let page = ask(
+        let page = query_raw(
             &mut reader,
             (&self.catalog, after, limit),
             |it, (catalog, after, limit)| {
@@ -115,7 +120,8 @@ impl Source for PostgresSource {
         let journal = self.same_journal().await?;
         self.later_stamps.push(journal.stamp);
         self.later_stamps.dedup();
-        // The next segment's snapshot may be older than the last page. The snapshot of the one after it can't be.
+        // The next segment's snapshot may be older than the last page. The snapshot of the one
+        // after it can't be.
         if journal.has_changes() && self.later_stamps.len() < 3 {
             return Ok(false);
         }

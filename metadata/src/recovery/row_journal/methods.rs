@@ -1,4 +1,9 @@
-//! The journal of PostgreSQL: see [`crate::recovery::row_journal`].
+//! The handle's methods for PostgreSQL's journal on the drives. See
+//! [`crate::recovery::row_journal`].
+//!
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start.
 
 use holdfast_macros::boxed;
 
@@ -25,7 +30,8 @@ impl Metadata {
         Ok(journals.iter().map(RegionJournal::recovery_point).collect())
     }
 
-    /// Makes a stored segment the last of its chain. `false` if the chain or the leader has changed since it was read.
+    /// Makes a stored segment the last of its chain. `false` if the chain or the leader has changed
+    /// since it was read.
     #[boxed]
     pub async fn confirm_segment(&self, segment: Confirmation) -> Result<bool> {
         self.run(segment).await

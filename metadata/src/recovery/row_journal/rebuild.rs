@@ -1,4 +1,6 @@
-//! Merges a chain into an image, which can be restored like a backup.
+//! Rebuilds the database from PostgreSQL's journal. It merges a *chain* (one region's sequence of
+//! journal files) into an *image* (a complete copy of the metadata), which can be restored like a
+//! backup.
 //!
 //! A row that would make the restore fail is omitted and reported, so that the other rows can still
 //! be restored.
@@ -38,8 +40,8 @@ impl RebuildProgress {
     }
 }
 
-/// Writes the newest state at or before `until_ms` to `image`. `staging` is a path for a temporary file of about the
-/// same size.
+/// Writes the newest state at or before `until_ms` to `image`. `staging` is a path for a temporary
+/// file of about the same size.
 ///
 /// # Errors
 /// See [`JournalError`].
@@ -79,6 +81,7 @@ enum Merged {
     Unreadable(FileName),
 }
 
+/// Replays the planned files into the staging database. Stops at a file without an intact copy.
 async fn merge(
     store: &dyn JournalStore,
     survey: &Survey,
@@ -162,8 +165,8 @@ impl Rows {
         )?;
         let mut rows = select.query([])?;
         while let Some(row) = rows.next()? {
-            let (place, cells): (u32, Vec<u8>) = row.try_into()?;
-            writer.row(place as usize, &decode_cells(&cells)?);
+            let (table_index, cells): (u32, Vec<u8>) = row.try_into()?;
+            writer.row(table_index as usize, &decode_cells(&cells)?);
             if let Some(chunk) = writer.chunk() {
                 image.write_all(&chunk)?;
             }

@@ -1,4 +1,5 @@
-//! Reads the files of a chain and decodes their rows, for a recovery and for a drill.
+//! Reads the files of a *chain* (one region's sequence of PostgreSQL journal files) and decodes
+//! their rows. A recovery uses it, and so does the drill that rehearses one.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -107,6 +108,7 @@ impl Trailer {
         Ok((changes, malformed))
     }
 
+    /// Decodes one entry. Columns that were added after it was journalled get their defaults.
     fn change(&self, stamp: u64, entry: &Entry<'_>) -> Result<Option<Change>, Malformed> {
         let &Entry::Row {
             table,
@@ -117,7 +119,7 @@ impl Trailer {
         else {
             return Ok(None);
         };
-        let (place, table) = table_of(&self.header.schema, table)?;
+        let (table_index, table) = table_of(&self.header.schema, table)?;
         let mut cells = decode_cells(cells)?;
         let (key, row) = if is_deleted {
             (cells, None)
@@ -136,7 +138,7 @@ impl Trailer {
             number
         };
         Ok(Some(Change {
-            place,
+            table_index,
             key,
             row,
             stamp,

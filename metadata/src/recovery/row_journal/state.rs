@@ -1,5 +1,10 @@
 //! The progress of each region's chain, and the commands that update it. All statements are for
 //! PostgreSQL.
+//!
+//! PostgreSQL's journal is a *chain* of *segments*, each with the rows that changed since its
+//! parent. A *walk* adds a copy of all tables, spread over many segments, from which a replay can
+//! start. A segment's *stamp* is a rising number that orders it in the chain. Triggers copy each
+//! changed row into a queue table, where it stays until every region has stored it.
 
 use holdfast_macros::boxed;
 use holdfast_types::Region;
@@ -74,11 +79,14 @@ pub struct RegionJournal {
     pub gap: u64,
     /// When the chain began, or the gap was found.
     pub since_ms: u64,
+    /// The stamp at which the last finished walk began, or 0.
     pub(super) base: u64,
+    /// The age of the oldest change that no segment has yet.
     pub(super) pending_ms: Option<u64>,
     pub(super) snapshot: Snapshot,
     pub(super) progress: Progress,
-    /// The file that holds the queue now. TRUNCATE replaces it, and the queue has no trigger that would report that.
+    /// The file that holds the queue now. TRUNCATE replaces it, and the queue has no trigger that
+    /// would report that.
     pub(super) queue_file: u64,
 }
 
@@ -95,12 +103,14 @@ pub(super) struct Snapshot {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Progress {
+    /// The last confirmed segment.
     pub(super) head: Option<SegmentId>,
     /// The queue's file when `head` was read. Older releases record none.
     pub(super) queue_file: Option<u64>,
     pub(super) writer: Uuid,
     pub(super) walk: Option<Walk>,
-    /// The first segments of the last two walks that finished an hour or more apart, perhaps in earlier chains.
+    /// The first segments of the last two walks that finished an hour or more apart, perhaps in
+    /// earlier chains.
     pub(super) last_walk: SegmentId,
     pub(super) previous_walk: SegmentId,
     pub(super) walked_ms: u64,
@@ -232,12 +242,12 @@ impl Snapshot {
     }
 }
 
-/// Begins a chain, unless the region's record has changed since `seen`. From then on, the queue
+/// Begins a chain, unless the region's record has changed since `expected`. From then on, the queue
 /// keeps its rows for this chain.
 pub(crate) struct BeginChain {
     pub(super) region: Region,
     pub(super) writer: Uuid,
-    pub(super) seen: Option<RegionJournal>,
+    pub(super) expected: Option<RegionJournal>,
 }
 
 #[boxed]
@@ -245,12 +255,13 @@ impl Apply for BeginChain {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        // A logical copy brings rows with another server's transaction ids. They would look new for ever.
+        // A logical copy brings rows with another server's transaction ids. They would look new for
+        // ever.
         let foreign = "DELETE FROM journal_queue WHERE transaction_id >= \
                        CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT)";
         tx.execute(foreign, values![]).await?;
-        let seen = self.seen.as_ref();
-        let earlier = seen.map(|it| it.progress.clone()).unwrap_or_default();
+        let expected = self.expected.as_ref();
+        let earlier = expected.map(|it| it.progress.clone()).unwrap_or_default();
         let progress = json(&Progress {
             head: None,
             queue_file: None,
@@ -266,7 +277,7 @@ impl Apply for BeginChain {
              change_number = excluded.change_number, stamp = own.stamp + 1, base = 0, gap = 0, progress = $3, \
              since_ms = CASE WHEN own.base > 0 AND own.source <> '' THEN $2 ELSE own.since_ms END WHERE own.stamp = $4"
         );
-        let (now_ms, stamp) = (tx.now_ms(), seen.map_or(0, |it| it.stamp));
+        let (now_ms, stamp) = (tx.now_ms(), expected.map_or(0, |it| it.stamp));
         tx.execute(sql, values![self.region.as_str(), now_ms, &progress, stamp])
             .await?;
         Ok(())

@@ -1,4 +1,11 @@
-//! The statements that begin and settle a batch of copies. `$1` is a list, and `$2` the destination region.
+//! The statements that begin and settle a batch of copies. `$1` is a list, and `$2` the destination
+//! region.
+//!
+//! An *attempt* to copy a blob has its own generation number. To *begin* it reserves the target
+//! drives by recording each fragment as a *stray* (a fragment that no placement lists), so that a
+//! crash leaves no untracked fragment. To *settle* it replaces those rows with a placement. A
+//! *doomed* stray is already marked for deletion. A *copy on demand* is a region's cached copy of a
+//! blob. It can be evicted, unlike the *full copy* that a policy requires.
 
 use std::collections::BTreeMap;
 
@@ -27,13 +34,13 @@ pub(crate) struct LockedBlob {
     /// The highest generation of any attempt for the blob, or of any copy on demand that the region
     /// has dropped. An earlier attempt may settle after a later one has begun.
     pub(crate) highest_generation: u32,
-    pub(crate) strays: Vec<NotedStray>,
-    /// The buckets whose objective this copy has missed, each with the deadline.
+    pub(crate) strays: Vec<StrayRow>,
+    /// The buckets whose recovery point objective this copy has missed, each with the deadline.
     overdue: Vec<(i64, u64)>,
 }
 
 #[derive(PartialEq, Eq)]
-pub(crate) struct NotedStray {
+pub(crate) struct StrayRow {
     pub(crate) generation: Generation,
     pub(crate) index: FragmentIndex,
     pub(crate) drive: u32,
@@ -54,13 +61,14 @@ impl<'r> Batch<'r> {
             Dialect::Postgres => &STRAYS,
             Dialect::Sqlite => &STRAYS_ON_SQLITE,
         };
-        let [placed, pending, strays] = [&PLACED, &PENDING, strays]
+        let [placed, pending, strays] = [&PLACEMENTS, &PENDING, strays]
             .map(|sql| reads.add(sql.with(tx, values![&listed, region.as_str()])));
         let dropped = reads.add(Statement::new(
             "SELECT MAX(last_generation) FROM demand_totals WHERE region = $1 GROUP BY region",
             values![region.as_str()],
         ));
-        // Last, because `drives/commands.rs` needs the transaction to have an id by then. Locking a row gives it one.
+        // Last, because `drives/commands.rs` needs the transaction to have an id by then. Locking a
+        // row gives it one.
         let removed = reads.add(Statement::new(
             "SELECT drive_number FROM drives WHERE duty = 'removed'",
             values![],
@@ -103,7 +111,7 @@ impl<'r> Batch<'r> {
         for row in rows.take(strays) {
             let (blob, generation) = (batch.blob_of(&row)?, Generation(row.small(1)?));
             blob.highest_generation = blob.highest_generation.max(generation.0);
-            blob.strays.push(NotedStray {
+            blob.strays.push(StrayRow {
                 generation,
                 index: FragmentIndex(row.small(2)?),
                 drive: row.small(3)?,
@@ -169,8 +177,9 @@ static LOCK: ListSql = ListSql::new(
     "SELECT blob_id, state FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
 );
 
-// In this file, `|| ''` keeps the planner from using the region as an index condition: it would read all of its rows.
-static PLACED: ListSql = ListSql::new(
+// In this file, `|| ''` keeps the planner from using the region as an index condition: it would
+// read all of its rows.
+static PLACEMENTS: ListSql = ListSql::new(
     BLOB,
     "SELECT blob_id FROM placements WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
@@ -181,7 +190,8 @@ static PENDING: ListSql = ListSql::new(
      WHERE blob_id {IN_LIST} AND region || '' = $2",
 );
 
-/// `OFFSET 0` forces one probe for each blob and drive. The statistics usually say that the table is empty.
+/// `OFFSET 0` forces one probe for each blob and drive. The statistics usually say that the table
+/// is empty.
 static STRAYS: ListSql = ListSql::new(
     BLOB,
     "SELECT found.* FROM drives, listed, LATERAL (SELECT blob_id, generation, fragment_index, drive_number, doomed \
@@ -226,7 +236,7 @@ pub(crate) static TAKE_RESERVED: ListSql =
     ListSql::new(strays::KEY, "DELETE FROM strays WHERE {ROW_IN_LIST strays}");
 
 /// Inserts the first placement of each blob in the region.
-pub(crate) static PLACE: ListSql = ListSql::new(
+pub(crate) static INSERT_PLACEMENTS: ListSql = ListSql::new(
     &[
         Bytes("blob_id"),
         Number("generation"),
@@ -239,5 +249,5 @@ pub(crate) static PLACE: ListSql = ListSql::new(
 );
 
 /// Clears the blobs' lost state. The source region may have been forgotten during the copy.
-pub(crate) static END_LOSS: ListSql =
+pub(crate) static CLEAR_LOST: ListSql =
     ListSql::new(BLOB, "DELETE FROM lost_blobs WHERE blob_id {IN_LIST}");

@@ -1,6 +1,11 @@
 //! Begins and settles (commits) batches of copies to a region. A batch is one transaction: one
 //! round trip locks and reads, and a second writes. Each statement covers the whole batch.
 //!
+//! To *begin* a copy gives the attempt an unused generation number, and reserves its drives by
+//! recording each fragment as a *stray*: a fragment that no placement lists, and that is deleted if
+//! the attempt fails. To *settle* it records the placement (the drives that hold the blob in the
+//! region).
+//!
 //! Both steps lock the blob's row, as repair, sweep and re-encode do. Two attempts never share a
 //! generation, and only one can create the region's placement. The other attempt's fragments remain
 //! recorded as strays. A rejected copy does not affect the rest of its batch.
@@ -19,7 +24,7 @@ use crate::placement::placements::numbers;
 use crate::placement::reencode::{Begun, SwitchOutcome};
 use crate::placement::strays::{self, Reservation};
 use crate::placement::{blob_list, blobs, debts};
-use crate::regions::copying::attempts::{self, Batch, NotedStray};
+use crate::regions::copying::attempts::{self, Batch, StrayRow};
 use crate::regions::{BeginCopy, SettleCopy};
 use crate::sql::{Statement, Tx, list, values};
 
@@ -46,6 +51,8 @@ impl Apply for BeginCopies {
 }
 
 impl BeginCopies {
+    /// Reserves drives and a generation for each blob of one region's batch that is still pending
+    /// there.
     async fn begin(
         &self,
         tx: &mut Tx<'_>,
@@ -96,7 +103,12 @@ impl BeginCopies {
         let mut writes = batch.end_pending(tx, &needless, &ended);
         for blob in retried {
             // The fragments of earlier attempts need not wait until their reservations expire.
-            writes.push(strays::hasten_beyond(tx, blob, batch.region, Generation(0)));
+            writes.push(strays::expire_later_generations(
+                tx,
+                blob,
+                batch.region,
+                Generation(0),
+            ));
         }
         for (generation, blobs) in &begun {
             writes.push(attempts::SET_GENERATION.with(tx, values![blobs, region, *generation]));
@@ -137,6 +149,7 @@ impl Apply for SettleCopies {
 }
 
 impl SettleCopies {
+    /// Creates the placement of each blob of one region's batch whose reservations are all intact.
     async fn settle(
         &self,
         tx: &mut Tx<'_>,
@@ -152,7 +165,7 @@ impl SettleCopies {
             let written = || numbers(&packed).filter(|(_, drive)| *drive != 0);
             let is_reserved = |(index, drive)| {
                 // A doomed stray is about to be deleted, so it is no reservation.
-                let stray = NotedStray {
+                let stray = StrayRow {
                     generation,
                     index,
                     drive,
@@ -191,8 +204,8 @@ impl SettleCopies {
         let (ended, taken, placed) = (blob_list(&settled)?, list(taken)?, list(placed)?);
         let mut writes = vec![
             attempts::TAKE_RESERVED.with(tx, values![&taken]),
-            attempts::PLACE.with(tx, values![&placed, region]),
-            attempts::END_LOSS.with(tx, values![&ended]),
+            attempts::INSERT_PLACEMENTS.with(tx, values![&placed, region]),
+            attempts::CLEAR_LOST.with(tx, values![&ended]),
         ];
         writes.extend(batch.end_pending(tx, &settled, &ended));
         writes.push(debts::INSERT_ALL.with(tx, values![&unwritten, tx.now_ms()]));
@@ -200,7 +213,8 @@ impl SettleCopies {
     }
 }
 
-/// Each region's blobs with their indexes in the command. A blob that occurs twice gets the later index.
+/// Each region's blobs with their indexes in the command. A blob that occurs twice gets the later
+/// index.
 fn by_region<'c>(
     copies: impl Iterator<Item = (&'c Region, BlobId)>,
 ) -> BTreeMap<&'c Region, BTreeMap<BlobId, usize>> {

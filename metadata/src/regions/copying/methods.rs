@@ -1,4 +1,7 @@
 //! The queries and commands of a region's copy worker, and its bandwidth limits.
+//!
+//! The worker reads pending (*owed*) copies, *begins* them by reserving drives, writes the
+//! fragments, and *settles* them by recording where they are. See [`crate::regions`].
 
 use holdfast_macros::boxed;
 
@@ -39,12 +42,13 @@ impl Metadata {
         let floor = self.time_floors().owed_copies;
         let mut unpacked = Vec::with_capacity(pages.len());
         for page in run_query!(self.reader, queries::pages(region, floor, pages, limit))? {
-            unpacked.push(self.unpack_owed(page).await?);
+            unpacked.push(self.unpack_queued_copies(page).await?);
         }
         Ok(unpacked)
     }
 
-    /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for, oldest first.
+    /// Up to `limit` of the pending blobs that a bucket's next safe point in this region waits for,
+    /// oldest first.
     #[boxed]
     pub async fn owed_for_next_point(
         &self,
@@ -53,16 +57,19 @@ impl Metadata {
     ) -> Result<Vec<OwedCopy>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
         let page = run_query!(self.reader, queries::for_next_point(region, bucket, limit))?;
-        self.unpack_owed(page).await
+        self.unpack_queued_copies(page).await
     }
 
-    async fn unpack_owed(&self, mut page: Vec<queries::PackedOwed>) -> Result<Vec<OwedCopy>> {
-        for (owed, places) in &mut page {
-            for place in &*places {
-                match self.named(|numbers| unpack_blob(numbers, place)).await {
+    async fn unpack_queued_copies(
+        &self,
+        mut page: Vec<queries::PackedQueuedCopy>,
+    ) -> Result<Vec<OwedCopy>> {
+        for (copy, placements) in &mut page {
+            for placement in &*placements {
+                match self.named(|numbers| unpack_blob(numbers, placement)).await {
                     // One damaged row must not hold up the other blobs.
                     Err(MetadataError::Corrupt(_)) => {}
-                    place => owed.places.push(place?),
+                    placement => copy.places.push(placement?),
                 }
             }
         }

@@ -1,6 +1,10 @@
 //! Commands that report reads, and that queue and drop copies on demand. The invariants are in
 //! `table.rs`.
 //!
+//! A *copy on demand* is a region's cached copy of a blob. It can be evicted, unlike the *full
+//! copy* that a policy requires. A copy has *ended* once it was promoted to a full copy, cancelled
+//! or deleted.
+//!
 //! The leader may be in a distant region, so each command handles a batch of any size in a fixed
 //! number of round trips.
 
@@ -172,7 +176,7 @@ impl Apply for DropCopies {
         }
         let mut rows = tx.fetch_batch(&reads).await?;
         let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
-        let (mut fragments, mut damaged) = (strays::Left::new(), Vec::new());
+        let (mut fragments, mut damaged) = (strays::Leftovers::new(), Vec::new());
         for (blob, placed) in copies {
             let placed = rows.take(placed);
             let Some(first) = placed.first() else {
@@ -198,7 +202,7 @@ impl Apply for DropCopies {
                 }
             }
         }
-        strays::leave_all(tx, &fragments).await?;
+        strays::record_all(tx, &fragments).await?;
         writes.push(totals.write(region, policy));
         tx.fetch_in_turn(&writes).await?;
         for blob in damaged {

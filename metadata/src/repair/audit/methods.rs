@@ -1,4 +1,7 @@
-//! The queries that an audit runs. See [`crate::repair::audit`].
+//! The queries with which `verify` checks the metadata's consistency. See [`crate::repair::audit`].
+//!
+//! A *slice* is a version's or part's reference to a byte range of a blob. Its *owner* is that
+//! version or part.
 
 use holdfast_macros::boxed;
 use holdfast_types::{BlobId, DriveId, FragmentId};
@@ -75,7 +78,7 @@ impl Metadata {
             for drive in drives {
                 if let NamedDrive::Unknown(number) = *drive {
                     if !std::mem::replace(&mut is_refreshed, true) {
-                        self.learn_drives().await?;
+                        self.reload_drive_numbers().await?;
                     }
                     *drive = queries::named(&self.inner.drives, number);
                 }
@@ -94,7 +97,7 @@ impl Metadata {
         let number = match self.inner.drives.number(drive) {
             Some(number) => number,
             None => {
-                self.learn_drives().await?;
+                self.reload_drive_numbers().await?;
                 // No row names a drive that has no number.
                 self.inner.drives.number(drive).unwrap_or(0)
             }

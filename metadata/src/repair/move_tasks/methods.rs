@@ -1,4 +1,6 @@
-//! Tasks that processes share: see [`crate::repair::move_tasks`].
+//! Lets the process that plans repairs, moves and copies hand batches of them (*tasks*) to other
+//! processes. The planner *posts* and *collects* tasks, and the others *claim* and *report* them.
+//! See [`crate::repair::move_tasks`].
 
 use holdfast_macros::boxed;
 use tokio::time::Instant;
@@ -30,7 +32,8 @@ impl Metadata {
         })
     }
 
-    /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns their numbers.
+    /// Offers tasks of `worker` to the processes of this region, under this handle's lease. Returns
+    /// their numbers.
     ///
     /// # Errors
     /// `LeaseLost`; `NotFound` for a handle under no lease.

@@ -1,4 +1,8 @@
-//! Restores, forks, and the background work of history.
+//! The handle's methods for restores of a bucket, for forks, and for the history worker.
+//!
+//! A *fork* is a bucket that inherits the objects of a past state of another bucket, its *base*. A
+//! *cut* is a numbered, consistent state of a bucket. The worker's *review* drops unneeded cuts,
+//! and *pruning* then deletes their rows from the undo log.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +24,8 @@ use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
 const BUCKETS_AT_ONCE: usize = 4;
 
 impl Metadata {
-    /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run see [`Self::diff`].
+    /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run
+    /// see [`Self::diff`].
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -95,8 +100,9 @@ impl Metadata {
         run_query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
     }
 
-    /// Makes the objects that a fork inherits under these keys its own. This must come before every command that
-    /// changes a key of a fork, and before the lookups for it. It does nothing in other buckets.
+    /// Makes the objects that a fork inherits under these keys its own. This must come before every
+    /// command that changes a key of a fork, and before the lookups for it. It does nothing in
+    /// other buckets.
     #[boxed]
     pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
         for keys in keys
@@ -128,7 +134,7 @@ impl Metadata {
             by_bucket.entry(bucket).or_default().push(work);
         }
         let outcomes = stream::iter(by_bucket)
-            .map(|(bucket, works)| self.work_in_turn(bucket, works))
+            .map(|(bucket, works)| self.work_sequentially(bucket, works))
             .buffer_unordered(BUCKETS_AT_ONCE);
         let (mut done, mut failure) = (0, None);
         for outcome in outcomes.concat().await {
@@ -143,7 +149,7 @@ impl Metadata {
 
     /// Runs a bucket's work sequentially. Pruning must not overlap the bucket's review, which may
     /// drop a cut whose writers the pruning has not waited for.
-    async fn work_in_turn(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
+    async fn work_sequentially(&self, bucket: BucketId, works: Vec<Work>) -> Vec<Result<bool>> {
         let mut outcomes = Vec::new();
         for work in works {
             let outcome = self.do_history_work(work, bucket).await;

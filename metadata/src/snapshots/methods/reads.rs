@@ -1,4 +1,9 @@
 //! Reads of past states, of forks and of change feeds.
+//!
+//! A *point* names a past state of a bucket, such as a snapshot or a time. A *fork* is a bucket
+//! that inherits the objects of a past state of another bucket, its *base*. A *sparse range* is a
+//! key range with many rows but few objects at that point. Its keys are stored to speed up later
+//! listings.
 
 use std::sync::Arc;
 
@@ -101,7 +106,8 @@ impl Metadata {
         })
     }
 
-    /// Continues a page until it is complete or ends early, and stores the sparse ranges that it has passed.
+    /// Continues a page until it is complete or ends early, and stores the sparse ranges that it
+    /// has passed.
     async fn read_page(
         &self,
         bucket: &Bucket,
@@ -131,8 +137,8 @@ impl Metadata {
         }
     }
 
-    /// Completes a short page in the background, so that later listings find its ranges stored. A process does this
-    /// for one page at a time, and skips the others.
+    /// Completes a short page in the background, so that later listings find its ranges stored. A
+    /// process does this for one page at a time, and skips the others.
     fn store_rest(
         &self,
         bucket: &Bucket,
@@ -140,15 +146,15 @@ impl Metadata {
         query: &ListQuery,
         page: &Listing,
     ) {
-        let turn = Arc::clone(&self.inner.storing_ranges).try_lock_owned();
-        let (Ok(turn), None) = (turn, &self.replica) else {
+        let guard = Arc::clone(&self.inner.storing_ranges).try_lock_owned();
+        let (Ok(guard), None) = (guard, &self.replica) else {
             return;
         };
         let (metadata, mut page) = (self.without_assumption(), page.clone());
         let (bucket, point, query) = (bucket.clone(), point.cloned(), query.clone());
         page.may_be_short = false;
         tokio::spawn(async move {
-            let _turn = turn;
+            let _guard = guard;
             if let Err(error) = metadata
                 .read_page(&bucket, point.as_ref(), &query, page)
                 .await
@@ -158,8 +164,8 @@ impl Metadata {
         });
     }
 
-    /// The keys below `prefix` that differ between two points, or between a point and the present. A page examines up
-    /// to `limit` recorded changes, 1,000 at most.
+    /// The keys below `prefix` that differ between two points, or between a point and the present.
+    /// A page examines up to `limit` recorded changes, 1,000 at most.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
@@ -179,7 +185,8 @@ impl Metadata {
     }
 }
 
-/// The objects of up to 1,000 keys as [`crate::Metadata::find_at`] finds them, in the order of the keys.
+/// The objects of up to 1,000 keys as [`crate::Metadata::find_at`] finds them, in the order of the
+/// keys.
 ///
 /// # Errors
 /// `NoSuchBucket`, `History`.

@@ -1,5 +1,6 @@
-//! Advances safe points. A changed bucket gets a cut, which becomes the point once the region has
-//! all its objects.
+//! Advances safe points. A *safe point* is the newest cut of a bucket whose objects have all
+//! reached a region. A *cut* is a numbered, consistent state of the bucket. A changed bucket gets a
+//! new cut, the *next point*, which replaces the safe point once the region has all its objects.
 //!
 //! The check walks the keys written since the point, or all keys if there is no point. It waits at
 //! the first page with a missing object. Writes queue their own copies, so the check queues only
@@ -121,7 +122,8 @@ pub async fn due_safe_points(tx: &mut Tx<'_>) -> Result<DuePoints> {
     Ok(due)
 }
 
-/// Begins a cut in each of these buckets, in one round trip. Returns the cuts in the order of their buckets.
+/// Begins a cut in each of these buckets, in one round trip. Returns the cuts in the order of their
+/// buckets.
 pub(crate) struct BeginPoints(pub(crate) Vec<BucketId>);
 
 #[boxed]
@@ -145,7 +147,7 @@ impl Apply for BeginPoints {
             " RETURNING bucket_id, cut"
         );
         let listed = list(self.0.iter().map(|it| [it.0]))?;
-        let (now_ms, apart_ms) = (tx.now_ms(), tx.dates_apart_ms());
+        let (now_ms, max_skew_ms) = (tx.now_ms(), tx.max_clock_skew_ms());
         let mut reads = Reads::new();
         reads.extend([&LOCK, &COUNT].map(|sql| sql.with(tx, values![&listed])));
         let inserted = reads.add(INSERT.with(tx, values![&listed]));
@@ -158,7 +160,7 @@ impl Apply for BeginPoints {
                     " END WHERE bucket_id = $3 AND ",
                     needs_cut!("$1", "$4")
                 ),
-                values![now_ms, apart_ms, bucket.0, INTERVAL_MS],
+                values![now_ms, max_skew_ms, bucket.0, INTERVAL_MS],
             ));
         }
         let mut cuts = Vec::new();
@@ -215,7 +217,7 @@ static LACKING: ListSql = ListSql::new(
 
 /// Selects the objects that were deleted or replaced and that no other region can read. An outage
 /// records no damage, so it does not count.
-static HOPELESS: ListSql = ListSql::new(
+static UNRECOVERABLE: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(
         "SELECT uid FROM listed WHERE (SELECT 1 FROM versions WHERE versions.uid = listed.uid AND is_current = 1) IS NULL \
@@ -225,6 +227,7 @@ static HOPELESS: ListSql = ListSql::new(
     ),
 );
 
+/// Selects the objects with a blob that the region neither has nor has a pending copy of.
 static UNQUEUED: ListSql = ListSql::new(
     &[Column::Bytes("uid")],
     concat!(
@@ -253,9 +256,10 @@ pub(crate) async fn check(
     let Some(bucket) = bucket else {
         return Ok(None);
     };
-    // Without a selection, every cut would look complete. Most buckets need no round trip for their classes.
+    // If nothing sends this bucket's objects to the region, every cut would look complete. The
+    // first test saves most buckets the round trip for their storage classes.
     if !policies.replicates(&bucket, &[], region)
-        && !policies.replicates(&bucket, &classes::of(tx, id).await?, region)
+        && !policies.replicates(&bucket, &classes::of_bucket(tx, id).await?, region)
     {
         return Ok(None);
     }
@@ -285,7 +289,7 @@ pub(crate) async fn check(
         {
             let waits_for = Some(first.key.clone());
             step.after = Some(Progress { at, waits_for });
-            let hopeless = copies::selected_by(tx, &HOPELESS, region, lacking.clone()).await?;
+            let hopeless = copies::selected_by(tx, &UNRECOVERABLE, region, lacking.clone()).await?;
             step.is_abandoned = !hopeless.is_empty();
             step.unqueued = copies::selected_by(tx, &UNQUEUED, region, lacking).await?;
             return Ok(Some(step));
@@ -339,9 +343,9 @@ impl Apply for CheckStep {
             let sql = update!(
                 "cut = next_cut, next_cut = NULL, progress = NULL, is_outdated = 0, as_of_ms = begun_ms - $6"
             );
-            let apart_ms = tx.dates_apart_ms();
+            let max_skew_ms = tx.max_clock_skew_ms();
             return tx
-                .execute(sql, &[&row[..], values![apart_ms]].concat())
+                .execute(sql, &[&row[..], values![max_skew_ms]].concat())
                 .await
                 .map(drop);
         };

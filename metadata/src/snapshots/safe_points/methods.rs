@@ -1,4 +1,6 @@
-//! Safe points.
+//! The handle's methods that advance safe points and recover objects from them. A *safe point* is
+//! the newest cut of a bucket whose objects have all reached a region. A *cut* is a numbered,
+//! consistent state of a bucket. See [`crate::snapshots::safe_points`].
 
 use holdfast_macros::boxed;
 use holdfast_types::Region;
@@ -69,8 +71,8 @@ impl Metadata {
         Ok(arrival)
     }
 
-    /// Makes snapshots of the points that a recovery from the loss of `region` needs. It must precede the removal of
-    /// the region's drives and [`Self::forget_region`].
+    /// Makes snapshots of the points that a recovery from the loss of `region` needs. It must
+    /// precede the removal of the region's drives and [`Self::forget_region`].
     ///
     /// # Errors
     /// If the database fails. It may be repeated.
@@ -82,7 +84,7 @@ impl Metadata {
         }
         self.put_setting(recover::LAST_LOSS, &self.now_ms().to_string())
             .await?;
-        for (bucket, survivor) in run_query!(self.reader, recover::losing(region))? {
+        for (bucket, survivor) in run_query!(self.reader, recover::points_at_risk(region))? {
             run_command!(self, name_loss_point(bucket, survivor))?;
         }
         Ok(())

@@ -1,11 +1,12 @@
 //! Keeps a leader that was cut off from serving reads after another server has been promoted.
 //!
 //! Such a leader cannot commit, but it can still serve reads, and the processes in its region do
-//! not see the new leader. So if the servers are in several regions, each process commits a barrier
-//! every second. A standby in another region confirms it, which proves that the standby still
-//! followed this leader when the barrier was sent. The leader is used for [`TERM`] from then on. A
-//! failover manager must wait longer than that before it promotes a standby. Patroni waits its
-//! `ttl` minus its `loop_wait`, which is 15 s in `docker/regions`.
+//! not see the new leader. So if the servers are in several regions, each process commits a
+//! *barrier* (an empty transaction) every second. A standby in another region confirms it, which
+//! proves that the standby still followed this leader when the barrier was sent. The leader is used
+//! for [`TERM`] from then on, which is the *read lease*. A failover manager must wait longer than
+//! that before it promotes a standby. Patroni waits its `ttl` minus its `loop_wait`, which is 15 s
+//! in `docker/regions`.
 //!
 //! A commit succeeds without a warning if `synchronous_standby_names` is empty, or is emptied while
 //! it waits. A barrier therefore counts only if the setting required another region both before and
@@ -18,7 +19,7 @@ use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{SHARE, Seen, barrier, pin};
+use super::{LeaderState, SHARE, barrier, pin};
 use crate::config::postgres_url;
 use crate::engine::postgres::checks::settings::ServerSettings;
 use crate::engine::postgres::checks::standby_rule::StandbyRule;
@@ -29,26 +30,27 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// A lease with less time left has missed two renewals.
 pub(super) const OVERDUE: Duration = TERM.saturating_sub(Duration::from_secs(3));
 
-/// A backend that waits for a standby outlives its connection. These locks let a process leave two behind at most.
+/// A backend that waits for a standby outlives its connection. These locks let a process leave two
+/// behind at most.
 const TAKE_SLOT: &str =
     "SELECT CASE WHEN pg_try_advisory_lock($1) THEN true ELSE pg_try_advisory_lock($1 # 1) END";
 
 /// Renews the lease on the server that has `marker`, until the future is dropped. `slot` is a lock
 /// number unique to this process.
 pub(crate) async fn keep(
-    seen: Arc<Seen>,
+    leader_state: Arc<LeaderState>,
     options: PgConnectOptions,
     rule: Option<StandbyRule>,
     marker: i64,
     slot: i64,
 ) {
-    let Some(rule) = rule.filter(|_| seen.needs_lease()) else {
+    let Some(rule) = rule.filter(|_| leader_state.needs_lease()) else {
         return;
     };
     loop {
         if let Ok(Ok(Some(mut connection))) = timeout(TERM, connect(&options, marker, slot)).await {
             renew(&mut connection, &rule, |until| {
-                seen.extend_lease(marker, until)
+                leader_state.extend_lease(marker, until)
             })
             .await;
             tracing::warn!(
@@ -59,6 +61,8 @@ pub(crate) async fn keep(
     }
 }
 
+/// Opens the connection that renews the lease. Returns `None` if the server lacks the marker, or
+/// the `slot` lock is taken.
 async fn connect(
     options: &PgConnectOptions,
     marker: i64,
@@ -99,11 +103,11 @@ async fn renew(
 /// Returns whether the settings satisfy `rule`. This is a separate statement, because a backend
 /// applies a reload only between the client's messages.
 async fn is_setting_safe(connection: &mut PgConnection, rule: &StandbyRule) -> Option<bool> {
-    let look = timeout(TERM, ServerSettings::at(connection))
+    let settings = timeout(TERM, ServerSettings::at(connection))
         .await
         .ok()?
         .ok()?;
-    Some(rule.is_waived(look.single_site()) || rule.violation(look.standbys()).is_none())
+    Some(rule.is_waived(settings.single_site()) || rule.violation(settings.standbys()).is_none())
 }
 
 /// Commits a barrier and returns the new end of the lease. Returns `None` after a warning, because

@@ -1,4 +1,8 @@
 //! The access-related rows of one state of the metadata, and the ordering of two states.
+//!
+//! A *state* is read from a backup file (an *image*) or from a database. A restore compares its
+//! backup with the newest state, to find the permissions that were revoked since. The *epoch* rises
+//! each time the metadata is restored or moved to another database.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -28,7 +32,7 @@ pub(super) const SETTINGS: &str = "bucket_settings";
 pub(super) const BUCKETS: &str = "buckets";
 
 /// The tables that a restore may change, with their primary keys. All but the last are IAM tables.
-pub(super) const CHANGED: [(&str, &[&str]); 7] = [
+pub(super) const CHANGED_TABLES: [(&str, &[&str]); 7] = [
     (KEYS, &["access_key"]),
     (ENTITIES, &["entity_id"]),
     (DOCUMENTS, &["policy_id", "version"]),
@@ -37,7 +41,7 @@ pub(super) const CHANGED: [(&str, &[&str]); 7] = [
     (ATTACHMENTS, &["holder_id", "policy_arn"]),
     (SETTINGS, &["bucket_id", "name"]),
 ];
-const ONLY_READ: [&str; 4] = ["meta", "backups", "drive_marks", BUCKETS];
+const READ_ONLY_TABLES: [&str; 4] = ["meta", "backups", "drive_marks", BUCKETS];
 
 /// The cells of a row that are not NULL, by column.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -178,7 +182,7 @@ impl State {
             let filter: &str = match name {
                 "settings" => &format!("WHERE name IN ('cluster', '{RETIRED}')"),
                 _ if state.cluster() != old.cluster() => return Ok(state),
-                _ if is_kept(name) => "",
+                _ if is_access_table(name) => "",
                 _ => continue,
             };
             let columns = quoted_names(&table.columns);
@@ -203,7 +207,7 @@ impl State {
     }
 
     fn add(&mut self, table: &Table, cells: Vec<Cell>) {
-        let cell = |column| table.place(column).map(|at| &cells[at]);
+        let cell = |column| table.column_index(column).map(|at| &cells[at]);
         if table.name == "versions" {
             if let (Some(Cell::Integer(bucket)), Some(Cell::Text(attributes))) =
                 (cell("bucket_id"), cell("attributes"))
@@ -213,10 +217,10 @@ impl State {
             {
                 self.shared_buckets.insert(*bucket);
             }
-        } else if is_kept(&table.name)
+        } else if is_access_table(&table.name)
             || table.name == "settings" && [text("cluster"), text(RETIRED)].contains(&cells[0])
         {
-            let key = Vec::from_iter(table.key_places().into_iter().map(|at| cells[at].clone()));
+            let key = Vec::from_iter(table.key_indexes().into_iter().map(|at| cells[at].clone()));
             let row = Row::of(table, cells);
             if row.text("kind") == "policy" {
                 self.policies
@@ -270,8 +274,8 @@ impl State {
         )
     }
 
-    /// Returns a lower bound on the state's time. PostgreSQL has no commit groups, but marks its
-    /// drives every few seconds.
+    /// Returns a lower bound on the state's time. PostgreSQL has no commit groups, but records a
+    /// counter and a time for each drive every few seconds.
     pub(super) fn reached_ms(&self) -> u64 {
         let marks = self.rows("drive_marks").values();
         let marks = marks.map(|it| it.number("issued_ms").cast_unsigned());
@@ -311,6 +315,6 @@ impl State {
     }
 }
 
-fn is_kept(table: &str) -> bool {
-    CHANGED.iter().any(|it| it.0 == table) || ONLY_READ.contains(&table)
+fn is_access_table(table: &str) -> bool {
+    CHANGED_TABLES.iter().any(|it| it.0 == table) || READ_ONLY_TABLES.contains(&table)
 }
