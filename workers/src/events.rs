@@ -14,9 +14,10 @@
 //! - [`target`] posts an event and classifies the response.
 //! - [`status`] is the status that an operator sees.
 //!
-//! A post can't be fenced. It therefore starts only while the worker's lease is valid by this
+//! One process at a time delivers, under a lease. The database rejects the writes of a former
+//! holder, but a webhook can't. A post therefore starts only while the lease is valid by this
 //! process's own clock. A post that was running when the process froze may arrive twice, as after a
-//! crash. The cursor is a row, and is fenced.
+//! crash. The cursor is a row, so a former holder can't move it.
 
 mod delivery;
 mod event;

@@ -3,6 +3,9 @@
 //! Rows that every reader has passed are deleted at once. A stalled reader, for example one whose
 //! webhook is down, holds the log for days. After that its rows are deleted anyway and the loss is
 //! reported, so that the log does not fill the database's disk.
+//!
+//! The *change log* is a table with a row for each write and delete of an object. Its readers, such
+//! as webhooks, each keep a cursor in it.
 
 use std::time::Duration;
 

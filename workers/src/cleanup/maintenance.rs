@@ -4,6 +4,9 @@
 //!
 //! Each task is one bounded command, repeated while there is more work and then at an interval. All
 //! are idempotent, so an interrupted step is simply repeated.
+//!
+//! An *outcome* is a row that records whether a write committed, in case the reply to its COMMIT is
+//! lost. A *fallback* is an overwritten version that is kept for a region that lacks the new one.
 
 use std::time::Duration;
 

@@ -1,20 +1,20 @@
 //! Deletes the fragments of deleted objects (garbage collection).
 //!
-//! Each due garbage row goes through three stages. First the metadata checks, under the blob's
-//! lock, that no reference is left, and commits the blob as dead. Then its fragments are deleted
-//! from each drive that a placement names. The row is removed only after every deletion is
-//! confirmed. If a drive is unreachable or fails, the row stays and the blob is retried later, so
-//! an offline drive never leaks fragments. After a crash at any point, a later step finds the blob
-//! `dead` again and treats absent fragments as deleted.
+//! A delete queues the object's *blobs* (the stored bodies of its PUT or parts) as garbage rows,
+//! which are due after a grace period. Each due row goes through three stages. First the metadata
+//! checks, under the blob's lock, that no reference is left, and commits the blob as dead. Then its
+//! fragments are deleted from each drive that a placement names. The row is removed only after
+//! every deletion is confirmed. If a drive is unreachable or fails, the row stays and the blob is
+//! retried later, so an offline drive never leaks fragments. After a crash at any point, a later
+//! step finds the blob `dead` again and treats absent fragments as deleted.
 //!
 //! The blobs of a step share both transactions, so a step needs as many round trips for one blob as
 //! for hundreds.
 //!
-//! This worker does not handle fragments that are unknown to the metadata. Their blob ids must be
-//! condemned first.
+//! Fragments that are unknown to the metadata are left to `healing/inventory.rs`.
 //!
 //! Deleted data is kept for a grace period, or only for seconds while drives are low on space. It
-//! is always kept while a download reads its version (`haste`).
+//! is always kept while a download reads its version (`policy`).
 
 mod policy;
 

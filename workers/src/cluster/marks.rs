@@ -2,9 +2,13 @@
 //! (`docs/internals/adr/0014-marks.md`). A *mark* is a counter that both a drive and the database
 //! record. A drive with an outdated mark is *behind*.
 //!
-//! Every process runs the [`Marker`], and the workers use it through [`Marks`]. The census counts
-//! the fragments of drives that are behind as at risk, and the inventory compares those drives. The
-//! repair passes a drive's mark to the transaction that allows a delete.
+//! Every process runs the [`Marker`], and the workers use it through [`Marks`]. Fragments on a
+//! drive that is behind count as at risk (`healing/census.rs`) until the drive has been compared
+//! with the metadata (`healing/inventory.rs`). The repair passes a drive's mark to the transaction
+//! that allows a delete.
+//!
+//! An *epoch* is the period in which one database owns the drives. A restore or take-over begins a
+//! new one.
 
 mod marker;
 

@@ -1,5 +1,6 @@
 //! Connects the storage nodes with the metadata: reads which nodes and drives exist, saves the
-//! drives' states, and records the findings of their scrubs as pending repairs.
+//! drives' states, and records the damage that their scrubs find as *debts* (rows that queue a
+//! fragment for repair).
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Rewraps data keys and the secrets of access keys with the current master key.
 //!
-//! After a rotation, the row of every sealed blob is visited once, in pages. Object data is not
+//! After a rotation, the row of every encrypted blob is visited once, in pages. Object data is not
 //! touched. A row is updated only if it is unchanged since it was read, so requests and other
 //! workers never conflict with the rewrap. The rows themselves record what is left to do, so the
 //! worker can be killed at any point and resume.

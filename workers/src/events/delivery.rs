@@ -1,13 +1,13 @@
-//! One webhook's delivery loop: reads the log into a window, posts the events that are ready, and
-//! saves its cursor.
+//! One webhook's delivery loop: reads the change log into a window of pending events, posts those
+//! that are ready, and saves its cursor.
 //!
 //! The loop may be cancelled at any await. The cursor advances only after the acknowledgements, so
 //! unfinished events are posted again.
 //!
 //! There are two kinds of failure:
 //!
-//! - A refusal of one event blocks only that event's key, and eventually makes the event a dead
-//!   letter.
+//! - A refusal of one event blocks only that event's key. Eventually the event becomes a *dead
+//!   letter*: it is stored for an operator, and delivery continues without it.
 //! - A failure of the target pauses all keys. The target is then probed with one event at a time
 //!   until it accepts one. Such an event becomes a dead letter only if the target has accepted
 //!   others since, which shows that the event is the cause.

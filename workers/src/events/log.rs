@@ -1,5 +1,6 @@
-//! A delivery's interface to the metadata: the change log, the notification rules, its cursor and
-//! its dead letters.
+//! A webhook delivery's interface to the metadata: the change log (a row for each write and
+//! delete), the notification rules, the delivery's cursor in the log, and its *dead letters*
+//! (events that were set aside after repeated refusals).
 
 use std::collections::HashMap;
 use std::sync::Arc;

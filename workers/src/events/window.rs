@@ -45,7 +45,8 @@ pub(super) struct Window {
     keys: HashMap<KeyName, VecDeque<Slot>>,
     /// Each key's first event, unless it is in flight, ordered by when it may be posted.
     ready: BTreeSet<(Instant, Slot)>,
-    /// A key whose events are held back while one of its dead letters is posted.
+    /// A key whose events are held back while one of its dead letters (events that were set aside)
+    /// is posted again.
     held: Option<Held>,
     /// How far the log was read.
     read_to: ChangeCursor,

@@ -1,9 +1,11 @@
-//! The census counts blobs by how many more fragment losses they can survive.
+//! The *census* counts blobs (stored bodies of a PUT or part) by how many more fragment losses they
+//! can survive. The status and the metrics show its result.
 //!
-//! Debts (pending repairs) record only what writers and readers found missing, not the fragments of
-//! a drive that was just removed. So the census walks the placement sets and counts, for each, the
-//! fragments that are on readable drives and have no debt. `spares` is how many of those may be
-//! lost before the blobs become unreadable.
+//! *Debts* (rows that queue a fragment for repair) record only the damage that writers and readers
+//! found, not the fragments of a drive that was just removed. So the census scans the *placement
+//! sets*, the groups of blobs that lie on the same drives. For each it counts the fragments that
+//! are on readable drives and have no debt. `spares` is how many of those may be lost before the
+//! blobs become unreadable.
 //!
 //! Blobs that span fewer zones or nodes than they could are counted too, for the worker `spread`.
 //! The cost grows with the number of sets, and so of drives. Each result carries the time of its
@@ -194,8 +196,8 @@ impl Census {
             .iter()
             .map(|it| (*it, session(*it)))
             .collect();
-        // Check the marks now instead of using the last round's result: a node that has just
-        // returned must not count as intact.
+        // Compare the drives' rollback counters (marks) now instead of using the last round's
+        // result: a node that has just returned must not count as intact.
         if let Some(marks) = &self.marks {
             let readable = drives.readable.iter().copied().collect();
             drives.behind.extend(marks.behind_now(readable).await?);

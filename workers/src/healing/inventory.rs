@@ -1,5 +1,5 @@
-//! The inventory compares the placements in the metadata with the fragments on the drives, in both
-//! directions.
+//! The inventory compares the *placements* in the metadata (which drives hold each blob's
+//! fragments) with the fragments on the drives, in both directions.
 //!
 //! Placements are read in blob id order, a page at a time, and merged with the drives' fragment
 //! listings (`cycle`). Each id is listed once, so the number of requests grows only with the number
@@ -243,8 +243,8 @@ impl Worker for Inventory {
         step
     }
 
-    /// Waits until the next cycle is due, a skipped drive is back, a fragment was adopted, or the
-    /// marks show a rollback.
+    /// Waits until the next cycle is due, a skipped drive is back, a fragment was adopted, or a
+    /// rollback is detected.
     async fn wait(&mut self) {
         loop {
             let left = self.due.saturating_duration_since(Instant::now());

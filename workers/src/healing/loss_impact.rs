@@ -2,6 +2,9 @@
 //! many more fragments they could then lose.
 //!
 //! This is checked before an operator removes a drive.
+//!
+//! The count scans the *placement sets*, the groups of blobs that lie on the same drives. A blob's
+//! *spares* are the further fragment losses that it can survive.
 
 use std::collections::HashSet;
 

@@ -1,11 +1,11 @@
 //! Records the fragments of lost drives as debts (pending repairs).
 //!
 //! A drive counts as lost when it has been unreadable for a configured time, for whatever reason
-//! (removed, wiped, faulty). Its placement sets are then walked, and each fragment on it becomes a
-//! debt. The repair rebuilds the fragment elsewhere, or clears the debt without copying if the
-//! drive is back by then. This process measures the time, so it starts over after a restart. The
-//! walk is repeated while a drive is lost, because writes that were in flight when it failed may
-//! commit after a walk has passed.
+//! (removed, wiped, faulty). The worker then *walks* (scans) its placement sets, the groups of
+//! blobs that lie on the same drives, and each fragment on it becomes a debt. The repair rebuilds
+//! the fragment elsewhere, or clears the debt without copying if the drive is back by then. This
+//! process measures the time, so it starts over after a restart. The walk is repeated while a drive
+//! is lost, because writes that were in flight when it failed may commit after a walk has passed.
 //!
 //! There are three special cases:
 //!

@@ -1,14 +1,18 @@
 //! Rebuilds missing and damaged fragments, starting with the blobs that have the least redundancy
 //! left.
 //!
-//! A round counts the backlog (`count.rs`), then walks the placement sets with debts (pending
-//! repairs) in order of urgency and repairs their blobs. Finally it deletes strays (`strays.rs`). A
-//! long round restarts every few seconds, so that a new urgent debt does not wait. A restart is
-//! cheap, because repaired sets no longer appear.
+//! A *debt* is a row that queues a fragment for repair. A *placement set* is a group of blobs on
+//! the same drives, and its *spares* are the further fragment losses that they can survive. A
+//! *stray* is a leftover fragment that awaits deletion.
+//!
+//! A round counts the backlog (`count.rs`), then scans the placement sets with debts in order of
+//! urgency and repairs their blobs. Finally it deletes strays (`strays.rs`). A long round restarts
+//! every few seconds, so that a new urgent debt does not wait. A restart is cheap, because repaired
+//! sets no longer appear.
 //!
 //! All state is in the metadata. After a crash at any point, the same debts are found again, and
-//! every fragment that was written is committed, found intact, or recorded as a stray.
-//! This module chooses the blobs, and `placement/moves.rs` writes their fragments.
+//! every fragment that was written is committed, found intact, or recorded as a stray. This module
+//! chooses the blobs, and `placement/moves.rs` writes their fragments.
 
 mod count;
 mod idle_clients;
@@ -146,7 +150,8 @@ impl Repairer {
         (repairer, handle)
     }
 
-    /// Makes the worker delete strays only if the database has issued their drive's mark.
+    /// Makes the worker delete strays only if the database has issued their drive's current mark
+    /// (rollback counter). A database that was rolled back then deletes nothing.
     #[must_use]
     pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
         self.marks = marks;

@@ -52,7 +52,7 @@ enum Found {
     Good,
     Gone,
     Unreached(String),
-    /// Descriptions of the damage, and the debts to record.
+    /// Descriptions of the damage, and the debts (pending repairs) to record.
     Wrong(Vec<String>, Vec<Debt>),
 }
 

@@ -1,6 +1,7 @@
 //! Checks that all stored data is present and that rows and fragments agree. Each finding names the
-//! violated invariant and the affected objects. On a live store, the verification also queues bad
-//! fragments for repair and records its result for the status (`record`).
+//! violated invariant (`I1`, `I2`, …: see `docs/internals/faults.md`) and the affected objects. On
+//! a live store, the verification also queues bad fragments for repair and records its result for
+//! the status (`record`).
 //!
 //! It runs either on a stopped store, opened read-only, or on a live store alongside requests. The
 //! rows of one page are read in one snapshot. A mismatch with a drive is rechecked before it is
@@ -154,7 +155,7 @@ struct Run<'v> {
     worked_since: Instant,
     /// Number of objects that were read completely and do not match their hashes.
     wrong_hashes: u64,
-    /// The error from a failed attempt to record a debt.
+    /// The error from a failed attempt to queue a repair.
     record_error: Option<MetadataError>,
 }
 

@@ -133,6 +133,7 @@ impl Cutoff {
         }
     }
 
+    /// Restricts the cutoff so that it spares the reads of `gateway`.
     fn respect(&mut self, gateway: &GatewayReads, grace: Duration, now_ms: u64) {
         let silence = Duration::from_millis(gateway.seen_ms_ago);
         if silence >= grace.max(THREE_REPORTS) {

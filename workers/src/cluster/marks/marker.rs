@@ -1,11 +1,12 @@
-//! Writes a new mark (a counter) to each drive every few seconds, after comparing its current mark
-//! with the database.
+//! Writes a new *mark* to each drive every few seconds. A mark is a counter that both the drive and
+//! the database record, so a mismatch shows that one of them was rolled back.
 //!
 //! This needs no lease: a process marks the drives whose records are due, and the database grants
 //! each counter to one process. So marking continues while any gateway or worker runs.
 //!
 //! A database's *claim* is its right to use the drives. After a restore or a rollback, the claim
-//! waits until no other database is seen marking them.
+//! waits until no other database is seen marking them. Granting it begins a new *epoch*, a numbered
+//! period of ownership that every mark carries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

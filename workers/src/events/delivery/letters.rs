@@ -1,4 +1,5 @@
-//! Posts dead letters again when an operator requests it.
+//! Posts *dead letters* (events that were set aside after repeated refusals) again when an operator
+//! requests it.
 //!
 //! They are posted one at a time, the oldest first, and never concurrently with an event of the
 //! same key. A letter arrives after the later events of its key, and its `sequencer` shows the true

@@ -1,6 +1,9 @@
 //! Adoption: updates a placement when an intact fragment is found on another drive, and the drive
 //! that the placement names lacks it. Such placements occur when the database is rolled back to
 //! before a drain or repair.
+//!
+//! A *placement* records which drive holds each fragment of a blob. A *debt* is a row that queues a
+//! fragment for repair, and a *stray* is a leftover fragment that awaits deletion.
 
 use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
 use holdfast_types::{

@@ -4,8 +4,12 @@
 //! The newest blobs come first, because a rollback loses those. The pass still covers all blobs,
 //! because a recent repair may have put a fragment of an old blob on the drive.
 //!
-//! A rollback by less than the time between two marks can't be detected. So after every restart of
+//! A rollback is detected by the drive's *mark*, a counter that it shares with the database and
+//! that advances every few seconds. A shorter rollback can't be detected. So after every restart of
 //! a storage node, the blobs of its last minutes are compared too, without an alarm.
+//!
+//! Missing fragments are recorded as *debts*, the rows that queue a repair. The *reconcile state*
+//! lasts from a restore of the metadata until an operator confirms it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

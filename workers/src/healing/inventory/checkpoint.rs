@@ -1,8 +1,11 @@
-//! The inventory's position and schedule, kept in a setting so that they survive a restart and a change of the lease
-//! holder.
+//! The inventory's position and schedule, kept in a setting so that they survive a restart and a
+//! change of the lease holder.
 //!
-//! A stale checkpoint only repeats work. One from another reconcile state is ignored: the database was restored, or
-//! the restore was confirmed, and both call for a new cycle.
+//! A *cycle* is one complete comparison of the metadata with the drives. The *reconcile state*
+//! lasts from a restore of the metadata until an operator confirms it.
+//!
+//! A stale checkpoint only repeats work. One from another reconcile state is ignored: the database
+//! was restored, or the restore was confirmed, and both call for a new cycle.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

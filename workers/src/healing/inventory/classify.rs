@@ -1,4 +1,7 @@
 //! Handles one fragment that is missing from a drive, or that no placement expects there.
+//!
+//! A missing fragment is recorded as a *debt*, the row that queues its repair. An unexpected one is
+//! quarantined, unless it is young or may be the only intact copy.
 
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};

@@ -1,4 +1,5 @@
-//! One pass over placements and drives, a step at a time.
+//! One *cycle* of the inventory: a pass that compares the placements (which drives should hold each
+//! blob's fragments) with the drives' listings, a page of placements at a time.
 //!
 //! A drive's ids may have been listed hours before their page is read. So a listed id proves only
 //! that the fragment existed at some time during this cycle. Every difference from the page is

@@ -1,8 +1,9 @@
-//! The two sides of the merge: the fragments that a page of placements expects on each drive, and the walks over the
-//! drives' fragments in the order of their ids.
+//! The two sides of the inventory's comparison: the fragments that a page of placements expects on
+//! each drive, and the *walks* (paged listings) over the drives' fragments in the order of their
+//! ids.
 //!
-//! A walk keeps the ids beyond the current page for later pages, so each id is listed once. A page visits only the
-//! drives on which it expects a fragment or whose next id is within it.
+//! A walk keeps the ids beyond the current page for later pages, so each id is listed once. A page
+//! visits only the drives on which it expects a fragment or whose next id is within it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

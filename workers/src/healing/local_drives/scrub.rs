@@ -108,8 +108,8 @@ impl Worker for DriveScrub {
     }
 }
 
-/// Records findings as debts. The metadata accepts only those whose placement still names the
-/// drive.
+/// Records findings as debts (pending repairs). The metadata accepts only those whose placement
+/// still names the drive.
 struct Notes {
     metadata: Metadata,
     refused: Mutex<Option<MetadataError>>,

@@ -1,4 +1,8 @@
-//! Counts the repair backlog from the placement sets with debts, one page at a time.
+//! Counts the repair backlog, one page at a time.
+//!
+//! It scans the *placement sets* (groups of blobs on the same drives) that have *debts* (fragments
+//! queued for repair), and sums them by *spares*: the further fragment losses that they can
+//! survive.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

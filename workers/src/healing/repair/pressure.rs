@@ -1,4 +1,5 @@
-//! Allows old copies on a drive that is low on space to be deleted before their grace period ends.
+//! Allows the old copies of moved fragments on a drive that is low on space to be deleted before
+//! their grace period ends.
 //!
 //! Like deleted objects, they are kept until the short reads that began before their move have
 //! ended. A long download needs no such protection: it looks up the placement again and continues

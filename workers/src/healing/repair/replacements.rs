@@ -3,12 +3,17 @@
 //!
 //! | the stray | its replacement |
 //! |---|---|
-//! | is of the current generation (drain, rebalance, spread, repair) | the same fragment, on the drive that the placement names |
+//! | is of the current generation (drain, rebalance, spread, repair) | the same fragment, on the
+//! drive that the placement names |
 //! | is of another generation (re-encode, transition) | all fragments of the region's placement |
-//! | is in a region without a placement (a dropped copy) | all fragments of another region's placement |
+//! | is in a region without a placement (a dropped copy) | all fragments of another region's
+//! placement |
 //!
-//! If the replacement is damaged, a debt is recorded for it and the stray is kept, so that the
-//! repair can use the stray (`moves/old_copy.rs`).
+//! If the replacement is damaged, a *debt* (a pending repair) is recorded for it and the stray is
+//! kept, so that the repair can use the stray (`moves/old_copy.rs`).
+//!
+//! A *placement* records which drives hold a blob's fragments in one region, and each re-encode
+//! gives it a new *generation*. A stray is *doomed* once its deletion is committed.
 
 use std::collections::{BTreeMap, HashSet};
 

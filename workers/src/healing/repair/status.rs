@@ -1,4 +1,4 @@
-//! The repair status shown to operators.
+//! The repair status shown to operators. A *debt* is a row that queues a fragment for repair.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
-//! Deletes strays, the leftover fragments of repairs, moves and re-encodes, once their replacements
-//! have been read back.
+//! Deletes *strays*, the leftover fragments of repairs, moves and re-encodes, once their
+//! replacements have been read back. The repair worker runs this between its repairs.
+//!
+//! A stray is first committed as *doomed*, so that nothing uses it again. Then it is deleted from
+//! its drive, and finally its row is removed. The first step needs the drive's *mark*, a counter
+//! that it shares with the database, so that a database that was rolled back deletes nothing.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -224,7 +224,8 @@ struct Plan<'v> {
 impl<'v> Plan<'v> {
     fn of(version: &'v Content, attributes: &'v Attributes) -> Self {
         // The ETag of an object encrypted with a customer key can be checked only with that key.
-        // This includes an empty object, which has no sealed blob that would reveal the encryption.
+        // This includes an empty object, which has no encrypted blob that would reveal the
+        // encryption.
         let encryption = attributes.encryption.as_ref();
         let is_keyed = matches!(encryption, Some(Encryption::CustomerKey { .. }));
         let is_hex = |text: &str| {

@@ -5,6 +5,9 @@
 //! write, repair or sweep may happen in between, so a mismatch is never reported at first sight.
 //! The suspect's rows and fragments are read again individually, and only problems that persist are
 //! reported.
+//!
+//! A blob's *placement* records which drive holds each of its fragments. A *debt* is a row that
+//! queues a fragment for repair.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;

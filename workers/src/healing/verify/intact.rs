@@ -38,8 +38,8 @@ pub async fn first_damage(
     Ok(first)
 }
 
-/// Returns debts for a blob's missing and corrupt fragments. An unwritten fragment already has a
-/// debt, and `lost-drives` handles offline drives.
+/// Returns debts (pending repairs) for a blob's missing and corrupt fragments. An unwritten
+/// fragment already has a debt, and `lost-drives` handles offline drives.
 async fn debts_of(blobs: &Blobs, location: &BlobLocation) -> Vec<Debt> {
     let mut debts = Vec::new();
     for (drive, fragment) in location.fragments().collect::<Vec<_>>() {

@@ -1,4 +1,5 @@
-//! Verifies the metadata journal on the drives by reading all of it.
+//! Verifies the metadata journal by reading all of it. Each drive that holds the journal has an
+//! *image* (a full copy of the metadata) and the changes since then.
 
 use std::sync::Arc;
 
