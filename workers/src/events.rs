@@ -40,9 +40,9 @@ use holdfast_types::{Clock, Region};
 use tokio::sync::watch;
 use tokio::task::JoinError;
 
-use self::delivery::{Delivery, Surroundings};
+use self::delivery::{Delivery, DeliveryContext};
 use self::log::MetadataLog;
-use self::status::Board;
+use self::status::StatusBoard;
 use self::target::HttpTarget;
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -63,28 +63,28 @@ pub struct Notifier {
     facts: Arc<EventFacts>,
     clock: Arc<dyn Clock>,
     net: Arc<dyn Net>,
-    board: Board,
+    board: StatusBoard,
     /// The running deliveries by webhook number, each with the webhook's name.
     deliveries: TaskSet<u64, String, JoinError>,
     paused: watch::Sender<bool>,
-    patience: Duration,
+    refusal_timeout: Duration,
 }
 
 impl Notifier {
     /// The name of the worker and of its lease.
     pub const NAME: &str = "webhooks";
 
-    /// Creates the worker, and a handle to its status. `patience` is how long an event may be
+    /// Creates the worker, and a handle to its status. `refusal_timeout` is how long an event may be
     /// refused before it becomes a dead letter.
     pub fn new(
         metadata: Metadata,
         facts: EventFacts,
         clock: Arc<dyn Clock>,
-        patience: Duration,
+        refusal_timeout: Duration,
     ) -> (Self, WebhookBoard) {
         let net: Arc<dyn Net> = Arc::new(SystemNet);
-        let board = Board::default();
-        let shown = WebhookBoard::new(
+        let board = StatusBoard::default();
+        let webhook_board = WebhookBoard::new(
             board.clone(),
             metadata.clone(),
             Arc::clone(&net),
@@ -98,20 +98,20 @@ impl Notifier {
             board,
             deliveries: TaskSet::new(Backoff::from_millis(0, 0)),
             paused: watch::Sender::new(false),
-            patience,
+            refusal_timeout,
         };
-        (notifier, shown)
+        (notifier, webhook_board)
     }
 
     async fn start(&mut self, webhook: Webhook) -> Result<(), WorkError> {
         let (name, number) = (webhook.name.clone(), webhook.number);
-        let telling = self.board.of(&webhook);
+        let status_cell = self.board.cell_for(&webhook);
         let target = match HttpTarget::new(&webhook, Arc::clone(&self.net)).await {
             Ok(target) => target,
             Err(why) => {
                 // The next round tries again, because this machine's trusted certificates may be
                 // fixed by then.
-                telling.failed(&why, self.clock.now_ms());
+                status_cell.failed(&why, self.clock.now_ms());
                 return Ok(());
             }
         };
@@ -123,12 +123,12 @@ impl Notifier {
         let delivery = Delivery::new(
             Arc::new(log),
             Arc::new(target),
-            Surroundings {
+            DeliveryContext {
                 facts: Arc::clone(&self.facts),
-                telling,
+                status_cell,
                 clock: Arc::clone(&self.clock),
                 paused: self.paused.subscribe(),
-                patience: self.patience,
+                refusal_timeout: self.refusal_timeout,
             },
             begin,
         );
@@ -162,14 +162,14 @@ impl Worker for Notifier {
             tracing::error!(webhook, "a webhook's delivery task failed: restarting it");
         });
         self.deliveries.retain(|number, name| {
-            let stays = webhooks.iter().any(|one| one.number == *number);
-            if !stays {
+            let is_kept = webhooks.iter().any(|entry| entry.number == *number);
+            if !is_kept {
                 tracing::info!(webhook = name, "a webhook was removed");
             }
-            stays
+            is_kept
         });
         self.board
-            .retain(|name| webhooks.iter().any(|one| one.name == name));
+            .retain(|name| webhooks.iter().any(|entry| entry.name == name));
         for webhook in webhooks {
             if !self.deliveries.is_running(&webhook.number) {
                 self.start(webhook).await?;
@@ -183,7 +183,7 @@ impl Worker for Notifier {
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     /// Pauses or resumes the deliveries, which run independently of the worker's steps. Posts in
@@ -195,8 +195,8 @@ impl Worker for Notifier {
 
     fn doing(&self) -> String {
         let all = self.board.list();
-        let sent: u64 = all.iter().map(|one| one.sent).sum();
-        let failing = all.iter().filter(|one| one.failing_since_ms.is_some());
+        let sent: u64 = all.iter().map(|entry| entry.sent).sum();
+        let failing = all.iter().filter(|entry| entry.failing_since_ms.is_some());
         format!(
             "{} webhooks, {} failing, {sent} events delivered",
             all.len(),
@@ -206,4 +206,4 @@ impl Worker for Notifier {
 }
 
 /// Interval between checks for added or removed webhooks.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

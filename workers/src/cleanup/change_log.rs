@@ -27,8 +27,8 @@ pub const CHANGE_LOG_BOUNDS: LogBounds = LogBounds {
 pub struct LogTrimmer {
     metadata: Metadata,
     bounds: LogBounds,
-    passed: u64,
-    forced: u64,
+    trimmed_rows: u64,
+    dropped_rows: u64,
 }
 
 impl LogTrimmer {
@@ -41,8 +41,8 @@ impl LogTrimmer {
         Self {
             metadata,
             bounds,
-            passed: 0,
-            forced: 0,
+            trimmed_rows: 0,
+            dropped_rows: 0,
         }
     }
 }
@@ -59,8 +59,8 @@ impl Worker for LogTrimmer {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let trimmed = self.metadata.trim_changes(self.bounds, STEP).await?;
-        self.passed += trimmed.passed;
-        self.forced += trimmed.forced;
+        self.trimmed_rows += trimmed.trimmed_rows;
+        self.dropped_rows += trimmed.dropped_rows;
         for late in &trimmed.late {
             tracing::error!(
                 reader = late.name,
@@ -69,7 +69,7 @@ impl Worker for LogTrimmer {
                  delivered"
             );
         }
-        Ok(if trimmed.passed + trimmed.forced == 0 {
+        Ok(if trimmed.trimmed_rows + trimmed.dropped_rows == 0 {
             Progress::Idle
         } else {
             Progress::Busy
@@ -85,11 +85,11 @@ impl Worker for LogTrimmer {
     }
 
     fn doing(&self) -> String {
-        match self.forced {
-            0 => format!("{} changes trimmed", self.passed),
+        match self.dropped_rows {
+            0 => format!("{} changes trimmed", self.trimmed_rows),
             forced => format!(
                 "{} changes trimmed, {forced} more DROPPED before a reader had read them",
-                self.passed
+                self.trimmed_rows
             ),
         }
     }

@@ -38,8 +38,8 @@ pub struct LifecycleReport {
 
 impl LifecycleReport {
     /// Returns the number of checks with this result.
-    pub fn count(&self, turn: LifecycleOutcome) -> u64 {
-        self.turns.get(&turn).copied().unwrap_or_default()
+    pub fn count(&self, outcome: LifecycleOutcome) -> u64 {
+        self.turns.get(&outcome).copied().unwrap_or_default()
     }
 }
 
@@ -47,7 +47,7 @@ impl LifecycleReport {
 pub struct Lifecycle {
     metadata: Metadata,
     report: watch::Sender<LifecycleReport>,
-    days_compared: bool,
+    is_day_length_checked: bool,
     after_version: Option<DueLifecycle>,
     after_upload: Option<DueLifecycle>,
     steps: u64,
@@ -61,7 +61,7 @@ impl Lifecycle {
         let worker = Self {
             metadata,
             report,
-            days_compared: false,
+            is_day_length_checked: false,
             after_version: None,
             after_upload: None,
             steps: 0,
@@ -72,8 +72,8 @@ impl Lifecycle {
 
     /// Restarts the computation of due dates if the length of a lifecycle day has changed. Runs
     /// once.
-    async fn compare_days(&mut self) -> Result<(), WorkError> {
-        if self.days_compared {
+    async fn check_day_length(&mut self) -> Result<(), WorkError> {
+        if self.is_day_length_checked {
             return Ok(());
         }
         let restarted = self.metadata.restart_lifecycle_walks().await?;
@@ -83,12 +83,12 @@ impl Lifecycle {
                 "the length of a lifecycle day has changed: recomputing all due dates"
             );
         }
-        self.days_compared = true;
+        self.is_day_length_checked = true;
         Ok(())
     }
 
     /// Checks a page of due versions and uploads. Returns their number.
-    async fn look(&mut self) -> Result<usize, WorkError> {
+    async fn check_due(&mut self) -> Result<usize, WorkError> {
         let metadata = &self.metadata;
         let after = self.after_version.as_ref();
         let versions = metadata.due_versions(after, PAGE).await?;
@@ -101,28 +101,33 @@ impl Lifecycle {
             self.after_upload = Some(last.clone());
         }
         let count = versions.len() + uploads.len();
-        let mut turns = Vec::with_capacity(count);
+        let mut outcomes = Vec::with_capacity(count);
         // Concurrent checks of different keys share their transactions.
-        for wave in waves(versions) {
-            turns.extend(
-                join_all(wave.into_iter().map(|due| metadata.examine_lifecycle(due))).await,
+        for group in split_by_unique_key(versions) {
+            outcomes.extend(
+                join_all(group.into_iter().map(|due| metadata.examine_lifecycle(due))).await,
             );
         }
         let uploads = stream::iter(uploads).map(|due| metadata.examine_lifecycle(due));
-        turns.extend(uploads.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await);
+        outcomes.extend(
+            uploads
+                .buffer_unordered(CONCURRENT_UPLOADS)
+                .collect::<Vec<_>>()
+                .await,
+        );
         self.report.send_modify(|report| {
-            for turn in turns.iter().flatten() {
-                *report.turns.entry(*turn).or_default() += 1;
+            for outcome in outcomes.iter().flatten() {
+                *report.turns.entry(*outcome).or_default() += 1;
             }
         });
-        if let Some(failure) = turns.into_iter().find_map(Result::err) {
+        if let Some(failure) = outcomes.into_iter().find_map(Result::err) {
             self.failure = Some(failure);
         }
         Ok(count)
     }
 
     /// Assigns due dates to one page of a bucket with new rules. Returns whether there may be more.
-    async fn walk(&self) -> Result<bool, WorkError> {
+    async fn assign_due_dates(&self) -> Result<bool, WorkError> {
         let Some(page) = self.metadata.walk_lifecycle(WALK_PAGE).await? else {
             return Ok(false);
         };
@@ -149,11 +154,11 @@ impl Worker for Lifecycle {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        self.compare_days().await?;
-        let looked = self.look().await?;
-        let walked = self.walk().await?;
+        self.check_day_length().await?;
+        let checked_count = self.check_due().await?;
+        let has_assigned = self.assign_due_dates().await?;
         self.steps += 1;
-        if looked > 0 || walked {
+        if checked_count > 0 || has_assigned {
             if self.steps.is_multiple_of(STEPS_BETWEEN_COUNTS) {
                 self.count_backlog().await?;
             }
@@ -182,7 +187,7 @@ impl Worker for Lifecycle {
 
     fn doing(&self) -> String {
         let report = self.report.borrow();
-        let count = |turn| report.count(turn);
+        let count = |outcome| report.count(outcome);
         let mut text = format!(
             "{} objects expired, {} delete markers added and {} removed, {} noncurrent versions \
              removed, {} uploads aborted",
@@ -221,16 +226,16 @@ impl fmt::Debug for Lifecycle {
 }
 
 /// Splits versions into groups in which each key appears once.
-fn waves(versions: Vec<DueLifecycle>) -> Vec<Vec<DueLifecycle>> {
-    let mut waves: Vec<Vec<DueLifecycle>> = Vec::new();
+fn split_by_unique_key(versions: Vec<DueLifecycle>) -> Vec<Vec<DueLifecycle>> {
+    let mut groups: Vec<Vec<DueLifecycle>> = Vec::new();
     for due in versions {
         let is_other = |it: &DueLifecycle| it.bucket != due.bucket || it.key != due.key;
-        match waves.iter_mut().find(|wave| wave.iter().all(is_other)) {
-            Some(wave) => wave.push(due),
-            None => waves.push(vec![due]),
+        match groups.iter_mut().find(|group| group.iter().all(is_other)) {
+            Some(group) => group.push(due),
+            None => groups.push(vec![due]),
         }
     }
-    waves
+    groups
 }
 
 /// Returns the pause between rounds. An idle round costs three queries on mostly empty indexes.
@@ -241,7 +246,7 @@ fn pause(day: LifecycleDay) -> Duration {
 /// Checks per step. They take a few hundred statements and a fraction of a second.
 const PAGE: usize = 64;
 /// Uploads that are checked at once.
-const AT_ONCE: usize = 16;
+const CONCURRENT_UPLOADS: usize = 16;
 /// Versions that one step scans, in one transaction of some tens of milliseconds.
 const WALK_PAGE: usize = 256;
 /// Steps between counts of the backlog. Counting a long backlog costs as much as a few steps.

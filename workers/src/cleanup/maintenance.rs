@@ -91,7 +91,7 @@ impl MetadataMaintenance {
 
 /// Describes the build's progress as a date. Blobs are indexed in the order of their ids, which is
 /// the order of their creation.
-fn building(up_to: BlobId) -> String {
+fn describe_index_build(up_to: BlobId) -> String {
     let nanos = i128::from(up_to.made_ms().unwrap_or(0)) * 1_000_000;
     match OffsetDateTime::from_unix_timestamp_nanos(nanos) {
         Ok(time) if nanos > 0 => format!(
@@ -172,7 +172,7 @@ impl Worker for MetadataMaintenance {
             ),
             Kind::FoldUsage => format!("{} usage changes applied", self.done),
             Kind::IndexPlacements => match self.built_up_to {
-                Some(blob) => building(blob),
+                Some(blob) => describe_index_build(blob),
                 None => "indexing changed placements".to_owned(),
             },
             Kind::ReviewFallbacks => format!("{} replaced versions checked", self.done),

@@ -42,16 +42,16 @@ pub struct Sweeper {
     metadata: Metadata,
     blobs: Blobs,
     region: Region,
-    haste: Option<SweepPolicy>,
-    after: Option<Garbage>,
+    sweep_policy: Option<SweepPolicy>,
+    cursor: Option<Garbage>,
     /// Drives that an operator removed. Their fragments can't be deleted and don't need to be.
-    removed: BTreeSet<DriveId>,
-    swept: u64,
+    removed_drives: BTreeSet<DriveId>,
+    swept_blobs: u64,
     kept_this_round: u64,
     kept_last_round: u64,
     /// Number of rows skipped in this round, because they belong to other regions or a download
     /// needs them.
-    passed: u64,
+    skipped_rows: u64,
     /// Number of rows in the next step.
     batch: usize,
     /// The batch size for this region's own rows. It shrinks after a failure, because a full batch
@@ -68,26 +68,26 @@ impl Sweeper {
             metadata,
             blobs,
             region,
-            haste: None,
-            after: None,
-            removed: BTreeSet::new(),
-            swept: 0,
+            sweep_policy: None,
+            cursor: None,
+            removed_drives: BTreeSet::new(),
+            swept_blobs: 0,
             kept_this_round: 0,
             kept_last_round: 0,
-            passed: 0,
+            skipped_rows: 0,
         }
     }
 
     /// Makes the worker keep the versions that are being read, and shorten the grace period while
     /// space is low.
     #[must_use]
-    pub fn with_sweep_policy(mut self, haste: SweepPolicy) -> Self {
-        self.haste = Some(haste);
+    pub fn with_sweep_policy(mut self, sweep_policy: SweepPolicy) -> Self {
+        self.sweep_policy = Some(sweep_policy);
         self
     }
 
     /// Returns this region's rows of a page, except those that a download needs.
-    async fn sweepable(
+    async fn sweepable_rows(
         &self,
         due: &[(Garbage, bool)],
         cutoff: &Cutoff,
@@ -114,9 +114,9 @@ impl Sweeper {
         blobs: BTreeSet<BlobId>,
         cutoff: &Cutoff,
     ) -> Result<(), MetadataError> {
-        let (mut batches, mut failure, mut refusals) = (vec![blobs], None, 0);
+        let (mut batches, mut failure, mut rejections) = (vec![blobs], None, 0);
         while let Some(mut batch) = batches.pop()
-            && refusals < MOST_REFUSALS
+            && rejections < MAX_REJECTIONS
         {
             match self.sweep(batch.clone(), cutoff).await {
                 Ok(()) => {}
@@ -127,7 +127,7 @@ impl Sweeper {
                             batches.push(batch);
                         }
                         _ => {
-                            refusals += usize::from(matches!(error, MetadataError::Database(_)));
+                            rejections += usize::from(matches!(error, MetadataError::Database(_)));
                             failure = Some(error);
                         }
                     }
@@ -164,16 +164,16 @@ impl Sweeper {
                     .await
                     .then_some(blob)
             })
-            .buffer_unordered(AT_ONCE)
+            .buffer_unordered(CONCURRENT_BLOBS)
             .collect()
             .await;
-        let gone = deleted.iter().flatten().count();
+        let deleted_count = deleted.iter().flatten().count();
         finished.extend(deleted.iter().flatten());
         if !finished.is_empty() {
             self.metadata.finish_sweeps(finished).await?;
         }
-        self.swept += gone as u64;
-        self.kept_this_round += (deleted.len() - gone) as u64;
+        self.swept_blobs += deleted_count as u64;
+        self.kept_this_round += (deleted.len() - deleted_count) as u64;
         Ok(())
     }
 
@@ -182,7 +182,7 @@ impl Sweeper {
         let fragments = placements
             .iter()
             .flat_map(|placement| fragments_of(blob, placement))
-            .filter(|(drive, _)| !self.removed.contains(drive));
+            .filter(|(drive, _)| !self.removed_drives.contains(drive));
         let deletion = self.blobs.delete(fragments).await;
         for (drive, fragment, reason) in &deletion.unreached {
             // Debug level only: an offline drive is logged once when its state changes, not for
@@ -208,33 +208,33 @@ impl Worker for Sweeper {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let cutoff = match &mut self.haste {
-            Some(haste) => haste.cutoff(&self.metadata).await?,
+        let cutoff = match &mut self.sweep_policy {
+            Some(sweep_policy) => sweep_policy.cutoff(&self.metadata).await?,
             None => Cutoff::after_grace(),
         };
         let sooner_ms = cutoff.sooner_ms();
         let due = self
             .metadata
-            .due_garbage_sooner(self.after.as_ref(), self.batch, sooner_ms)
+            .due_garbage_sooner(self.cursor.as_ref(), self.batch, sooner_ms)
             .await?;
         let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
         self.batch = if is_any_ours {
             self.own_batch
         } else {
-            BATCH_OF_OTHERS
+            BATCH_OF_OTHER_REGIONS
         };
         if is_any_ours {
             let records = self.metadata.drive_records().await?.into_iter();
             let removed = records.filter(|record| record.duty == DriveDuty::Removed);
-            self.removed = removed.map(|record| record.id).collect();
+            self.removed_drives = removed.map(|record| record.id).collect();
         }
         let Some((last, _)) = due.last().cloned() else {
-            self.after = None;
+            self.cursor = None;
             self.kept_last_round = std::mem::take(&mut self.kept_this_round);
             return Ok(Progress::Idle);
         };
-        let ours = self.sweepable(&due, &cutoff).await?;
-        self.passed += (due.len() - ours.len()) as u64;
+        let ours = self.sweepable_rows(&due, &cutoff).await?;
+        self.skipped_rows += (due.len() - ours.len()) as u64;
         if !ours.is_empty() {
             let blobs = BTreeSet::from_iter(ours.iter().map(|row| row.blob));
             let swept = self.sweep_all(blobs, &cutoff).await;
@@ -247,21 +247,21 @@ impl Worker for Sweeper {
             self.batch = self.own_batch;
             swept?;
         }
-        self.after = Some(last);
+        self.cursor = Some(last);
         Ok(Progress::Busy)
     }
 
     fn idle_until(&mut self) -> Option<Queue> {
-        let haste = self.haste.as_mut();
-        let is_short = haste.is_some_and(|it| it.check_space(&self.metadata));
+        let sweep_policy = self.sweep_policy.as_mut();
+        let is_short = sweep_policy.is_some_and(|it| it.check_space(&self.metadata));
         (!is_short && self.kept_last_round == 0).then_some(Queue::Garbage)
     }
 
     async fn wait(&mut self) {
         // Kept rows wait for a drive to return, which takes a while. New garbage is already an hour
         // old, so it is not urgent.
-        let passed = std::mem::take(&mut self.passed);
-        let pause = if self.kept_last_round > 0 || passed > FEW {
+        let skipped_rows = std::mem::take(&mut self.skipped_rows);
+        let pause = if self.kept_last_round > 0 || skipped_rows > MAX_SKIPPED_ROWS {
             PAUSE_WHEN_KEPT
         } else {
             PAUSE
@@ -269,8 +269,8 @@ impl Worker for Sweeper {
         let end = tokio::time::Instant::now() + pause;
         while tokio::time::Instant::now() < end {
             tokio::time::sleep(CHECK_SPACE_EVERY).await;
-            if let Some(haste) = &mut self.haste {
-                haste.check_space(&self.metadata);
+            if let Some(sweep_policy) = &mut self.sweep_policy {
+                sweep_policy.check_space(&self.metadata);
             }
         }
     }
@@ -279,7 +279,7 @@ impl Worker for Sweeper {
         let kept = self.kept_last_round.max(self.kept_this_round);
         format!(
             "{} blobs removed, {kept} waiting for a drive to come back",
-            self.swept
+            self.swept_blobs
         )
     }
 }
@@ -330,17 +330,17 @@ const BATCH_ON_POSTGRES: usize = 1024;
 /// A step ends once the database has rejected this many single blobs, because the cause is then
 /// unlikely to be in their rows. Corrupt rows don't count, because they stay at the front of every
 /// step.
-const MOST_REFUSALS: usize = 4;
+const MAX_REJECTIONS: usize = 4;
 /// Rows per step while skipping other regions' rows, which can be very numerous while a region is
 /// offline.
-const BATCH_OF_OTHERS: usize = 1000;
+const BATCH_OF_OTHER_REGIONS: usize = 1000;
 /// Number of blobs whose fragments are deleted concurrently. At 4+2, about a hundred deletes are in
 /// flight.
-const AT_ONCE: usize = 16;
+const CONCURRENT_BLOBS: usize = 16;
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A round that skips more rows than this is followed by the longer pause.
-const FEW: u64 = 1000;
+const MAX_SKIPPED_ROWS: u64 = 1000;
 /// Pause after a round that kept rows or skipped many, because each round reads all of them again.
 const PAUSE_WHEN_KEPT: Duration = Duration::from_secs(30);
 const CHECK_SPACE_EVERY: Duration = Duration::from_millis(250);

@@ -24,15 +24,15 @@ impl ClockWatch {
     pub async fn start(metadata: Metadata) -> Self {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let mut told = None;
-        look(&metadata, &mut told).await;
+        let mut logged_doubt = None;
+        check_clock(&metadata, &mut logged_doubt).await;
         let task = tokio::spawn(async move {
             while stopped
-                .run_until_cancelled(tokio::time::sleep(EVERY))
+                .run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL))
                 .await
                 .is_some()
             {
-                look(&metadata, &mut told).await;
+                check_clock(&metadata, &mut logged_doubt).await;
             }
         });
         Self { task, stop }
@@ -51,7 +51,7 @@ impl ClockWatch {
     }
 }
 
-async fn look(metadata: &Metadata, told: &mut Option<ClockDoubt>) {
+async fn check_clock(metadata: &Metadata, logged_doubt: &mut Option<ClockDoubt>) {
     let status = match metadata.maintain_clock().await {
         Ok(status) => status,
         Err(error) => {
@@ -59,17 +59,17 @@ async fn look(metadata: &Metadata, told: &mut Option<ClockDoubt>) {
             metadata.clock_status()
         }
     };
-    if status.doubt != *told {
+    if status.doubt != *logged_doubt {
         match status.doubt {
-            Some(doubt) => tracing::error!("{}", words(doubt, &status)),
+            Some(doubt) => tracing::error!("{}", distrust_message(doubt, &status)),
             None => tracing::warn!("the clock is trusted again: time-based deletion resumes"),
         }
-        *told = status.doubt;
+        *logged_doubt = status.doubt;
     }
 }
 
 /// Returns the operator's message about a clock that is not trusted.
-fn words(doubt: ClockDoubt, status: &ClockStatus) -> String {
+fn distrust_message(doubt: ClockDoubt, status: &ClockStatus) -> String {
     let until = match doubt {
         ClockDoubt::Unsynchronised => "the system reports a synchronised clock, or you confirm it",
         ClockDoubt::Jumped => "you correct it while the server runs, or confirm it",
@@ -95,7 +95,7 @@ const MINUTE: &[BorrowedFormatItem<'static>] =
     format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
 
 /// Interval between checks. A jump stops deletions at once, so this only delays the report.
-const EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long `stop` waits, because the system may be slow to report its clock's state.
 const STOP_DEADLINE: Duration = Duration::from_secs(1);
 

@@ -15,7 +15,7 @@ use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_remote::{Member, Members, RemoteStore};
 use holdfast_types::{Drive, FragmentStore as _};
 
-use crate::healing::local_drives::Seen;
+use crate::healing::local_drives::ObservedDrives;
 use crate::runner::{WorkerTable, Workers};
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -64,7 +64,7 @@ pub async fn refresh_members(
         members.drives.extend(record.drive.clone());
     }
     for seen in &known.processes {
-        if seen.seen_ms_ago < STILL_THERE_MS {
+        if seen.seen_ms_ago < MAX_REPORT_AGE_MS {
             members
                 .reached_by_others
                 .extend(seen.process.reaches.clone());
@@ -80,13 +80,13 @@ pub struct NodeWatch {
     store: RemoteStore,
     workers: WorkerTable,
     /// The name of the lease under which fragments are moved in this region.
-    moving: String,
-    seen: Seen,
+    move_lease_name: String,
+    observed: ObservedDrives,
     /// Conflicts that were logged and still exist.
     conflicts: Vec<String>,
-    noted: u64,
+    recorded_findings: u64,
     /// The highest lease generation that any drive has reported.
-    highest: u64,
+    highest_generation: u64,
 }
 
 impl NodeWatch {
@@ -97,17 +97,17 @@ impl NodeWatch {
             metadata,
             store,
             workers: workers.table(),
-            moving: workers.moving_lease(),
-            seen: Seen::default(),
+            move_lease_name: workers.moving_lease(),
+            observed: ObservedDrives::default(),
             conflicts: Vec::new(),
-            noted: 0,
-            highest: 0,
+            recorded_findings: 0,
+            highest_generation: 0,
         }
     }
 
     /// Records the states of drives. Skips a drive that an operator has just registered on another
     /// node.
-    async fn record(&self, mut drives: Vec<Drive>) -> Result<(), WorkError> {
+    async fn record_drives(&self, mut drives: Vec<Drive>) -> Result<(), WorkError> {
         let recorded = self.metadata.drives().await?;
         let nodes: HashMap<_, _> = recorded.iter().map(|it| (it.id, &it.node)).collect();
         drives.retain(|drive| nodes.get(&drive.id) == Some(&&drive.node));
@@ -126,19 +126,21 @@ impl NodeWatch {
     /// Raises the lease's generation to the highest that the drives know. After a restore, the
     /// database may issue generations that drives have already seen, and they would refuse deletes
     /// under those.
-    async fn stay_ahead(&mut self) -> Result<(), WorkError> {
+    async fn raise_lease_generation(&mut self) -> Result<(), WorkError> {
         let nodes = self.store.nodes().into_iter();
         let seen = nodes.filter_map(|(_, view)| Some(view.ok()?.highest_generation));
         let seen = seen.max().unwrap_or_default();
-        if seen > self.highest {
-            self.metadata.raise_lease(&self.moving, seen).await?;
-            self.highest = seen;
+        if seen > self.highest_generation {
+            self.metadata
+                .raise_lease(&self.move_lease_name, seen)
+                .await?;
+            self.highest_generation = seen;
         }
         Ok(())
     }
 
     /// Records the findings of the nodes' scrubs as debts. The scrubs continue only after that.
-    async fn note_findings(&mut self) -> Result<(), WorkError> {
+    async fn record_findings(&mut self) -> Result<(), WorkError> {
         for (node, findings) in self.store.findings().await {
             let debts = findings.iter().map(|bad| Debt {
                 fragment: bad.fragment.clone(),
@@ -152,7 +154,7 @@ impl NodeWatch {
                 debts: debts.collect(),
             };
             self.metadata.report_debts(report).await?;
-            self.noted += findings.len() as u64;
+            self.recorded_findings += findings.len() as u64;
             let _is_here = self.workers.wake("repair");
             if let Err(error) = self.store.noted(&node, &findings).await {
                 tracing::debug!(
@@ -181,30 +183,30 @@ impl Worker for NodeWatch {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let drives = self.store.known_drives();
-        self.seen.log_changes(&drives);
-        if !self.seen.is_told(&drives) {
-            self.record(drives.to_vec()).await?;
-            self.seen.told(&drives);
+        self.observed.log_changes(&drives);
+        if !self.observed.is_saved(&drives) {
+            self.record_drives(drives.to_vec()).await?;
+            self.observed.mark_saved(&drives);
         }
         self.log_conflicts();
-        self.note_findings().await?;
-        self.stay_ahead().await?;
+        self.record_findings().await?;
+        self.raise_lease_generation().await?;
         Ok(Progress::Idle)
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 
     fn doing(&self) -> String {
         format!(
             "monitoring the drives of {} storage nodes; {} scrub findings recorded",
             self.store.nodes().len(),
-            self.noted
+            self.recorded_findings
         )
     }
 }
 
 /// Maximum age of a process's report for it to count. Processes report every five seconds.
-const STILL_THERE_MS: u64 = 15_000;
-const EVERY: Duration = Duration::from_secs(1);
+const MAX_REPORT_AGE_MS: u64 = 15_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -21,9 +21,9 @@ pub struct Rewrapper {
     metadata: Metadata,
     keyring: Keyring,
     /// The last blob visited for each old key. The cursor skips rows that can't be rewrapped.
-    passed: HashMap<String, BlobId>,
+    cursors: HashMap<String, BlobId>,
     rewrapped: u64,
-    stuck: u64,
+    failed_count: u64,
 }
 
 impl Rewrapper {
@@ -32,17 +32,17 @@ impl Rewrapper {
         Self {
             metadata,
             keyring,
-            passed: HashMap::new(),
+            cursors: HashMap::new(),
             rewrapped: 0,
-            stuck: 0,
+            failed_count: 0,
         }
     }
 
-    /// Returns a page of rows that are wrapped by a key other than `to`.
-    async fn next_page(&self, to: &MasterKeyId) -> Result<Vec<WrappedRow>, WorkError> {
-        for key in self.keyring.keys().iter().filter(|key| key.id() != to) {
+    /// Returns a page of rows that are wrapped by a key other than `new_key`.
+    async fn next_page(&self, new_key: &MasterKeyId) -> Result<Vec<WrappedRow>, WorkError> {
+        for key in self.keyring.keys().iter().filter(|key| key.id() != new_key) {
             let id = key.id().as_str();
-            let after = self.passed.get(id).copied();
+            let after = self.cursors.get(id).copied();
             let page = self.metadata.wrapped_by(id, after, STEP).await?;
             if !page.is_empty() {
                 return Ok(page);
@@ -51,19 +51,19 @@ impl Rewrapper {
         Ok(Vec::new())
     }
 
-    /// Wraps a row's data key with master key `to`.
-    fn rewrap(&mut self, to: &MasterKeyId, row: WrappedRow) -> Option<Rewrapped> {
+    /// Wraps a row's data key with master key `new_key`.
+    fn rewrap(&mut self, new_key: &MasterKeyId, row: WrappedRow) -> Option<Rewrapped> {
         let blob = row.blob.as_bytes();
         let opened = self.keyring.unwrap(&row.master_key, blob, &row.wrapped_key);
         let Ok(Ok(data)) = opened else {
             // The objects were already unreadable. An operator must investigate.
             tracing::error!(blob = %row.blob, key = row.master_key, "can't unwrap a data key");
-            self.stuck += 1;
+            self.failed_count += 1;
             return None;
         };
-        let (by, wrapped_key) = self.keyring.wrap(blob, &data).ok()?;
+        let (wrapping_key, wrapped_key) = self.keyring.wrap(blob, &data).ok()?;
         // If another rotation happened meanwhile, the next step uses the new key.
-        (by == *to).then_some(Rewrapped { row, wrapped_key })
+        (wrapping_key == *new_key).then_some(Rewrapped { row, wrapped_key })
     }
 }
 
@@ -79,7 +79,7 @@ impl Worker for Rewrapper {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         // If several processes share the store, there may be no key that all of them have.
-        let Ok(to) = self.keyring.wrapping() else {
+        let Ok(new_key) = self.keyring.wrapping() else {
             return Ok(Progress::Idle);
         };
         let secrets = self.metadata.reseal_secrets().await?;
@@ -87,19 +87,19 @@ impl Worker for Rewrapper {
             self.rewrapped += secrets;
             return Ok(Progress::Busy);
         }
-        let to = to.id();
-        let page = self.next_page(to).await?;
+        let new_key = new_key.id();
+        let page = self.next_page(new_key).await?;
         let Some(last) = page.last() else {
-            self.passed.clear();
+            self.cursors.clear();
             return Ok(Progress::Idle);
         };
         let (key, last) = (last.master_key.clone(), last.blob);
         let mut keys = Vec::with_capacity(page.len());
         for row in page {
-            keys.extend(self.rewrap(to, row));
+            keys.extend(self.rewrap(new_key, row));
         }
-        self.rewrapped += self.metadata.rewrap(to.as_str(), keys).await?;
-        self.passed.insert(key, last);
+        self.rewrapped += self.metadata.rewrap(new_key.as_str(), keys).await?;
+        self.cursors.insert(key, last);
         Ok(Progress::Busy)
     }
 
@@ -108,10 +108,10 @@ impl Worker for Rewrapper {
     }
 
     fn doing(&self) -> String {
-        match self.stuck {
+        match self.failed_count {
             0 => format!("{} keys rewrapped", self.rewrapped),
-            stuck => format!(
-                "{} keys rewrapped, {stuck} can't be unwrapped: see the log",
+            failed_count => format!(
+                "{} keys rewrapped, {failed_count} can't be unwrapped: see the log",
                 self.rewrapped
             ),
         }

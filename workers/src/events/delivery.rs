@@ -30,12 +30,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::letters::LetterBox;
+use self::letters::DeadLetterState;
 use super::EventFacts;
 use super::event::{body, name, rule_for, test_body};
-use super::log::{Begin, Log};
+use super::log::{Log, SavedState};
 use super::status::StatusCell;
-use super::target::{Answer, Refusal, Target};
+use super::target::{PostOutcome, Refusal, Target};
 use super::window::{Event, Slot, Window};
 use crate::worker::RETRY;
 
@@ -44,7 +44,7 @@ pub(super) struct Delivery<L, T> {
     log: Arc<L>,
     target: Arc<T>,
     facts: Arc<EventFacts>,
-    telling: Arc<StatusCell>,
+    status_cell: Arc<StatusCell>,
     clock: Arc<dyn Clock>,
     window: Window,
     /// The cursor that was last saved.
@@ -52,33 +52,33 @@ pub(super) struct Delivery<L, T> {
     save_at: Instant,
     /// The time of the next save if nothing was posted since the last one.
     idle_save_at: Instant,
-    posted_since: bool,
+    has_posted_since_save: bool,
     read_at: Instant,
-    look_at: Instant,
+    next_check_at: Instant,
     /// Whether more rows may be ready to read.
-    more: bool,
+    has_more_rows: bool,
     /// A cache of notification rules by number. The rules of a number never change.
     rules: HashMap<u64, Option<Arc<Notifications>>>,
-    posts: JoinSet<(Post, Instant, Answer)>,
-    under_way: usize,
-    message: Messages,
-    letters: LetterBox,
+    posts: JoinSet<(Post, Instant, PostOutcome)>,
+    in_flight: usize,
+    message: TestMessageState,
+    letters: DeadLetterState,
     breaker: Breaker,
-    last_taken: Option<Instant>,
+    last_accepted_at: Option<Instant>,
     /// Nothing is posted while this is true.
     paused: watch::Receiver<bool>,
-    patience: Duration,
+    refusal_timeout: Duration,
 }
 
 /// The context that a delivery gets from its worker.
-pub(super) struct Surroundings {
+pub(super) struct DeliveryContext {
     pub(super) facts: Arc<EventFacts>,
-    pub(super) telling: Arc<StatusCell>,
+    pub(super) status_cell: Arc<StatusCell>,
     pub(super) clock: Arc<dyn Clock>,
     /// Whether an operator paused all deliveries.
     pub(super) paused: watch::Receiver<bool>,
     /// How long an event may be refused before it becomes a dead letter.
-    pub(super) patience: Duration,
+    pub(super) refusal_timeout: Duration,
 }
 
 /// The subject of a POST.
@@ -89,10 +89,10 @@ enum Post {
 }
 
 /// The state of test messages, which are posted one at a time alongside the events.
-struct Messages {
-    under_way: bool,
+struct TestMessageState {
+    in_flight: bool,
     tries: u32,
-    look_at: Instant,
+    next_check_at: Instant,
 }
 
 /// A circuit breaker that pauses posting while the target fails.
@@ -108,20 +108,20 @@ struct Breaker {
 impl Breaker {
     /// Records a failure. `wait` is the target's `Retry-After`.
     fn failed(&mut self, began: Instant, now: Instant, wait: Option<Duration>) {
-        let asked = now + wait.unwrap_or_default().min(LONGEST_WAIT);
-        self.open_until = self.open_until.max(asked);
+        let requested = now + wait.unwrap_or_default().min(LONGEST_WAIT);
+        self.open_until = self.open_until.max(requested);
         if self.failures > 0 && began < self.opened_at {
             return;
         }
         self.failures = self.failures.saturating_add(1);
         self.opened_at = now;
-        self.open_until = asked.max(now + RETRY.pause(self.failures));
+        self.open_until = requested.max(now + RETRY.pause(self.failures));
     }
 
     /// Returns the number of posts that may be in flight now.
     fn limit(&self, now: Instant) -> usize {
         match self.failures {
-            0 => AT_ONCE,
+            0 => MAX_IN_FLIGHT,
             _ if now < self.open_until => 0,
             _ => 1,
         }
@@ -132,49 +132,49 @@ impl<L: Log, T: Target> Delivery<L, T> {
     pub(super) fn new(
         log: Arc<L>,
         target: Arc<T>,
-        surroundings: Surroundings,
-        begin: Begin,
+        context: DeliveryContext,
+        begin: SavedState,
     ) -> Self {
         let now = Instant::now();
-        let Surroundings {
+        let DeliveryContext {
             facts,
-            telling,
+            status_cell,
             clock,
             paused,
-            patience,
-        } = surroundings;
-        telling.count_letters(begin.letters);
+            refusal_timeout,
+        } = context;
+        status_cell.count_letters(begin.letters);
         Self {
             log,
             target,
             facts,
-            telling,
+            status_cell,
             clock,
             window: Window::new(begin.cursor),
             saved: begin.cursor,
             save_at: now,
             idle_save_at: now,
-            posted_since: false,
+            has_posted_since_save: false,
             read_at: now,
-            look_at: now,
-            more: true,
+            next_check_at: now,
+            has_more_rows: true,
             rules: HashMap::new(),
             posts: JoinSet::new(),
-            under_way: 0,
-            message: Messages {
-                under_way: false,
+            in_flight: 0,
+            message: TestMessageState {
+                in_flight: false,
                 tries: 0,
-                look_at: now,
+                next_check_at: now,
             },
-            letters: LetterBox::new(begin.letters, now),
+            letters: DeadLetterState::new(begin.letters, now),
             breaker: Breaker {
                 failures: 0,
                 open_until: now,
                 opened_at: now,
             },
-            last_taken: None,
+            last_accepted_at: None,
             paused,
-            patience,
+            refusal_timeout,
         }
     }
 
@@ -182,7 +182,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
     pub(super) async fn run(mut self) {
         let mut failures = 0;
         loop {
-            match self.turn().await {
+            match self.run_once().await {
                 Ok(()) => failures = 0,
                 Err(error) => {
                     failures += 1;
@@ -200,15 +200,15 @@ impl<L: Log, T: Target> Delivery<L, T> {
     }
 
     /// Does all work that is ready, and then waits for a response or a timer.
-    async fn turn(&mut self) -> Result<(), MetadataError> {
+    async fn run_once(&mut self) -> Result<(), MetadataError> {
         self.read().await?;
-        self.look_at_messages().await?;
-        self.look_at_letters().await?;
+        self.post_test_message().await?;
+        self.post_dead_letter().await?;
         self.post();
         self.save().await?;
-        self.show().await?;
-        let next = self.next_at();
-        let answer = tokio::select! {
+        self.update_status().await?;
+        let next = self.next_wake_at();
+        let outcome = tokio::select! {
             Some(joined) = self.posts.join_next() => Some(joined),
             () = tokio::time::sleep_until(next) => None,
             Ok(()) = self.paused.changed() => {
@@ -219,19 +219,22 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 None
             }
         };
-        let Some(joined) = answer else {
+        let Some(joined) = outcome else {
             return Ok(());
         };
-        let (post, began, answer) = match joined {
+        let (post, began, outcome) = match joined {
             Ok(done) => done,
             // A panic in a post is a bug, and its event is lost to this delivery. Panic too, so
             // that a new delivery posts the event again from the saved cursor.
             Err(died) => std::panic::resume_unwind(died.into_panic()),
         };
         match post {
-            Post::Event(slot, event) => self.answered(slot, &event, began, answer).await,
-            Post::Message(message) => self.message_answered(&message, answer).await,
-            Post::Letter(asked) => self.letter_answered(asked, began, answer).await,
+            Post::Event(slot, event) => {
+                self.handle_event_response(slot, &event, began, outcome)
+                    .await
+            }
+            Post::Message(message) => self.handle_message_response(&message, outcome).await,
+            Post::Letter(requested) => self.handle_letter_response(requested, began, outcome).await,
         }
     }
 
@@ -256,27 +259,31 @@ impl<L: Log, T: Target> Delivery<L, T> {
         }
         match self.breaker.limit(now) {
             0 => Some(ready.max(self.breaker.open_until)),
-            limit => (self.under_way < limit).then_some(ready),
+            limit => (self.in_flight < limit).then_some(ready),
         }
     }
 
-    fn next_at(&self) -> Instant {
+    fn next_wake_at(&self) -> Instant {
         let now = Instant::now();
         if !self.log.may_post() {
             // Wait until the lease is renewed or this delivery is cancelled.
             return now + READ_EVERY;
         }
-        let mut next = self.look_at;
-        if !self.is_paused() && !self.message.under_way {
-            next = next.min(self.message.look_at);
+        let mut next = self.next_check_at;
+        if !self.is_paused() && !self.message.in_flight {
+            next = next.min(self.message.next_check_at);
         }
         if self.window.len() < WINDOW {
-            next = next.min(if self.more { now } else { self.read_at });
+            next = next.min(if self.has_more_rows {
+                now
+            } else {
+                self.read_at
+            });
         }
         if let Some(due) = self.save_due() {
             next = next.min(due);
         }
-        for ready in [self.window.next_at(), self.letters.next_at()] {
+        for ready in [self.window.next_wake_at(), self.letters.next_wake_at()] {
             if let Some(at) = ready.and_then(|ready| self.postable_at(ready, now)) {
                 next = next.min(at);
             }
@@ -287,19 +294,19 @@ impl<L: Log, T: Target> Delivery<L, T> {
     /// Reads more changes, if the window has space.
     async fn read(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
-        if self.window.len() >= WINDOW || (!self.more && now < self.read_at) {
+        if self.window.len() >= WINDOW || (!self.has_more_rows && now < self.read_at) {
             return Ok(());
         }
         let changes = self.log.changes(self.window.read_to(), PAGE).await?;
-        self.more = changes.len() == PAGE;
+        self.has_more_rows = changes.len() == PAGE;
         for change in &changes {
-            self.take_in(change).await?;
+            self.add_to_window(change).await?;
         }
         self.read_at = Instant::now() + READ_EVERY;
         Ok(())
     }
 
-    async fn take_in(&mut self, change: &Change) -> Result<(), MetadataError> {
+    async fn add_to_window(&mut self, change: &Change) -> Result<(), MetadataError> {
         let event = self.event_of(change).await?;
         match event {
             None => self.window.pass(change.cursor),
@@ -321,7 +328,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
             Some(known) => known.clone(),
             None => {
                 let found = self.log.rules(change.notification).await?;
-                if self.rules.len() >= MOST_RULES {
+                if self.rules.len() >= MAX_CACHED_RULES {
                     self.rules.clear();
                 }
                 self.rules.insert(change.notification, found.clone());
@@ -358,67 +365,70 @@ impl<L: Log, T: Target> Delivery<L, T> {
         if !self.log.may_post() {
             return;
         }
-        while self.under_way < self.limit(now) {
+        while self.in_flight < self.limit(now) {
             let Some((slot, event)) = self.window.take(now) else {
                 return;
             };
-            self.under_way += 1;
+            self.in_flight += 1;
             let target = Arc::clone(&self.target);
             self.posts.spawn(async move {
-                let answer = target.post(event.body.clone()).await;
-                (Post::Event(slot, event), now, answer)
+                let outcome = target.post(event.body.clone()).await;
+                (Post::Event(slot, event), now, outcome)
             });
         }
     }
 
-    async fn answered(
+    async fn handle_event_response(
         &mut self,
         slot: Slot,
         event: &Event,
         began: Instant,
-        answer: Answer,
+        outcome: PostOutcome,
     ) -> Result<(), MetadataError> {
-        self.under_way -= 1;
+        self.in_flight -= 1;
         let now = Instant::now();
-        let (refusal, is_poison) = match answer {
-            Answer::Taken => {
+        let (refusal, is_poison) = match outcome {
+            PostOutcome::Taken => {
                 self.breaker.failures = 0;
-                self.last_taken = Some(now);
-                self.posted_since = true;
+                self.last_accepted_at = Some(now);
+                self.has_posted_since_save = true;
                 self.window.done(slot, now);
-                self.telling.sent(self.clock.now_ms());
+                self.status_cell.sent(self.clock.now_ms());
                 return Ok(());
             }
-            Answer::Poison(refusal) => {
+            PostOutcome::Poison(refusal) => {
                 // The target responds, so it may accept other events.
                 self.breaker.failures = 0;
                 (refusal, true)
             }
-            Answer::Failing(refusal, wait) => {
+            PostOutcome::Failing(refusal, wait) => {
                 self.breaker.failed(began, now, wait);
                 (refusal, false)
             }
         };
         if is_poison {
-            self.telling.refused(&refusal.0);
+            self.status_cell.refused(&refusal.0);
         } else {
-            self.telling.failed(&refusal.0, self.clock.now_ms());
+            self.status_cell.failed(&refusal.0, self.clock.now_ms());
         }
-        let Some(patience) = self.window.refused(slot, now) else {
+        let Some(refusal_timeout) = self.window.refused(slot, now) else {
             return Ok(());
         };
-        let takes_others = self.last_taken.is_some_and(|taken| taken > patience.since);
-        let is_hopeless = now.duration_since(patience.since) >= self.patience;
+        let accepts_others = self
+            .last_accepted_at
+            .is_some_and(|taken| taken > refusal_timeout.since);
+        let has_timed_out = now.duration_since(refusal_timeout.since) >= self.refusal_timeout;
         // Schedule a retry first, in case the event does not become a dead letter.
-        self.window.again(slot, now + RETRY.pause(patience.tries));
-        if is_hopeless && (is_poison || takes_others) {
-            self.put_aside(slot, event, &refusal).await?;
+        self.window
+            .schedule_retry(slot, now + RETRY.pause(refusal_timeout.tries));
+        if has_timed_out && (is_poison || accepts_others) {
+            self.store_dead_letter(slot, event, &refusal).await?;
         }
         Ok(())
     }
 
     /// Stores an event as a dead letter, and continues without it.
-    async fn put_aside(
+    async fn store_dead_letter(
         &mut self,
         slot: Slot,
         event: &Event,
@@ -458,11 +468,11 @@ impl<L: Log, T: Target> Delivery<L, T> {
             at_ms: self.clock.now_ms(),
             asked_ms: None,
         };
-        self.log.put_aside(letter).await?;
-        self.telling.change(|status| status.parked += 1);
-        self.letters.one_more();
-        self.telling.count_letters(self.letters.count());
-        self.posted_since = true;
+        self.log.store_dead_letter(letter).await?;
+        self.status_cell.change(|status| status.parked += 1);
+        self.letters.increment_count();
+        self.status_cell.count_letters(self.letters.count());
+        self.has_posted_since_save = true;
         Ok(())
     }
 
@@ -477,12 +487,12 @@ impl<L: Log, T: Target> Delivery<L, T> {
         self.idle_save_at = now + IDLE_SAVE_EVERY;
         self.log.pass(done_to).await?;
         self.saved = done_to;
-        self.posted_since = false;
+        self.has_posted_since_save = false;
         Ok(())
     }
 
     fn save_due(&self) -> Option<Instant> {
-        let due = if self.posted_since {
+        let due = if self.has_posted_since_save {
             self.save_at
         } else {
             self.idle_save_at
@@ -490,79 +500,83 @@ impl<L: Log, T: Target> Delivery<L, T> {
         (self.window.done_to() > self.saved).then_some(due)
     }
 
-    async fn look_at_messages(&mut self) -> Result<(), MetadataError> {
+    async fn post_test_message(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
         if self.is_paused()
-            || self.message.under_way
-            || now < self.message.look_at
+            || self.message.in_flight
+            || now < self.message.next_check_at
             || !self.log.may_post()
         {
             return Ok(());
         }
-        self.message.look_at = now + MESSAGES_EVERY;
+        self.message.next_check_at = now + MESSAGES_EVERY;
         let Some(message) = self.log.message().await? else {
             return Ok(());
         };
-        self.message.under_way = true;
+        self.message.in_flight = true;
         let target = Arc::clone(&self.target);
         self.posts.spawn(async move {
-            let answer = target.post(test_body(&message)).await;
-            (Post::Message(message), now, answer)
+            let outcome = target.post(test_body(&message)).await;
+            (Post::Message(message), now, outcome)
         });
         Ok(())
     }
 
     /// Handles the response to a test message. One that is refused, or is a day old, is dropped,
     /// because nothing waits for it.
-    async fn message_answered(
+    async fn handle_message_response(
         &mut self,
         message: &TestMessage,
-        answer: Answer,
+        outcome: PostOutcome,
     ) -> Result<(), MetadataError> {
-        self.message.under_way = false;
+        self.message.in_flight = false;
         let now_ms = self.clock.now_ms();
         let is_old = now_ms.saturating_sub(message.at_ms) > MESSAGE_KEPT_MS;
-        if let Answer::Poison(refusal) | Answer::Failing(refusal, _) = &answer {
-            self.telling.failed(&refusal.0, now_ms);
+        if let PostOutcome::Poison(refusal) | PostOutcome::Failing(refusal, _) = &outcome {
+            self.status_cell.failed(&refusal.0, now_ms);
         }
-        if let Answer::Failing(_, wait) = answer
+        if let PostOutcome::Failing(_, wait) = outcome
             && !is_old
         {
             self.message.tries = self.message.tries.saturating_add(1);
             let wait = wait.unwrap_or_default().min(LONGEST_WAIT);
-            self.message.look_at = Instant::now() + wait.max(RETRY.pause(self.message.tries));
+            self.message.next_check_at = Instant::now() + wait.max(RETRY.pause(self.message.tries));
             return Ok(());
         }
         self.message.tries = 0;
-        self.message.look_at = Instant::now();
-        if answer == Answer::Taken {
-            self.telling.change(|status| status.failing_since_ms = None);
+        self.message.next_check_at = Instant::now();
+        if outcome == PostOutcome::Taken {
+            self.status_cell
+                .change(|status| status.failing_since_ms = None);
         }
         self.log.drop_message(message.number).await
     }
 
-    /// Updates the status for operators, at most every `SHOW_EVERY`.
-    async fn show(&mut self) -> Result<(), MetadataError> {
+    /// Updates the status for operators, at most every `STATUS_EVERY`.
+    async fn update_status(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
-        if now < self.look_at {
+        if now < self.next_check_at {
             return Ok(());
         }
-        self.look_at = now + SHOW_EVERY;
-        let behind = self.log.backlog(self.window.read_to(), COUNTED).await?;
+        self.next_check_at = now + STATUS_EVERY;
+        let backlog = self
+            .log
+            .backlog(self.window.read_to(), MAX_COUNTED_ROWS)
+            .await?;
         // After a short page, the only old rows that remain are those behind an open transaction.
-        let has_read_all = !self.more && self.window.len() < WINDOW;
+        let has_read_all = !self.has_more_rows && self.window.len() < WINDOW;
         let is_old = |at_ms: &u64| self.clock.now_ms().saturating_sub(*at_ms) > BLOCKED_AFTER_MS;
-        let blocked_since_ms = behind.oldest_ms.filter(is_old).filter(|_| has_read_all);
+        let blocked_since_ms = backlog.oldest_ms.filter(is_old).filter(|_| has_read_all);
         let letters = self.log.letter_count().await?;
-        self.letters.counted(letters);
-        self.telling.count_letters(letters);
+        self.letters.set_count(letters);
+        self.status_cell.count_letters(letters);
         let skipped = self.log.consumer().await?.map_or(0, |one| one.skipped);
         let oldest = self.window.oldest().map(|event| event.at_ms);
-        let waiting = self.window.len() as u64 + behind.changes;
-        self.telling.change(|status| {
+        let waiting = self.window.len() as u64 + backlog.changes;
+        self.status_cell.change(|status| {
             status.backlog = waiting;
-            status.backlog_is_more = behind.more;
-            status.oldest_unsent_ms = oldest.or(behind.oldest_ms);
+            status.backlog_is_more = backlog.has_more_rows;
+            status.oldest_unsent_ms = oldest.or(backlog.oldest_ms);
             status.skipped = skipped;
             if blocked_since_ms.is_some() && status.blocked_since_ms.is_none() {
                 tracing::warn!(
@@ -583,11 +597,11 @@ const WINDOW: usize = 1000;
 /// Rows of the log per read.
 const PAGE: usize = 250;
 /// Maximum number of keys with an event in flight.
-const AT_ONCE: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;
 /// The longest `Retry-After` that is honoured. A longer one is shortened to this.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 /// Maximum number of cached rule sets.
-const MOST_RULES: usize = 1000;
+const MAX_CACHED_RULES: usize = 1000;
 /// Interval between polls of the change log.
 const READ_EVERY: Duration = Duration::from_millis(250);
 /// Interval between saves of the cursor. A crash repeats at most this much of the delivery, plus
@@ -601,12 +615,12 @@ const MESSAGES_EVERY: Duration = Duration::from_secs(1);
 /// How long a test message is retried: a day.
 const MESSAGE_KEPT_MS: u64 = 24 * 3600 * 1000;
 /// Maximum age of the status that operators see.
-const SHOW_EVERY: Duration = Duration::from_secs(2);
+const STATUS_EVERY: Duration = Duration::from_secs(2);
 /// Age at which unread rows are reported as blocked. It exceeds the duration of a request's
 /// transaction.
 const BLOCKED_AFTER_MS: u64 = 5000;
 /// Maximum number of rows that are counted for the backlog beyond the window.
-const COUNTED: usize = 10_000;
+const MAX_COUNTED_ROWS: usize = 10_000;
 
 #[cfg(test)]
 mod tests;

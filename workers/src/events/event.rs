@@ -43,12 +43,12 @@ pub(super) fn rule_for<'n>(
     notifications
         .rules
         .iter()
-        .find(|rule| rule.webhook_number == webhook && fits(rule, name, &change.key))
+        .find(|rule| rule.webhook_number == webhook && rule_matches(rule, name, &change.key))
 }
 
 /// Returns whether a rule matches. A filter matches in its URL-decoded form, as at AWS, and also
 /// literally, as it did before 0.5.0.
-fn fits(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
+fn rule_matches(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
     let prefix = rule.prefix.as_deref().unwrap_or_default();
     let suffix = rule.suffix.as_deref().unwrap_or_default();
     (key.starts_with(prefix.as_bytes()) || key.starts_with(&decode_filter(prefix)))
@@ -74,8 +74,8 @@ pub(super) fn body(
     let name = name(change.event).unwrap_or_default();
     // If no request caused the change, AWS gives its own name as the principal and the source
     // address.
-    let who = change.principal.as_deref().unwrap_or(SERVICE);
-    let from = change.source_address.as_deref().unwrap_or(SERVICE);
+    let principal = change.principal.as_deref().unwrap_or(SERVICE);
+    let source_address = change.source_address.as_deref().unwrap_or(SERVICE);
     let mut body = json!({
         "Records": [{
             "eventVersion": version(change.event),
@@ -83,9 +83,9 @@ pub(super) fn body(
             "awsRegion": facts.region.as_str(),
             "eventTime": time_text(change.at_ms),
             "eventName": name.strip_prefix("s3:").unwrap_or(name),
-            "userIdentity": { "principalId": who },
-            "requestParameters": { "sourceIPAddress": from },
-            "responseElements": answered(change),
+            "userIdentity": { "principalId": principal },
+            "requestParameters": { "sourceIPAddress": source_address },
+            "responseElements": response_elements(change),
             "s3": {
                 "s3SchemaVersion": "1.0",
                 "configurationId": rule.id,
@@ -113,15 +113,15 @@ const fn version(event: ChangeEvent) -> &'static str {
         | ChangeEvent::ExpireDelete
         | ChangeEvent::ExpireMarker
         | ChangeEvent::Transition => "2.3",
-        _ => WRITES,
+        _ => WRITE_EVENT_VERSION,
     }
 }
 
 /// The version of records about writes and deletes.
-const WRITES: &str = "2.1";
+const WRITE_EVENT_VERSION: &str = "2.1";
 
 /// Returns the `responseElements`, with the request id by which the request can be found in logs.
-fn answered(change: &Change) -> Value {
+fn response_elements(change: &Change) -> Value {
     match &change.request_id {
         Some(id) => json!({ "x-amz-request-id": id }),
         None => json!({}),
@@ -130,7 +130,7 @@ fn answered(change: &Change) -> Value {
 
 fn object(change: &Change) -> Value {
     let mut object = json!({ "key": key_text(&change.key) });
-    if version(change.event) == WRITES {
+    if version(change.event) == WRITE_EVENT_VERSION {
         let sequencer = format!("{:016X}{:016X}", change.bucket.0, change.sequence);
         object["sequencer"] = sequencer.into();
     }
@@ -140,7 +140,7 @@ fn object(change: &Change) -> Value {
             object["eTag"] = change.etag.clone().into();
         }
         ChangeKind::Update => object["eTag"] = change.etag.clone().into(),
-        ChangeKind::Marker => object["eTag"] = MD5_OF_NOTHING.into(),
+        ChangeKind::Marker => object["eTag"] = EMPTY_MD5.into(),
         ChangeKind::Delete => {}
     }
     if change.event == ChangeEvent::Transition {
@@ -167,7 +167,9 @@ pub(super) fn test_body(message: &TestMessage) -> String {
 
 /// Encodes a key like a form value: a space becomes `+`. Slashes stay, as at AWS.
 fn key_text(key: &[u8]) -> String {
-    percent_encode(key, KEPT).to_string().replace("%20", "+")
+    percent_encode(key, KEY_ESCAPES)
+        .to_string()
+        .replace("%20", "+")
 }
 
 fn time_text(ms: u64) -> String {
@@ -181,7 +183,7 @@ fn time_text(ms: u64) -> String {
 const TIME: &[BorrowedFormatItem<'static>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 
-const KEPT: &AsciiSet = &NON_ALPHANUMERIC
+const KEY_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
@@ -189,7 +191,7 @@ const KEPT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/');
 
 /// The ETag that AWS reports for a delete marker.
-const MD5_OF_NOTHING: &str = "d41d8cd98f00b204e9800998ecf8427e";
+const EMPTY_MD5: &str = "d41d8cd98f00b204e9800998ecf8427e";
 
 /// The principal and source address, in AWS's records, of a change that no request caused.
 const SERVICE: &str = "s3.amazonaws.com";
@@ -376,7 +378,7 @@ mod tests {
             (rule(&[put], Some("c++/"), Some("9%")), put, "c++/9%", true),
         ] {
             assert_eq!(
-                fits(&rule, name, key.as_bytes()),
+                rule_matches(&rule, name, key.as_bytes()),
                 expected,
                 "{rule:?} {key}"
             );

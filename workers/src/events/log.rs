@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 /// The saved state from which a delivery starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Begin {
+pub(super) struct SavedState {
     /// All changes up to this cursor are done.
     pub(super) cursor: ChangeCursor,
     /// The number of the webhook's dead letters.
@@ -61,10 +61,10 @@ pub(super) trait Log: Send + Sync + 'static {
     async fn pass(&self, cursor: ChangeCursor) -> Result<(), MetadataError>;
 
     /// Stores a dead letter.
-    async fn put_aside(&self, letter: DeadLetter) -> Result<(), MetadataError>;
+    async fn store_dead_letter(&self, letter: DeadLetter) -> Result<(), MetadataError>;
 
     /// Returns the first dead letter after a cursor whose retry an operator has requested.
-    async fn asked_letter(
+    async fn next_requested_letter(
         &self,
         after: ChangeCursor,
     ) -> Result<Option<DeadLetterRetry>, MetadataError>;
@@ -72,8 +72,8 @@ pub(super) trait Log: Send + Sync + 'static {
     /// Records the result of retrying a dead letter.
     async fn settle_letter(
         &self,
-        asked: DeadLetterRetry,
-        end: RetryOutcome,
+        request: DeadLetterRetry,
+        outcome: RetryOutcome,
     ) -> Result<(), MetadataError>;
 
     /// Counts the dead letters.
@@ -131,11 +131,11 @@ impl MetadataLog {
     }
 
     /// Returns the state from which the delivery starts, or `None` if the webhook was deleted.
-    pub(super) async fn begin(&self) -> Result<Option<Begin>, MetadataError> {
+    pub(super) async fn begin(&self) -> Result<Option<SavedState>, MetadataError> {
         let Some(consumer) = self.consumer().await? else {
             return Ok(None);
         };
-        Ok(Some(Begin {
+        Ok(Some(SavedState {
             cursor: consumer.cursor,
             letters: self.metadata.dead_letter_count(&self.consumer).await?,
         }))
@@ -199,11 +199,11 @@ impl Log for MetadataLog {
         self.metadata.pass_changes(&self.consumer, cursor).await
     }
 
-    async fn put_aside(&self, letter: DeadLetter) -> Result<(), MetadataError> {
+    async fn store_dead_letter(&self, letter: DeadLetter) -> Result<(), MetadataError> {
         self.metadata.put_dead_letter(letter).await
     }
 
-    async fn asked_letter(
+    async fn next_requested_letter(
         &self,
         after: ChangeCursor,
     ) -> Result<Option<DeadLetterRetry>, MetadataError> {
@@ -212,11 +212,11 @@ impl Log for MetadataLog {
 
     async fn settle_letter(
         &self,
-        asked: DeadLetterRetry,
-        end: RetryOutcome,
+        request: DeadLetterRetry,
+        outcome: RetryOutcome,
     ) -> Result<(), MetadataError> {
         self.metadata
-            .settle_dead_letter(&self.consumer, asked, end)
+            .settle_dead_letter(&self.consumer, request, outcome)
             .await
     }
 

@@ -13,7 +13,7 @@ use holdfast_types::Clock;
 use parking_lot::Mutex;
 
 use super::event::test_body;
-use super::target::{Answer, HttpTarget, Target};
+use super::target::{HttpTarget, PostOutcome, Target};
 
 /// One webhook's status, written by its delivery.
 #[derive(Debug)]
@@ -78,36 +78,36 @@ impl StatusCell {
 
 /// The statuses of all webhooks, by name.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Board {
-    tellings: Arc<Mutex<BTreeMap<String, Arc<StatusCell>>>>,
+pub(super) struct StatusBoard {
+    cells: Arc<Mutex<BTreeMap<String, Arc<StatusCell>>>>,
     paused: Arc<AtomicBool>,
 }
 
-impl Board {
+impl StatusBoard {
     /// Returns a new status for a webhook. If its delivery has already failed to start, returns the
     /// existing status, so that the failure is not reported as new.
-    pub(super) fn of(&self, webhook: &Webhook) -> Arc<StatusCell> {
-        let mut board = self.tellings.lock();
-        let known = board.get(&webhook.name).filter(|telling| {
-            let status = telling.get();
+    pub(super) fn cell_for(&self, webhook: &Webhook) -> Arc<StatusCell> {
+        let mut board = self.cells.lock();
+        let known = board.get(&webhook.name).filter(|status_cell| {
+            let status = status_cell.get();
             status.failing_since_ms.is_some() && status.sent == 0
         });
-        let telling = known.map_or_else(|| Arc::new(StatusCell::new(webhook)), Arc::clone);
-        board.insert(webhook.name.clone(), Arc::clone(&telling));
-        telling
+        let status_cell = known.map_or_else(|| Arc::new(StatusCell::new(webhook)), Arc::clone);
+        board.insert(webhook.name.clone(), Arc::clone(&status_cell));
+        status_cell
     }
 
     pub(super) fn retain(&self, stays: impl Fn(&str) -> bool) {
-        let mut board = self.tellings.lock();
+        let mut board = self.cells.lock();
         board.retain(|name, _| stays(name));
     }
 
     pub(super) fn list(&self) -> Vec<WebhookStatus> {
         let paused = self.paused.load(Ordering::Relaxed);
-        let all = self.tellings.lock();
-        let shown = all.values().map(|telling| WebhookStatus {
+        let all = self.cells.lock();
+        let shown = all.values().map(|status_cell| WebhookStatus {
             paused,
-            ..telling.get()
+            ..status_cell.get()
         });
         shown.collect()
     }
@@ -120,7 +120,7 @@ impl Board {
 /// A handle through which the rest of the process reads the webhooks' status and tests them.
 #[derive(Clone)]
 pub struct WebhookBoard {
-    board: Board,
+    board: StatusBoard,
     metadata: Metadata,
     net: Arc<dyn Net>,
     clock: Arc<dyn Clock>,
@@ -128,7 +128,7 @@ pub struct WebhookBoard {
 
 impl WebhookBoard {
     pub(super) fn new(
-        board: Board,
+        board: StatusBoard,
         metadata: Metadata,
         net: Arc<dyn Net>,
         clock: Arc<dyn Clock>,
@@ -167,8 +167,10 @@ impl WebhookBoard {
             at_ms: self.clock.now_ms(),
         };
         Ok(match target.post(test_body(&message)).await {
-            Answer::Taken => Ok(()),
-            Answer::Poison(refusal) | Answer::Failing(refusal, _) => Err(refusal.to_string()),
+            PostOutcome::Taken => Ok(()),
+            PostOutcome::Poison(refusal) | PostOutcome::Failing(refusal, _) => {
+                Err(refusal.to_string())
+            }
         })
     }
 }

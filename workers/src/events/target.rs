@@ -12,7 +12,7 @@ use http::HeaderValue;
 
 /// The result of a POST.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum PostOutcome {
     /// The target accepted the event with a 2xx.
     Taken,
     /// The target refuses this event, and a retry would not help.
@@ -36,7 +36,7 @@ impl fmt::Display for Refusal {
 #[async_trait]
 pub(super) trait Target: Send + Sync + 'static {
     /// Posts once, with a timeout. The target may have received the event even if the post fails.
-    async fn post(&self, body: String) -> Answer;
+    async fn post(&self, body: String) -> PostOutcome;
 }
 
 /// A webhook over HTTP.
@@ -84,27 +84,27 @@ impl HttpTarget {
 
 #[async_trait]
 impl Target for HttpTarget {
-    async fn post(&self, body: String) -> Answer {
+    async fn post(&self, body: String) -> PostOutcome {
         match self.0.post(Bytes::from(body)).await {
-            Ok(reply) => meaning(reply),
-            Err(error) => Answer::Failing(Refusal(error.to_string()), None),
+            Ok(reply) => classify_reply(reply),
+            Err(error) => PostOutcome::Failing(Refusal(error.to_string()), None),
         }
     }
 }
 
 /// Classifies a response. A 4xx status blames the event, unless it means that access is denied, the
 /// address is wrong, or the target is temporarily unavailable.
-pub(super) fn meaning(reply: Reply) -> Answer {
+pub(super) fn classify_reply(reply: Reply) -> PostOutcome {
     let status = reply.status;
     if status.is_success() {
-        return Answer::Taken;
+        return PostOutcome::Taken;
     }
     let refusal = Refusal(format!("the target responded with {status}"));
     let about_the_target = [401, 402, 403, 404, 405, 407, 408, 410, 421, 423, 425, 429];
     if status.is_client_error() && !about_the_target.contains(&status.as_u16()) {
-        Answer::Poison(refusal)
+        PostOutcome::Poison(refusal)
     } else {
-        Answer::Failing(refusal, reply.retry_after)
+        PostOutcome::Failing(refusal, reply.retry_after)
     }
 }
 
@@ -137,12 +137,12 @@ mod tests {
             (500, false, false),
             (503, false, false),
         ] {
-            let answer = meaning(Reply {
+            let answer = classify_reply(Reply {
                 status: StatusCode::from_u16(status).unwrap(),
                 retry_after: None,
             });
-            assert_eq!(answer == Answer::Taken, taken, "{status}");
-            assert_eq!(matches!(answer, Answer::Poison(_)), poison, "{status}");
+            assert_eq!(answer == PostOutcome::Taken, taken, "{status}");
+            assert_eq!(matches!(answer, PostOutcome::Poison(_)), poison, "{status}");
         }
     }
 }

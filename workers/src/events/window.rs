@@ -77,7 +77,7 @@ struct Waiting {
 
 /// The failed attempts to post an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Patience {
+pub(super) struct FailedAttempts {
     /// Number of failed attempts.
     pub(super) tries: u32,
     /// The time of the first failure.
@@ -154,7 +154,7 @@ impl Window {
     }
 
     /// Takes an event that may be posted now. No other event of its key is returned until `done` or
-    /// `again` is called.
+    /// `schedule_retry` is called.
     pub(super) fn take(&mut self, now: Instant) -> Option<(Slot, Arc<Event>)> {
         let (at, slot) = *self.ready.first()?;
         if at > now {
@@ -204,17 +204,17 @@ impl Window {
     }
 
     /// Records a failed attempt, and returns the event's failures so far.
-    pub(super) fn refused(&mut self, slot: Slot, now: Instant) -> Option<Patience> {
+    pub(super) fn refused(&mut self, slot: Slot, now: Instant) -> Option<FailedAttempts> {
         let waiting = self.waiting(slot)?;
         waiting.tries = waiting.tries.saturating_add(1);
-        Some(Patience {
+        Some(FailedAttempts {
             tries: waiting.tries,
             since: *waiting.first_refused.get_or_insert(now),
         })
     }
 
     /// Schedules a retry of the event at `at` or later.
-    pub(super) fn again(&mut self, slot: Slot, at: Instant) {
+    pub(super) fn schedule_retry(&mut self, slot: Slot, at: Instant) {
         if let Some(key) = self.key(slot).cloned() {
             self.make_ready(&key, Some((at, slot)));
         }
@@ -314,16 +314,16 @@ mod tests {
         assert_eq!(window.done_to(), at(10), "a11 is not done");
         assert_eq!(take(&mut window, now), None);
 
-        let patience = window.refused(a1, now).unwrap();
-        assert_eq!((patience.tries, patience.since), (1, now));
+        let refusal_timeout = window.refused(a1, now).unwrap();
+        assert_eq!((refusal_timeout.tries, refusal_timeout.since), (1, now));
         let later = now + Duration::from_secs(1);
-        window.again(a1, later);
+        window.schedule_retry(a1, later);
         assert_eq!(window.next_at(), Some(later));
         assert_eq!(take(&mut window, now), None);
         let (again, body) = take(&mut window, later).unwrap();
         assert_eq!((again, body.as_str()), (a1, "a11"));
-        let patience = window.refused(a1, later).unwrap();
-        assert_eq!((patience.tries, patience.since), (2, now));
+        let refusal_timeout = window.refused(a1, later).unwrap();
+        assert_eq!((refusal_timeout.tries, refusal_timeout.since), (2, now));
         assert_eq!(window.oldest().unwrap().at_ms, 11);
 
         window.done(a1, later);
@@ -335,7 +335,7 @@ mod tests {
         assert_eq!((window.len(), window.next_at()), (0, None));
         assert!(window.keys.is_empty(), "nothing is kept of keys");
         window.done(a2, later);
-        window.again(a1, later);
+        window.schedule_retry(a1, later);
         assert_eq!(window.next_at(), None, "late words mean nothing");
     }
 
@@ -353,7 +353,7 @@ mod tests {
         assert!(!window.is_free(), "a11 is under way");
         let (b1, body) = take(&mut window, now).unwrap();
         assert_eq!(body, "b12");
-        window.again(a1, later);
+        window.schedule_retry(a1, later);
         assert!(window.is_free());
         assert_eq!(take(&mut window, later), None, "a is held");
         window.release();
@@ -369,7 +369,7 @@ mod tests {
         let (a2, body) = take(&mut window, later).unwrap();
         assert_eq!(body, "a13");
         window.hold(key("a"));
-        window.again(a2, later);
+        window.schedule_retry(a2, later);
         window.drop_retry(a2);
         window.done(a2, later);
         assert!(window.is_free(), "there is none of it");

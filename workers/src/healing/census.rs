@@ -91,27 +91,27 @@ impl Risk {
 
     fn count(&mut self, set: &PlacementSet, drives: &Drives) {
         let layout = set.sample.placement.layout;
-        let in_reach = set.spares(|it| drives.readable.contains(&it));
-        let certain =
+        let reachable_spares = set.spares(|it| drives.readable.contains(&it));
+        let certain_spares =
             set.spares(|it| drives.readable.contains(&it) && !drives.behind.contains(&it));
         self.blobs += set.blobs;
         // A fragment on a rolled-back drive does not count as a spare, but it is not known to be
         // lost either.
-        let spares = certain.max(in_reach.min(0));
+        let spares = certain_spares.max(reachable_spares.min(0));
         if set.blobs > 0 {
             self.most_parity = self.most_parity.max(layout.m());
             if self.weakest.is_none_or(|it| spares < it.0) {
                 self.weakest = Some((spares, layout));
             }
         }
-        if certain < i16::from(layout.width() - layout.k()) {
+        if certain_spares < i16::from(layout.width() - layout.k()) {
             *self.at_risk_by_spares.entry(spares).or_default() += set.blobs;
         }
         let would_move = |over: &Option<Spread>| {
             let over = over.as_ref();
             over.is_some_and(|spread| !spread.moves(&set.sample).is_empty())
         };
-        if would_move(&drives.spread_if_well) {
+        if would_move(&drives.spread_if_healthy) {
             self.misplaced.blobs += set.blobs;
             if would_move(&drives.spread) {
                 self.misplaced.movable += set.blobs;
@@ -129,7 +129,7 @@ pub struct Census {
     changes: Option<watch::Receiver<()>>,
     pass: Option<Pass>,
     last_drives: HashMap<DriveId, DriveState>,
-    last_took: Duration,
+    last_duration: Duration,
     last_ended: tokio::time::Instant,
     /// Whether the last pass counted each blob once. Otherwise the next one comes sooner.
     was_exact: bool,
@@ -154,7 +154,7 @@ impl Census {
             changes: None,
             pass: None,
             last_drives: HashMap::new(),
-            last_took: Duration::ZERO,
+            last_duration: Duration::ZERO,
             last_ended: tokio::time::Instant::now(),
             was_exact: true,
             marks: None,
@@ -247,7 +247,7 @@ impl Worker for Census {
         pass.risk.unknown = pass.walk.unreadable();
         pass.risk.as_of_ms = self.clock.now_ms();
         self.was_exact = pass.walk.is_exact();
-        self.last_took = pass.began.elapsed();
+        self.last_duration = pass.began.elapsed();
         self.last_ended = tokio::time::Instant::now();
         self.last_drives = pass.drives.states;
         self.last_behind = pass.drives.behind;
@@ -259,18 +259,18 @@ impl Worker for Census {
     async fn wait(&mut self) {
         let pause = match self.was_exact {
             true => PAUSE,
-            false => (self.last_took * 100).clamp(POLL_INTERVAL, PAUSE),
+            false => (self.last_duration * 100).clamp(POLL_INTERVAL, PAUSE),
         };
-        let until = self.last_ended + pause.max(self.last_took * 10);
+        let until = self.last_ended + pause.max(self.last_duration * 10);
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let owes_else = self
+            let debts_changed = self
                 .changes
                 .as_ref()
                 .is_some_and(|changes| changes.has_changed().unwrap_or(false));
             // Debts change constantly during a large repair, so limit counting to a tenth of the
             // time.
-            if owes_else && self.last_ended.elapsed() >= self.last_took * 10 {
+            if debts_changed && self.last_ended.elapsed() >= self.last_duration * 10 {
                 return;
             }
             let drives = self.store.known_drives();
@@ -319,7 +319,7 @@ struct Drives {
     /// The readable drives that were rolled back and have not been compared yet.
     behind: HashSet<DriveId>,
     spread: Option<Spread>,
-    spread_if_well: Option<Spread>,
+    spread_if_healthy: Option<Spread>,
 }
 
 impl Drives {
@@ -330,7 +330,7 @@ impl Drives {
             behind: HashSet::new(),
             states: drives.iter().map(|drive| (drive.id, drive.state)).collect(),
             spread: Spread::over(drives),
-            spread_if_well: Spread::if_all_were_well(drives),
+            spread_if_healthy: Spread::if_all_were_well(drives),
         }
     }
 }

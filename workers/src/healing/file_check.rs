@@ -52,7 +52,7 @@ impl FileCheck {
             }
         }
         if !failed.is_empty() {
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         failed.retain(|drive| !self.retry(store, *drive));
         failed
@@ -75,7 +75,7 @@ impl FileCheck {
 /// Maximum failures of a drive in the whole check. They are not reset, because a failure may make
 /// the drive start over.
 const MAX_FAILURES: u32 = 5;
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of drives that are checked at once. Each takes a connection to its node.
 const DRIVES_AT_ONCE: usize = 256;
 /// A step takes a quarter of a second, or a few seconds if it rebuilds an index.

@@ -44,7 +44,7 @@ use tokio::time::Instant;
 use crate::cluster::marks::Marks;
 use crate::config::WorkerConfig;
 use crate::worker::{Progress, WorkError, Worker};
-use behind::Behind;
+use behind::RollbackChecks;
 use checkpoint::Checkpoint;
 use cycle::Cycle;
 
@@ -106,9 +106,9 @@ pub struct Inventory {
     store: Arc<dyn FragmentStore>,
     clock: Arc<dyn Clock>,
     region: Region,
-    patience: Patience,
+    periods: Patience,
     cycle: Option<Cycle>,
-    last: watch::Sender<InventoryReport>,
+    last_report: watch::Sender<InventoryReport>,
     /// When the next cycle begins.
     due: Instant,
     /// When the folders of all drives must be checked again, even in a repeated cycle.
@@ -120,7 +120,7 @@ pub struct Inventory {
     saved_ms: u64,
     /// The start and the findings of the pass over the newest blobs, in case it must be repeated.
     recent_to_repeat: Option<(BlobId, InventoryReport)>,
-    behind: Option<Behind>,
+    behind: Option<RollbackChecks>,
     /// Whether the last wait ended because of a rolled-back drive, and not because a cycle is due.
     is_between_cycles: bool,
 }
@@ -132,7 +132,7 @@ impl Inventory {
         store: Arc<dyn FragmentStore>,
         clock: Arc<dyn Clock>,
         region: Region,
-        patience: Patience,
+        periods: Patience,
     ) -> (Self, watch::Receiver<InventoryReport>) {
         let (last, receiver) = watch::channel(InventoryReport::default());
         let inventory = Self {
@@ -140,9 +140,9 @@ impl Inventory {
             store,
             clock,
             region,
-            patience,
+            periods,
             cycle: None,
-            last,
+            last_report: last,
             due: Instant::now(),
             files_due: Instant::now(),
             is_repeat: false,
@@ -158,7 +158,7 @@ impl Inventory {
     /// Makes the inventory run at once when a drive or the database was rolled back.
     #[must_use]
     pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
-        self.behind = marks.map(Behind::new);
+        self.behind = marks.map(RollbackChecks::new);
         self
     }
 
@@ -171,7 +171,7 @@ impl Inventory {
 
     /// Returns whether a pass must be repeated, because a skipped drive is back or a fragment was
     /// adopted. A drive holds only one fragment of a placement, so one adoption may enable another.
-    fn calls_for_repeat(&self, report: &InventoryReport) -> bool {
+    fn needs_repeat(&self, report: &InventoryReport) -> bool {
         let is_back = |drive: &Drive| is_compared(drive) && report.skipped.contains(&drive.id);
         report.adopted > 0
             || !report.skipped.is_empty() && self.store.known_drives().iter().any(is_back)
@@ -183,7 +183,7 @@ impl Inventory {
             return Ok(());
         }
         cycle.report.as_of_ms = self.clock.now_ms();
-        self.last.send_replace(cycle.report);
+        self.last_report.send_replace(cycle.report);
         Ok(self.save(None).await?)
     }
 }
@@ -211,7 +211,7 @@ impl Worker for Inventory {
     fn lease_lost(&mut self) {
         (self.cycle, self.checkpoint, self.is_repeat) = (None, None, false);
         // The next lease holder reports the unchecked drives.
-        self.last.send_modify(|last| last.unchecked.clear());
+        self.last_report.send_modify(|last| last.unchecked.clear());
     }
 
     /// After `Idle`, the next call begins a cycle, as `admin worker run` expects, unless `wait`
@@ -223,7 +223,11 @@ impl Worker for Inventory {
         let is_between_cycles = std::mem::take(&mut self.is_between_cycles);
         if self.checkpoint.is_none() {
             self.cycle = Some(self.resume().await?);
-        } else if self.behind.as_ref().is_some_and(Behind::needs_cycle) {
+        } else if self
+            .behind
+            .as_ref()
+            .is_some_and(RollbackChecks::needs_cycle)
+        {
             self.cycle = None;
         } else if is_between_cycles {
             return Ok(Progress::Idle);
@@ -248,7 +252,7 @@ impl Worker for Inventory {
     async fn wait(&mut self) {
         loop {
             let left = self.due.saturating_duration_since(Instant::now());
-            if left.is_zero() || self.last.borrow().adopted > 0 {
+            if left.is_zero() || self.last_report.borrow().adopted > 0 {
                 // Always pause between cycles, however short the period is.
                 return tokio::time::sleep(SHORTEST_PAUSE).await;
             }
@@ -256,17 +260,17 @@ impl Worker for Inventory {
             if self.has_missed_drive() {
                 return;
             }
-            if self.calls_for_repeat(&self.last.borrow()) {
+            if self.needs_repeat(&self.last_report.borrow()) {
                 self.is_repeat = true;
                 return;
             }
             if let Some((after, report)) = &self.recent_to_repeat
-                && self.calls_for_repeat(report)
+                && self.needs_repeat(report)
             {
                 self.cycle = Some(Cycle::recent(*after));
                 return;
             }
-            if self.is_called_by_marks() {
+            if self.has_rollback_work() {
                 self.is_between_cycles = true;
                 return;
             }
@@ -274,7 +278,7 @@ impl Worker for Inventory {
     }
 
     fn doing(&self) -> String {
-        let (words, report) = match &self.cycle {
+        let (verb, report) = match &self.cycle {
             Some(cycle) if cycle.files.drives_left() > 0 => {
                 return format!(
                     "checking the folders of {} drives",
@@ -282,10 +286,10 @@ impl Worker for Inventory {
                 );
             }
             Some(cycle) => ("compared so far", cycle.report.clone()),
-            None => ("compared", self.last.borrow().clone()),
+            None => ("compared", self.last_report.borrow().clone()),
         };
         format!(
-            "{} fragments {words}: {} missing, {} unreferenced ({} of them new), {} too recent \
+            "{} fragments {verb}: {} missing, {} unreferenced ({} of them new), {} too recent \
              to check, {} drives skipped{}",
             report.expected,
             report.missing,

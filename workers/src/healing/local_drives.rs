@@ -8,4 +8,4 @@ mod watch;
 
 pub use scrub::DriveScrub;
 pub use watch::DriveWatch;
-pub(crate) use watch::Seen;
+pub(crate) use watch::ObservedDrives;

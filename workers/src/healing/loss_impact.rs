@@ -33,19 +33,19 @@ pub async fn stake(
     // Retry an incomplete walk. If it missed a blob, the operator could remove that blob's last
     // spare.
     for _ in 0..ATTEMPTS {
-        let mut found = DriveDependents::default();
+        let mut dependents = DriveDependents::default();
         let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));
         while !walk.is_at_end() {
             for set in metadata.next_sets(&mut walk).await? {
-                found.fragments += set.blobs;
-                found.bytes += set.bytes;
+                dependents.fragments += set.blobs;
+                dependents.bytes += set.bytes;
                 let spares = set.spares(|it| readable.contains(&it));
-                *found.blobs_by_spares.entry(spares).or_default() += set.blobs;
+                *dependents.blobs_by_spares.entry(spares).or_default() += set.blobs;
             }
         }
         walk.require_readable()?;
         if walk.is_complete() {
-            return Ok(found);
+            return Ok(dependents);
         }
     }
     Err(WorkError::Waiting(format!(

@@ -44,18 +44,18 @@ pub struct LostDrives {
     /// The delay that replaces `gone_after` when a whole zone is offline.
     zone_gone_after: Duration,
     /// When each unreadable drive was first seen unreadable.
-    since: HashMap<DriveId, Instant>,
+    unreadable_since: HashMap<DriveId, Instant>,
     /// Removed drives that still need a complete walk, each with the transactions that were running
     /// when its removal was seen.
     removed: BTreeMap<DriveId, Running>,
     /// Removed drives that no placement names without a debt.
-    searched: BTreeSet<DriveId>,
+    finished_drives: BTreeSet<DriveId>,
     /// The drives of the current walk, or of the last one.
     lost: BTreeSet<DriveId>,
     walk: Option<Walk>,
     /// When the same drives are walked again.
-    again: Instant,
-    found: u64,
+    next_walk_at: Instant,
+    found_fragments: u64,
 }
 
 struct Walk {
@@ -66,7 +66,7 @@ struct Walk {
     has_reported: bool,
     /// Removed drives for which this walk is final, because no transaction can add fragments to
     /// them any more.
-    finds_all: BTreeSet<DriveId>,
+    final_for: BTreeSet<DriveId>,
 }
 
 impl LostDrives {
@@ -77,13 +77,13 @@ impl LostDrives {
             store,
             gone_after,
             zone_gone_after: gone_after,
-            since: HashMap::new(),
+            unreadable_since: HashMap::new(),
             removed: BTreeMap::new(),
-            searched: BTreeSet::new(),
+            finished_drives: BTreeSet::new(),
             lost: BTreeSet::new(),
             walk: None,
-            again: Instant::now(),
-            found: 0,
+            next_walk_at: Instant::now(),
+            found_fragments: 0,
         }
     }
 
@@ -95,19 +95,19 @@ impl LostDrives {
     }
 
     /// Returns the drives that count as lost now.
-    async fn look(&mut self) -> Result<BTreeSet<DriveId>, WorkError> {
-        let mut lost = self.unreadable();
+    async fn lost_drives(&mut self) -> Result<BTreeSet<DriveId>, WorkError> {
+        let mut lost = self.unreadable_too_long();
         let records = self.metadata.drive_records().await?;
         let draining = records
             .iter()
             .filter(|record| record.duty == DriveDuty::Draining)
             .map(|record| record.id);
-        lost.extend(draining.filter(|drive| self.since.contains_key(drive)));
+        lost.extend(draining.filter(|drive| self.unreadable_since.contains_key(drive)));
         let removed = records
             .into_iter()
             .filter(|record| record.duty == DriveDuty::Removed)
             .map(|record| record.id);
-        for drive in removed.filter(|drive| !self.searched.contains(drive)) {
+        for drive in removed.filter(|drive| !self.finished_drives.contains(drive)) {
             if !self.removed.contains_key(&drive) {
                 self.removed.insert(drive, self.metadata.running().await?);
             }
@@ -117,21 +117,21 @@ impl LostDrives {
     }
 
     async fn begin(&self, lost: &BTreeSet<DriveId>) -> Result<Walk, WorkError> {
-        let mut finds_all = BTreeSet::new();
+        let mut final_for = BTreeSet::new();
         if !self.removed.is_empty() {
             let now = self.metadata.running().await?;
-            let over = self
+            let settled = self
                 .removed
                 .iter()
                 .filter(|(_, then)| now.are_later_than(**then));
-            finds_all.extend(over.map(|(drive, _)| *drive));
+            final_for.extend(settled.map(|(drive, _)| *drive));
         }
         Ok(Walk {
             began: Instant::now(),
             selection: Selection::new(SetFilter::OnDrives(lost.iter().copied().collect())),
             has_found: false,
             has_reported: false,
-            finds_all,
+            final_for,
         })
     }
 
@@ -140,50 +140,52 @@ impl LostDrives {
     async fn end(&mut self, walk: Walk) -> Result<Progress, WorkError> {
         let pause = walk.began.elapsed() * 10;
         if walk.has_reported {
-            self.again = Instant::now();
+            self.next_walk_at = Instant::now();
             return Ok(Progress::Busy);
         }
         if walk.has_found || !walk.selection.sets.is_complete() {
-            self.again = Instant::now() + pause.min(AGAIN);
+            self.next_walk_at = Instant::now() + pause.min(WALK_INTERVAL);
             return Ok(Progress::Idle);
         }
-        for drive in walk.finds_all {
+        for drive in walk.final_for {
             // Drop the reservations that were made during the removal, because nothing can be
             // deleted from that drive.
             self.metadata.forget_strays_of(drive).await?;
             self.removed.remove(&drive);
             self.lost.remove(&drive);
-            self.searched.insert(drive);
+            self.finished_drives.insert(drive);
         }
-        self.again = Instant::now() + pause.max(AGAIN);
+        self.next_walk_at = Instant::now() + pause.max(WALK_INTERVAL);
         Ok(Progress::Idle)
     }
 
-    fn unreadable(&mut self) -> BTreeSet<DriveId> {
+    fn unreadable_too_long(&mut self) -> BTreeSet<DriveId> {
         let now = Instant::now();
         let drives = self.store.drives();
         // If another process can reach the drive, it is not lost: only this process is cut off from
         // it.
-        let is_away = |drive: &&Drive| !drive.state.readable() && self.store.may_be_lost(drive.id);
-        let before = std::mem::take(&mut self.since);
-        let away: Vec<&Drive> = drives.iter().filter(is_away).collect();
-        self.since = away
+        let is_offline =
+            |drive: &&Drive| !drive.state.readable() && self.store.may_be_lost(drive.id);
+        let before = std::mem::take(&mut self.unreadable_since);
+        let offline: Vec<&Drive> = drives.iter().filter(is_offline).collect();
+        self.unreadable_since = offline
             .iter()
             .map(|drive| (drive.id, before.get(&drive.id).copied().unwrap_or(now)))
             .collect();
-        let there = drives
+        let reachable = drives
             .iter()
             .filter(|drive| !self.store.is_on_offline_node(drive.id));
-        let zones: BTreeSet<&str> = there.map(|drive| &*drive.zone).collect();
+        let zones: BTreeSet<&str> = reachable.map(|drive| &*drive.zone).collect();
         let is_lost = |drive: &&Drive| {
-            let is_zone = !zones.is_empty() && !zones.contains(&*drive.zone);
-            let after = match is_zone {
+            let is_zone_offline = !zones.is_empty() && !zones.contains(&*drive.zone);
+            let after = match is_zone_offline {
                 true => self.zone_gone_after.max(self.gone_after),
                 false => self.gone_after,
             };
-            now.duration_since(self.since[&drive.id]) >= after
+            now.duration_since(self.unreadable_since[&drive.id]) >= after
         };
-        away.into_iter()
+        offline
+            .into_iter()
             .filter(is_lost)
             .map(|drive| drive.id)
             .collect()
@@ -192,8 +194,8 @@ impl LostDrives {
     /// Returns whether a walk is due, because the set of lost drives has changed or the pause has
     /// ended.
     fn is_due(&self, lost: &BTreeSet<DriveId>) -> bool {
-        let long_ago = Instant::now() >= self.again;
-        !lost.is_empty() && (*lost != self.lost || long_ago)
+        let is_pause_over = Instant::now() >= self.next_walk_at;
+        !lost.is_empty() && (*lost != self.lost || is_pause_over)
     }
 
     /// Returns the debts that are still to be recorded for a blob's fragments on lost drives.
@@ -211,7 +213,7 @@ impl LostDrives {
 
     /// Reports the debts of a page of blobs, those with the fewest spares first.
     async fn step(&mut self, walk: &mut Walk) -> Result<(), WorkError> {
-        let (lost, found, has_found) = (&self.lost, &mut self.found, &mut walk.has_found);
+        let (lost, found, has_found) = (&self.lost, &mut self.found_fragments, &mut walk.has_found);
         let rank = |set: &PlacementSet| {
             let drives = set.sample.placement.drives.iter().flatten();
             *found += set.blobs * drives.filter(|it| lost.contains(it)).count() as u64;
@@ -249,7 +251,7 @@ impl Worker for LostDrives {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let lost = self.look().await?;
+        let lost = self.lost_drives().await?;
         if self.walk.is_some() && lost != self.lost {
             self.walk = None;
         }
@@ -262,14 +264,14 @@ impl Worker for LostDrives {
             }
             let walk = self.begin(&lost).await?;
             self.lost = lost;
-            self.found = 0;
+            self.found_fragments = 0;
             self.walk = Some(walk);
         }
         // A walk whose step fails starts over, and skips the sets that already have their debts.
         let Some(mut walk) = self.walk.take() else {
             return Ok(Progress::Idle);
         };
-        self.again = Instant::now();
+        self.next_walk_at = Instant::now();
         self.step(&mut walk).await?;
         if walk.selection.is_at_end() {
             return self.end(walk).await;
@@ -280,7 +282,8 @@ impl Worker for LostDrives {
 
     fn idle_until(&mut self) -> Option<Queue> {
         let drives = self.store.known_drives();
-        let are_readable = self.since.is_empty() && drives.iter().all(|it| it.state.readable());
+        let are_readable =
+            self.unreadable_since.is_empty() && drives.iter().all(|it| it.state.readable());
         (are_readable && self.lost.is_empty()).then_some(Queue::LeavingDrives)
     }
 
@@ -289,10 +292,9 @@ impl Worker for LostDrives {
     }
 
     fn doing(&self) -> String {
-        let waited_for = self
-            .since
-            .iter()
-            .filter(|(drive, _)| !self.lost.contains(*drive) && !self.searched.contains(*drive));
+        let waited_for = self.unreadable_since.iter().filter(|(drive, _)| {
+            !self.lost.contains(*drive) && !self.finished_drives.contains(*drive)
+        });
         let next = waited_for
             .map(|(drive, since)| (self.gone_after.saturating_sub(since.elapsed()), drive))
             .min();
@@ -310,7 +312,7 @@ impl Worker for LostDrives {
         format!(
             "{} drives are lost or removed; the last scan found {} fragments on them",
             self.lost.len(),
-            self.found
+            self.found_fragments
         )
     }
 }
@@ -321,7 +323,7 @@ const DEBTS_AT_ONCE: usize = 256;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between walks while a drive is lost, or ten times the duration of a walk if that is
 /// longer.
-const AGAIN: Duration = Duration::from_secs(600);
+const WALK_INTERVAL: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests;

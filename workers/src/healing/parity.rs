@@ -41,7 +41,7 @@ pub struct ParitySampler {
     /// `None` between two cycles.
     walk: Option<PlacementWalk>,
     /// The sampled blobs of the last page that are still to be checked, with the next one last.
-    chosen: Vec<BlobLocation>,
+    sampled: Vec<BlobLocation>,
     report: watch::Sender<ParityReport>,
     began: tokio::time::Instant,
 }
@@ -63,7 +63,7 @@ impl ParitySampler {
             period,
             salt: 0,
             walk: None,
-            chosen: Vec::new(),
+            sampled: Vec::new(),
             report,
             began: tokio::time::Instant::now(),
         };
@@ -71,11 +71,11 @@ impl ParitySampler {
     }
 
     /// Returns whether a blob is in this cycle's sample.
-    fn chooses(&self, blob: &BlobId) -> bool {
+    fn is_sampled(&self, blob: &BlobId) -> bool {
         let mut bytes = *blob.as_bytes();
         // Permute the id's random bytes by the salt, so that other blobs fall within the share.
-        let turn = usize::from(self.salt) % 4;
-        bytes[12..].rotate_left(turn);
+        let rotation = usize::from(self.salt) % 4;
+        bytes[12..].rotate_left(rotation);
         bytes[12] ^= self.salt;
         self.share.has(&BlobId::from_bytes(bytes))
     }
@@ -89,13 +89,13 @@ impl ParitySampler {
             return Ok(Progress::Idle);
         };
         walk.pass(&page);
-        self.chosen = page
+        self.sampled = page
             .placed
             .into_iter()
             .filter(|placed| placed.len > 0 && placed.placement.layout.m() > 0)
-            .filter(|placed| self.chooses(&placed.blob))
+            .filter(|placed| self.is_sampled(&placed.blob))
             .collect();
-        self.chosen.reverse();
+        self.sampled.reverse();
         Ok(Progress::Busy)
     }
 
@@ -145,10 +145,10 @@ impl Worker for ParitySampler {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        if self.walk.is_none() && self.chosen.is_empty() {
+        if self.walk.is_none() && self.sampled.is_empty() {
             self.began = tokio::time::Instant::now();
         }
-        match self.chosen.pop() {
+        match self.sampled.pop() {
             Some(placed) => {
                 self.check(placed).await?;
                 Ok(Progress::Busy)

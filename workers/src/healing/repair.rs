@@ -33,8 +33,8 @@ use holdfast_metadata::placement::index::{PlacementSet, SetFilter};
 use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentIndex, FragmentStore};
 
-use self::count::Count;
-use self::idle_clients::Clients;
+use self::count::BacklogCount;
+use self::idle_clients::ClientActivity;
 use self::pressure::SpacePressure;
 use self::strays::{StrayPass, StrayStep};
 use crate::cleanup::sweep::{Cutoff, SweepPolicy};
@@ -49,14 +49,14 @@ pub use self::status::{Owed, RepairHandle, RepairStatus};
 
 /// The repair worker.
 pub struct Repairer {
-    crew: TaskQueue,
+    task_queue: TaskQueue,
     clock: Arc<dyn Clock>,
     handle: RepairHandle,
     /// The drive states as of the last step.
     states: HashMap<DriveId, DriveState>,
     round: Option<Round>,
     /// A long count or stray pass runs alongside the repairs, one page per step.
-    count: Option<Count>,
+    count: Option<BacklogCount>,
     strays: Option<StrayPass>,
     next_count: Instant,
     next_strays: Instant,
@@ -65,7 +65,7 @@ pub struct Repairer {
     pause: Duration,
     marks: Option<Marks>,
     pressure: Option<SpacePressure>,
-    clients: Clients,
+    clients: ClientActivity,
 }
 
 /// The state of the current round.
@@ -76,7 +76,7 @@ struct Round {
     restart: Instant,
     /// Time since the last restart spent on work that repaired nothing, including the rests after
     /// that work.
-    in_vain: Duration,
+    wasted_time: Duration,
     has_swept: bool,
     settled: u64,
     blocked: u64,
@@ -90,7 +90,7 @@ impl Round {
             selection: Selection::new(SetFilter::Damaged),
             began: Instant::now(),
             restart: Instant::now() + RESTART_AFTER,
-            in_vain: Duration::ZERO,
+            wasted_time: Duration::ZERO,
             has_swept: false,
             settled: 0,
             blocked: 0,
@@ -104,7 +104,7 @@ impl Round {
     fn count_step(&mut self, worked: Duration, pace_percent: u8, outcomes: &[Outcome]) {
         let took = worked * 100 / u32::from(pace_percent);
         let failed = outcomes.iter().filter(|it| it.error.is_some()).count();
-        self.in_vain += match outcomes.len() {
+        self.wasted_time += match outcomes.len() {
             0 if self.selection.is_at_end() => Duration::ZERO,
             0 => took,
             all => took * failed as u32 / all as u32,
@@ -113,9 +113,9 @@ impl Round {
 
     /// Restarts the walk. Every restart retries the blobs that can't be repaired, so the next
     /// restart is delayed in proportion to the time they took. This lets the walk get past them.
-    fn start_over(&mut self) {
+    fn restart_walk(&mut self) {
         self.selection = Selection::new(SetFilter::Damaged);
-        self.restart = Instant::now() + RESTART_AFTER + std::mem::take(&mut self.in_vain) * 4;
+        self.restart = Instant::now() + RESTART_AFTER + std::mem::take(&mut self.wasted_time) * 4;
         self.blocked = 0;
     }
 }
@@ -132,7 +132,7 @@ impl Repairer {
         let handle = RepairHandle::default();
         let mover = Mover::new(metadata, blobs, store);
         let repairer = Self {
-            crew: TaskQueue::new(mover, NAME, Kind::Repair),
+            task_queue: TaskQueue::new(mover, NAME, Kind::Repair),
             clock,
             handle: handle.clone(),
             states: HashMap::new(),
@@ -145,7 +145,7 @@ impl Repairer {
             pause: PAUSE,
             marks: None,
             pressure: None,
-            clients: Clients::default(),
+            clients: ClientActivity::default(),
         };
         (repairer, handle)
     }
@@ -161,30 +161,30 @@ impl Repairer {
     /// Lets the worker delete old copies before their grace period ends, on drives that are low on
     /// space.
     #[must_use]
-    pub fn with_sweep_policy(mut self, haste: SweepPolicy) -> Self {
-        self.pressure = Some(SpacePressure::new(haste));
+    pub fn with_sweep_policy(mut self, sweep_policy: SweepPolicy) -> Self {
+        self.pressure = Some(SpacePressure::new(sweep_policy));
         self
     }
 
     fn check_space(&mut self) {
         if let Some(pressure) = &mut self.pressure {
-            pressure.check(&self.crew.mover);
+            pressure.check(&self.task_queue.mover);
         }
     }
 
     fn states_now(&self) -> HashMap<DriveId, DriveState> {
-        let drives = self.crew.mover.store.known_drives();
+        let drives = self.task_queue.mover.store.known_drives();
         drives.iter().map(|drive| (drive.id, drive.state)).collect()
     }
 
     /// Restarts the round if the set of readable drives has changed. Other state changes don't
     /// affect urgency, and a nearly full drive alternates between two states.
-    fn notice_drives(&mut self) {
+    fn check_drive_states(&mut self) {
         let now = self.states_now();
-        if now != self.states && can_be_read(&now) != can_be_read(&self.states) {
+        if now != self.states && readable_drives(&now) != readable_drives(&self.states) {
             (self.round, self.count) = (None, None);
             self.next_count = Instant::now();
-            self.crew.drop_queued();
+            self.task_queue.drop_queued();
         }
         self.states = now;
     }
@@ -193,7 +193,7 @@ impl Repairer {
         let Some(mut count) = self.count.take() else {
             return Ok(());
         };
-        let (metadata, states) = (&self.crew.mover.metadata, &self.states);
+        let (metadata, states) = (&self.task_queue.mover.metadata, &self.states);
         if !count.step(metadata, |it| is_readable(states, it)).await? {
             self.count = Some(count);
             return Ok(());
@@ -205,7 +205,7 @@ impl Repairer {
         }
         self.handle.change(|status| {
             status.as_of_ms = now_ms;
-            status.remaining_bytes = found.values().map(|owed| owed.bytes).sum();
+            status.remaining_bytes = found.values().map(|backlog| backlog.bytes).sum();
             status.by_spares = found;
         });
         Ok(())
@@ -213,7 +213,7 @@ impl Repairer {
 
     fn begin_count(&mut self) {
         if self.count.is_none() && Instant::now() >= self.next_count {
-            self.count = Some(Count::new());
+            self.count = Some(BacklogCount::new());
         }
     }
 
@@ -223,12 +223,12 @@ impl Repairer {
             return Ok(());
         };
         let cutoff = match (&self.pressure, pass.next_drive()) {
-            (Some(pressure), Some(drive)) => pressure.cutoff(&self.crew.mover, drive).await?,
+            (Some(pressure), Some(drive)) => pressure.cutoff(&self.task_queue.mover, drive).await?,
             _ => Cutoff::after_grace(),
         };
         let step = StrayStep {
             cutoff,
-            mover: &self.crew.mover,
+            mover: &self.task_queue.mover,
             marks: self.marks.as_ref(),
             has_repairs,
         };
@@ -242,7 +242,7 @@ impl Repairer {
 
     async fn begin_strays(&mut self) -> Result<(), WorkError> {
         if self.strays.is_none() && Instant::now() >= self.next_strays {
-            let mut drives = self.crew.mover.metadata.drives_with_strays().await?;
+            let mut drives = self.task_queue.mover.metadata.drives_with_strays().await?;
             drives.retain(|drive| is_readable(&self.states, *drive));
             self.strays = (!drives.is_empty()).then(|| StrayPass::over(drives));
         }
@@ -251,12 +251,12 @@ impl Repairer {
 
     /// Queues the next blobs and runs one repair task. `began` is the start of the step.
     async fn repair(&mut self, round: &mut Round, began: Instant) -> Result<(), WorkError> {
-        let drives = self.crew.mover.store.known_drives();
+        let drives = self.task_queue.mover.store.known_drives();
         for _ in 0..PAGES_PER_STEP {
-            if round.selection.is_at_end() || !self.crew.wants_jobs() {
+            if round.selection.is_at_end() || !self.task_queue.wants_jobs() {
                 break;
             }
-            let (metadata, states) = (&self.crew.mover.metadata, &self.states);
+            let (metadata, states) = (&self.task_queue.mover.metadata, &self.states);
             let rank = |set: &PlacementSet| match set.spares(|it| is_readable(states, it)) {
                 // These blobs can be repaired only from another region, or when a drive returns.
                 ..0 => Some(i16::MAX),
@@ -266,16 +266,16 @@ impl Repairer {
                 self.queue(placed, &drives);
             }
         }
-        if !self.crew.is_idle() {
-            self.clients.check(&self.crew.mover).await?;
+        if !self.task_queue.is_idle() {
+            self.clients.check(&self.task_queue.mover).await?;
         }
-        let pace = u32::from(self.crew.style.pace_percent);
-        self.crew.style.rest_factor = match self.is_urgent() {
+        let pace = u32::from(self.task_queue.style.pace_percent);
+        self.task_queue.style.rest_factor = match self.is_urgent() {
             true => 0,
             false => REST_FACTOR_AT_HALF_PACE * (100 - pace) / pace,
         };
-        let outcomes = self.crew.step().await?;
-        self.note(round, &outcomes, began);
+        let outcomes = self.task_queue.step().await?;
+        self.record_outcomes(round, &outcomes, began);
         Ok(())
     }
 
@@ -299,17 +299,17 @@ impl Repairer {
         let mut targets = Vec::new();
         if is_large_cluster(drives) && !offline.is_empty() {
             targets = self.chunks.targets(&location, &offline, || {
-                let not: Vec<DriveId> = debts.iter().filter_map(|debt| debt.meant).collect();
-                let blobs = &self.crew.mover.blobs;
-                let targets = blobs.choose_targets(&location, &offline, &not);
+                let excluded: Vec<DriveId> = debts.iter().filter_map(|debt| debt.meant).collect();
+                let blobs = &self.task_queue.mover.blobs;
+                let targets = blobs.choose_targets(&location, &offline, &excluded);
                 let bytes = chunk_bytes(drives, &targets);
                 (targets, bytes)
             });
         }
-        self.crew.push(Job::new(location, targets));
+        self.task_queue.push(Job::new(location, targets));
     }
 
-    fn note(&mut self, round: &mut Round, outcomes: &[Outcome], began: Instant) {
+    fn record_outcomes(&mut self, round: &mut Round, outcomes: &[Outcome], began: Instant) {
         let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>();
         let (written, bytes) = (sum(Outcome::written), sum(Outcome::bytes));
         let found_intact = sum(|it| it.found_intact);
@@ -319,7 +319,11 @@ impl Repairer {
         self.chunks.avoid(&refused.collect::<Vec<_>>());
         round.settled += written + found_intact;
         round.blocked += sum(|it| it.blocked);
-        round.count_step(began.elapsed(), self.crew.style.pace_percent, outcomes);
+        round.count_step(
+            began.elapsed(),
+            self.task_queue.style.pace_percent,
+            outcomes,
+        );
         // The rate includes the rest before this step.
         let rate = (bytes > 0).then(|| {
             let since = round.last_written.replace(Instant::now()).unwrap_or(began);
@@ -348,14 +352,14 @@ impl Repairer {
     async fn step(&mut self, round: &mut Round) -> Result<bool, WorkError> {
         let began = Instant::now();
         self.step_count().await?;
-        let has_repairs = !round.selection.is_at_end() || !self.crew.is_idle();
+        let has_repairs = !round.selection.is_at_end() || !self.task_queue.is_idle();
         self.step_strays(has_repairs).await?;
         if has_repairs {
             if Instant::now() >= round.restart {
                 self.handle
                     .change(|it| it.blocked = it.blocked.max(round.blocked));
-                round.start_over();
-                self.crew.drop_queued();
+                round.restart_walk();
+                self.task_queue.drop_queued();
                 self.begin_count();
                 self.begin_strays().await?;
             }
@@ -395,7 +399,7 @@ fn is_readable(states: &HashMap<DriveId, DriveState>, drive: DriveId) -> bool {
     states.get(&drive).is_some_and(|state| state.readable())
 }
 
-fn can_be_read(states: &HashMap<DriveId, DriveState>) -> HashSet<DriveId> {
+fn readable_drives(states: &HashMap<DriveId, DriveState>) -> HashSet<DriveId> {
     let readable = states.iter().filter(|(_, state)| state.readable());
     readable.map(|(drive, _)| *drive).collect()
 }
@@ -421,7 +425,7 @@ impl Worker for Repairer {
     }
 
     fn set_pace(&mut self, percent: u8) {
-        self.crew.style.pace_percent = percent.clamp(1, 100);
+        self.task_queue.style.pace_percent = percent.clamp(1, 100);
     }
 
     fn is_regional(&self) -> bool {
@@ -429,16 +433,16 @@ impl Worker for Repairer {
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.crew.mover.metadata)
+        Some(&mut self.task_queue.mover.metadata)
     }
 
     fn lease_lost(&mut self) {
         (self.round, self.count, self.strays) = (None, None, None);
-        self.crew.reset();
+        self.task_queue.reset();
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        self.notice_drives();
+        self.check_drive_states();
         self.check_space();
         let Some(mut round) = self.round.take() else {
             self.begin_count();
@@ -465,11 +469,11 @@ impl Worker for Repairer {
     async fn wait(&mut self) {
         let until = tokio::time::Instant::now() + self.pause;
         while tokio::time::Instant::now() < until {
-            for _ in 0..SPACE_CHECKS_PER_LOOK {
-                tokio::time::sleep(POLL_INTERVAL / SPACE_CHECKS_PER_LOOK).await;
+            for _ in 0..SPACE_CHECKS_PER_POLL {
+                tokio::time::sleep(POLL_INTERVAL / SPACE_CHECKS_PER_POLL).await;
                 self.check_space();
             }
-            if can_be_read(&self.states_now()) != can_be_read(&self.states) {
+            if readable_drives(&self.states_now()) != readable_drives(&self.states) {
                 return;
             }
         }
@@ -478,7 +482,7 @@ impl Worker for Repairer {
     /// Returns the progress through the backlog of the last count, in bytes.
     fn advance(&self) -> Option<Advance> {
         let status = self.handle.status();
-        let total: u64 = status.by_spares.values().map(|owed| owed.bytes).sum();
+        let total: u64 = status.by_spares.values().map(|backlog| backlog.bytes).sum();
         (total > 0).then(|| Advance {
             done: total.saturating_sub(status.remaining_bytes),
             total,
@@ -492,9 +496,13 @@ impl Worker for Repairer {
 
     fn doing(&self) -> String {
         let status = self.handle.status();
-        let owed: u64 = status.by_spares.values().map(|owed| owed.fragments).sum();
+        let backlog: u64 = status
+            .by_spares
+            .values()
+            .map(|backlog| backlog.fragments)
+            .sum();
         format!(
-            "{} fragments repaired, {} found intact, {owed} pending at the last count",
+            "{} fragments repaired, {} found intact, {backlog} pending at the last count",
             status.repaired_fragments, status.found_well
         )
     }
@@ -514,7 +522,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const MANY_BLOCKED: u64 = 2000;
 /// Interval between checks for drives that went offline or came back.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const SPACE_CHECKS_PER_LOOK: u32 = 4;
+const SPACE_CHECKS_PER_POLL: u32 = 4;
 /// A step with a large blob may take seconds, and the rest after it must be proportional.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 

@@ -19,7 +19,7 @@ use holdfast_metadata::repair::samples::Sample;
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Placement, Region};
 use tokio::sync::watch;
 
-use crate::healing::verify::content::{Content, Hashed, Reader};
+use crate::healing::verify::content::{Content, HashOutcome, Reader};
 use crate::worker::{Progress, WorkError, Worker};
 
 /// Results of read-back sampling since the process started.
@@ -48,12 +48,12 @@ pub struct Sampler {
 }
 
 /// The result of one check.
-enum Found {
+enum SampleOutcome {
     Good,
-    Gone,
-    Unreached(String),
+    Deleted,
+    Unreachable(String),
     /// Descriptions of the damage, and the debts (pending repairs) to record.
-    Wrong(Vec<String>, Vec<Debt>),
+    Damaged(Vec<String>, Vec<Debt>),
 }
 
 impl Sampler {
@@ -99,34 +99,34 @@ impl Sampler {
         }))
     }
 
-    async fn look(&self, sample: &Sample) -> Result<Found, WorkError> {
+    async fn check(&self, sample: &Sample) -> Result<SampleOutcome, WorkError> {
         let Some(mut location) = self.locate(sample.blob).await? else {
-            return Ok(Found::Gone);
+            return Ok(SampleOutcome::Deleted);
         };
-        let mut found = self.read(&location).await?;
-        if matches!(found, Found::Wrong(..)) {
+        let mut outcome = self.read(&location).await?;
+        if matches!(outcome, SampleOutcome::Damaged(..)) {
             // The blob may have been deleted, moved or repaired meanwhile. Only its current state
             // counts.
             match self.locate(sample.blob).await? {
-                None => return Ok(Found::Gone),
+                None => return Ok(SampleOutcome::Deleted),
                 Some(now) if now != location => {
                     location = now;
-                    found = self.read(&location).await?;
+                    outcome = self.read(&location).await?;
                 }
                 Some(_) => {}
             }
         }
-        Ok(found)
+        Ok(outcome)
     }
 
-    async fn read(&self, location: &BlobLocation) -> Result<Found, WorkError> {
-        let mut wrong = Vec::new();
+    async fn read(&self, location: &BlobLocation) -> Result<SampleOutcome, WorkError> {
+        let mut problems = Vec::new();
         let mut debts = Vec::new();
         let mut unreached = None;
         let mut stream = self.blobs.get(location.clone(), 0..location.len);
         while let Some(bytes) = stream.next().await {
             if let Err(error) = bytes {
-                wrong.push(format!("it can't be read: {error}"));
+                problems.push(format!("it can't be read: {error}"));
             }
         }
         drop(stream);
@@ -142,21 +142,21 @@ impl Sampler {
                     continue;
                 }
                 FragmentCheck::Missing => {
-                    wrong.push(format!("fragment {fragment} is not on drive {drive}"));
+                    problems.push(format!("fragment {fragment} is not on drive {drive}"));
                     DebtKind::Missing
                 }
                 FragmentCheck::Corrupt(why) => {
-                    wrong.push(format!("fragment {fragment} on drive {drive}: {why}"));
+                    problems.push(format!("fragment {fragment} on drive {drive}: {why}"));
                     DebtKind::Corrupt
                 }
             };
             debts.push(debt(drive, &fragment, kind));
         }
-        wrong.extend(self.hash(location).await?);
-        Ok(match (wrong.is_empty(), unreached) {
-            (false, _) => Found::Wrong(wrong, debts),
-            (true, Some(why)) => Found::Unreached(why),
-            (true, None) => Found::Good,
+        problems.extend(self.hash(location).await?);
+        Ok(match (problems.is_empty(), unreached) {
+            (false, _) => SampleOutcome::Damaged(problems, debts),
+            (true, Some(why)) => SampleOutcome::Unreachable(why),
+            (true, None) => SampleOutcome::Good,
         })
     }
 
@@ -190,26 +190,32 @@ impl Sampler {
         };
         let content = Content::of_version(&version);
         match reader.hash(&content, &version.attributes).await? {
-            Hashed::Same { .. } => {
+            HashOutcome::Same { .. } => {
                 self.report.send_modify(|report| report.hashed += 1);
                 Ok(Vec::new())
             }
-            Hashed::Other(wrong) => Ok(wrong),
+            HashOutcome::Other(problems) => Ok(problems),
             // The preceding read has already reported an unreadable blob.
-            Hashed::Unreadable(_) | Hashed::Nothing | Hashed::Encrypted => Ok(Vec::new()),
+            HashOutcome::Unreadable(_) | HashOutcome::Nothing | HashOutcome::Encrypted => {
+                Ok(Vec::new())
+            }
         }
     }
 
-    async fn conclude(&self, sample: &Sample, found: Found) -> Result<(), WorkError> {
+    async fn record_outcome(
+        &self,
+        sample: &Sample,
+        outcome: SampleOutcome,
+    ) -> Result<(), WorkError> {
         let (blob, stage) = (sample.blob, sample.stage);
-        match found {
-            Found::Good => self.report.send_modify(|report| report.good += 1),
-            Found::Gone => self.report.send_modify(|report| report.gone += 1),
-            Found::Unreached(why) => {
+        match outcome {
+            SampleOutcome::Good => self.report.send_modify(|report| report.good += 1),
+            SampleOutcome::Deleted => self.report.send_modify(|report| report.gone += 1),
+            SampleOutcome::Unreachable(why) => {
                 tracing::debug!(%blob, stage, "can't read back a sampled write completely: {why}");
                 self.report.send_modify(|report| report.unreached += 1);
             }
-            Found::Wrong(wrong, debts) => {
+            SampleOutcome::Damaged(problems, debts) => {
                 let owners = self.metadata.audit_owners(blob, OWNERS).await?;
                 let objects: Vec<String> = owners
                     .iter()
@@ -219,7 +225,7 @@ impl Sampler {
                     })
                     .collect();
                 tracing::error!(
-                    %blob, stage, ?objects, ?wrong,
+                    %blob, stage, ?objects, wrong = ?problems,
                     "a sampled write failed its read-back check"
                 );
                 if !debts.is_empty() {
@@ -261,8 +267,8 @@ impl Worker for Sampler {
         let Some(sample) = due.into_iter().next() else {
             return Ok(Progress::Idle);
         };
-        let found = self.look(&sample).await?;
-        self.conclude(&sample, found).await?;
+        let outcome = self.check(&sample).await?;
+        self.record_outcome(&sample, outcome).await?;
         self.metadata.settle_sample(sample).await?;
         Ok(Progress::Busy)
     }

@@ -33,7 +33,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Clock, FragmentStore, Region};
 use tokio_util::sync::CancellationToken;
 
-use self::content::{Content, Hashed, Reader};
+use self::content::{Content, HashOutcome, Reader};
 pub use self::intact::first_damage;
 use self::judge::Severity;
 pub use self::progress::{Phase, Progress, Watch};
@@ -93,10 +93,10 @@ impl Verifier {
         watch: &'v Watch,
         stop: &'v CancellationToken,
     ) -> BoxFuture<'v, Result<Report, VerifyError>> {
-        Box::pin(self.look(depth, watch, stop))
+        Box::pin(self.verify_all(depth, watch, stop))
     }
 
-    async fn look(
+    async fn verify_all(
         &self,
         depth: Depth,
         watch: &Watch,
@@ -104,7 +104,7 @@ impl Verifier {
     ) -> Result<Report, VerifyError> {
         let is_reconciled = self.metadata.reconcile_pending().await?.is_none();
         let mut run = Run {
-            of: self,
+            verifier: self,
             watch,
             stop,
             is_reconciled,
@@ -144,7 +144,7 @@ impl Verifier {
 
 /// The state of a running verification.
 struct Run<'v> {
-    of: &'v Verifier,
+    verifier: &'v Verifier,
     watch: &'v Watch,
     stop: &'v CancellationToken,
     report: Report,
@@ -161,7 +161,7 @@ struct Run<'v> {
 
 impl Run<'_> {
     fn drives(&mut self) {
-        let drives = self.of.store.drives();
+        let drives = self.verifier.store.drives();
         self.report.drives = drives
             .into_iter()
             .map(|drive| DriveCheck {
@@ -178,12 +178,12 @@ impl Run<'_> {
     }
 
     async fn scope(&mut self) -> Result<(), VerifyError> {
-        let records = self.of.metadata.drive_records().await?.into_iter();
-        self.report.region = self.of.region.to_string();
+        let records = self.verifier.metadata.drive_records().await?.into_iter();
+        self.report.region = self.verifier.region.to_string();
         self.report.other_regions = records
             .filter(|it| it.duty != DriveDuty::Removed)
             .filter_map(|it| it.drive)
-            .filter(|it| it.region != self.of.region)
+            .filter(|it| it.region != self.verifier.region)
             .map(|it| it.region.to_string())
             .collect();
         Ok(())
@@ -193,10 +193,10 @@ impl Run<'_> {
         if self.report.depth == Depth::Quick {
             return Ok(());
         }
-        for what in self.of.metadata.audit_database(ROWS).await? {
+        for message in self.verifier.metadata.audit_database(ROWS).await? {
             self.rows_finding(
                 Invariant::Rows,
-                format!("the database reports: {what}"),
+                format!("the database reports: {message}"),
                 None,
             );
         }
@@ -222,9 +222,9 @@ impl Run<'_> {
         let mut after: Option<VersionCursor> = None;
         loop {
             let page = self
-                .of
+                .verifier
                 .metadata
-                .audit_versions(after.as_ref(), VERSIONS)
+                .audit_versions(after.as_ref(), VERSIONS_PER_PAGE)
                 .await?;
             let Some(last) = page.last() else {
                 return Ok(());
@@ -232,16 +232,16 @@ impl Run<'_> {
             after = Some(last.at.clone());
             for version in &page {
                 self.report.looked.versions += 1;
-                let now_ms = self.of.clock.now_ms();
-                for (invariant, what) in versions::judge(version, now_ms) {
-                    self.rows_finding(invariant, what, Some(name(version)));
+                let now_ms = self.verifier.clock.now_ms();
+                for (invariant, message) in versions::judge(version, now_ms) {
+                    self.rows_finding(invariant, message, Some(name(version)));
                 }
                 let attributes: Option<Attributes> = match serde_json::from_str(&version.attributes)
                 {
                     Ok(attributes) => Some(attributes),
                     Err(error) => {
-                        let what = format!("its attributes can't be read: {error}");
-                        self.rows_finding(Invariant::Rows, what, Some(name(version)));
+                        let message = format!("its attributes can't be read: {error}");
+                        self.rows_finding(Invariant::Rows, message, Some(name(version)));
                         None
                     }
                 };
@@ -255,17 +255,19 @@ impl Run<'_> {
                     self.hash(version, &attributes).await?;
                 }
                 self.watch.change(|progress| progress.done += done);
-                self.go_on().await?;
+                self.checkpoint().await?;
             }
         }
     }
 
     /// Returns the buckets whose data may not be read in this region.
     async fn confined_elsewhere(&self) -> Result<HashSet<BucketId>, VerifyError> {
-        let metadata = &self.of.metadata;
+        let metadata = &self.verifier.metadata;
         let (mut found, mut after) = (HashSet::new(), None::<String>);
         loop {
-            let page = metadata.buckets("", after.as_deref(), VERSIONS).await?;
+            let page = metadata
+                .buckets("", after.as_deref(), VERSIONS_PER_PAGE)
+                .await?;
             let Some(last) = page.last() else {
                 return Ok(found);
             };
@@ -281,48 +283,48 @@ impl Run<'_> {
         attributes: &Attributes,
     ) -> Result<(), VerifyError> {
         let reader = Reader {
-            metadata: &self.of.metadata,
-            blobs: &self.of.blobs,
+            metadata: &self.verifier.metadata,
+            blobs: &self.verifier.blobs,
         };
         let content = Content::of_audit(version);
         let hashed = reader.hash(&content, attributes).await?;
-        let has_wrong_hash = matches!(hashed, Hashed::Other(_));
-        let wrong = match hashed {
-            Hashed::Same { bytes } => {
+        let has_wrong_hash = matches!(hashed, HashOutcome::Other(_));
+        let problems = match hashed {
+            HashOutcome::Same { bytes } => {
                 self.report.looked.hashed += 1;
                 self.report.looked.hashed_bytes += bytes;
                 return Ok(());
             }
-            Hashed::Nothing => {
+            HashOutcome::Nothing => {
                 self.report.looked.unhashable += 1;
                 return Ok(());
             }
-            Hashed::Encrypted => {
+            HashOutcome::Encrypted => {
                 self.report.looked.encrypted += 1;
                 return Ok(());
             }
-            Hashed::Other(wrong) => wrong,
-            Hashed::Unreadable(why) => vec![format!("its bytes can't be read: {why}")],
+            HashOutcome::Other(problems) => problems,
+            HashOutcome::Unreadable(why) => vec![format!("its bytes can't be read: {why}")],
         };
         // The version and its data may have been deleted since its row was read.
-        if self.of.is_live && self.is_gone(version).await? {
+        if self.verifier.is_live && self.was_deleted(version).await? {
             return Ok(());
         }
         self.wrong_hashes += u64::from(has_wrong_hash);
-        if versions::is_locked(version, self.of.clock.now_ms()) {
-            let what = format!("it is locked, and {}", wrong.join("; "));
-            self.rows_finding(Invariant::I17, what, Some(name(version)));
+        if versions::is_locked(version, self.verifier.clock.now_ms()) {
+            let message = format!("it is locked, and {}", problems.join("; "));
+            self.rows_finding(Invariant::I17, message, Some(name(version)));
         }
-        for what in wrong {
-            self.rows_finding(Invariant::I2, what, Some(name(version)));
+        for message in problems {
+            self.rows_finding(Invariant::I2, message, Some(name(version)));
         }
         Ok(())
     }
 
-    async fn is_gone(&self, version: &VersionAudit) -> Result<bool, VerifyError> {
+    async fn was_deleted(&self, version: &VersionAudit) -> Result<bool, VerifyError> {
         let exact = VersionSelector::Exact(VersionId(version.version_id.clone()));
         let now = self
-            .of
+            .verifier
             .metadata
             .version(version.at.bucket, &version.at.key, &exact)
             .await;
@@ -335,10 +337,15 @@ impl Run<'_> {
         }
     }
 
-    fn rows_finding(&mut self, invariant: Invariant, what: String, object: Option<AffectedObject>) {
+    fn rows_finding(
+        &mut self,
+        invariant: Invariant,
+        message: String,
+        object: Option<AffectedObject>,
+    ) {
         let finding = Finding {
             invariant,
-            what,
+            what: message,
             objects: object.into_iter().collect(),
             blob: None,
             drive: None,
@@ -360,19 +367,19 @@ impl Run<'_> {
     }
 
     /// Returns a few of the objects that use a blob.
-    async fn concerned(&self, blob: BlobId) -> Result<Vec<AffectedObject>, VerifyError> {
-        let owners = self.of.metadata.audit_owners(blob, OWNERS).await?;
-        Ok(owners.iter().map(concerned).collect())
+    async fn affected(&self, blob: BlobId) -> Result<Vec<AffectedObject>, VerifyError> {
+        let owners = self.verifier.metadata.audit_owners(blob, OWNERS).await?;
+        Ok(owners.iter().map(affected).collect())
     }
 
     /// Called between units of work. Fails if the verification was cancelled. On a live store,
     /// rests as long as it worked.
-    async fn go_on(&mut self) -> Result<(), VerifyError> {
+    async fn checkpoint(&mut self) -> Result<(), VerifyError> {
         if self.stop.is_cancelled() {
             return Err(VerifyError::Stopped);
         }
         let worked = self.worked_since.elapsed();
-        if self.of.is_live && worked >= WORK {
+        if self.verifier.is_live && worked >= WORK_SLICE {
             tokio::time::sleep(worked.min(LONGEST_REST)).await;
             self.worked_since = Instant::now();
         }
@@ -380,7 +387,7 @@ impl Run<'_> {
     }
 
     /// Waits before a recheck, unless the total wait is used up. Returns whether it waited.
-    async fn may_wait(&mut self, pause: Duration) -> bool {
+    async fn wait_for_recheck(&mut self, pause: Duration) -> bool {
         let Some(left) = self.patience.checked_sub(pause) else {
             return false;
         };
@@ -391,14 +398,14 @@ impl Run<'_> {
 }
 
 fn name(version: &VersionAudit) -> AffectedObject {
-    concerned(&OwnerName {
+    affected(&OwnerName {
         bucket: version.bucket.as_ref().map(|bucket| bucket.0.clone()),
         key: version.at.key.clone(),
         version_id: Some(version.version_id.clone()),
     })
 }
 
-fn concerned(owner: &OwnerName) -> AffectedObject {
+fn affected(owner: &OwnerName) -> AffectedObject {
     AffectedObject {
         bucket: owner.bucket.clone().unwrap_or_else(|| "?".to_owned()),
         key: String::from_utf8_lossy(&owner.key).into_owned(),
@@ -407,13 +414,13 @@ fn concerned(owner: &OwnerName) -> AffectedObject {
 }
 
 /// Versions per page.
-const VERSIONS: usize = 200;
+const VERSIONS_PER_PAGE: usize = 200;
 /// Maximum number of problems taken from the database's own integrity check.
 const ROWS: usize = 1000;
 /// Maximum number of objects named in a finding.
 const OWNERS: usize = 3;
 /// Time worked between two rests on a live store.
-const WORK: Duration = Duration::from_millis(50);
+const WORK_SLICE: Duration = Duration::from_millis(50);
 /// Maximum duration of one rest.
 const LONGEST_REST: Duration = Duration::from_millis(250);
 

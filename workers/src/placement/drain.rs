@@ -313,20 +313,20 @@ impl DrainPlanner {
 
     async fn move_some(
         &mut self,
-        crew: &mut TaskQueue,
+        task_queue: &mut TaskQueue,
         mut pass: Box<MovePass>,
     ) -> Result<Progress, WorkError> {
-        let drives = crew.mover.store.known_drives();
+        let drives = task_queue.mover.store.known_drives();
         let mut offline = self.drives.clone();
         offline.retain(|id| !drives.iter().any(|it| it.id == *id && it.state.readable()));
         let mut plan = DrainPlan {
             draining: &self.drives,
             offline,
             drives,
-            blobs: crew.mover.blobs.clone(),
+            blobs: task_queue.mover.blobs.clone(),
             obstacle: String::new(),
         };
-        for outcome in pass.step(crew, &mut plan).await? {
+        for outcome in pass.step(task_queue, &mut plan).await? {
             pass.chunks.avoid(&outcome.refused);
             self.note(&outcome);
             self.count_rebuilt(&outcome, &plan.offline);
@@ -334,7 +334,7 @@ impl DrainPlanner {
         if pass.obstacle.is_empty() {
             pass.obstacle = plan.obstacle;
         }
-        if !pass.is_finished(crew) {
+        if !pass.is_finished(task_queue) {
             self.pass = Some(Pass::Moving(pass));
             return Ok(Progress::Busy);
         }
@@ -342,7 +342,7 @@ impl DrainPlanner {
         let has_moved = pass.moved_bytes > 0 || pass.has_stale_jobs;
         self.awaits_repair = !has_moved && !plan.offline.is_empty() && pass.obstacle.is_empty();
         if self.awaits_repair {
-            let orders = crew.mover.metadata.worker_orders().await?;
+            let orders = task_queue.mover.metadata.worker_orders().await?;
             if orders.iter().any(|it| it.name == "repair" && it.paused) {
                 pass.obstacle = REPAIR_PAUSED.to_owned();
             } else if self.clock.now_ms() > self.progressed_ms + STALLED_AFTER_MS {
@@ -398,15 +398,15 @@ fn unreadable(placements: u64) -> String {
 impl Planner for DrainPlanner {
     const NAME: &'static str = "drain";
 
-    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError> {
-        let metadata = &crew.mover.metadata.clone();
+    async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError> {
+        let metadata = &task_queue.mover.metadata.clone();
         let wanted = Self::wanted(metadata).await?;
         if wanted != self.drives {
             self.handle
                 .change(|all| all.retain(|drive, _| wanted.contains(drive)));
             self.drives = wanted;
             self.pass = None;
-            crew.drop_queued();
+            task_queue.drop_queued();
             self.tell(metadata, Progress::Idle).await?;
         }
         if self.drives.is_empty() {
@@ -414,10 +414,10 @@ impl Planner for DrainPlanner {
         }
         let progress = match self.pass.take() {
             Some(Pass::Counting(walk, found)) => self.count(metadata, *walk, found).await?,
-            Some(Pass::Moving(pass)) => self.move_some(crew, pass).await?,
+            Some(Pass::Moving(pass)) => self.move_some(task_queue, pass).await?,
             None => {
                 (self.count_began, self.awaits_repair) = (Instant::now(), false);
-                self.seen = crew.mover.store.drives();
+                self.seen = task_queue.mover.store.drives();
                 self.count(metadata, SetWalk::new(self.filter()), BTreeMap::new())
                     .await?
             }

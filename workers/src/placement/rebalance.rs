@@ -170,10 +170,10 @@ impl RebalancePlanner {
 
     async fn count(
         &mut self,
-        crew: &TaskQueue,
+        task_queue: &TaskQueue,
         mut counting: Box<Counting>,
     ) -> Result<Progress, WorkError> {
-        let metadata = &crew.mover.metadata;
+        let metadata = &task_queue.mover.metadata;
         for set in metadata.next_sets(&mut counting.walk).await? {
             counting.usage.count_bytes(&set.sample, set.bytes);
             counting.blobs += set.blobs;
@@ -214,11 +214,11 @@ impl RebalancePlanner {
 
     async fn move_some(
         &mut self,
-        crew: &mut TaskQueue,
+        task_queue: &mut TaskQueue,
         mut pass: Box<MovePass>,
         mut decisions: Box<Decisions>,
     ) -> Result<Progress, WorkError> {
-        for mut outcome in pass.step(crew, &mut *decisions).await? {
+        for mut outcome in pass.step(task_queue, &mut *decisions).await? {
             self.handle.change(|status| {
                 status.moved_bytes += outcome.bytes();
                 status.total_moved_bytes += outcome.bytes();
@@ -229,7 +229,7 @@ impl RebalancePlanner {
                 decisions.plan.close(drive);
             }
         }
-        if !pass.is_finished(crew) {
+        if !pass.is_finished(task_queue) {
             self.pass = Pass::Moving(pass, decisions);
             return Ok(Progress::Busy);
         }
@@ -251,8 +251,8 @@ const fn has_share(state: DriveState) -> bool {
 impl Planner for RebalancePlanner {
     const NAME: &'static str = "rebalance";
 
-    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError> {
-        let are_others = self.drives.look(&*crew.mover.store);
+    async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError> {
+        let are_others = self.drives.look(&*task_queue.mover.store);
         let pass = std::mem::replace(&mut self.pass, Pass::Begin);
         if !self.is_settled() {
             // Keep the position, because a large store often has pending repairs for a while.
@@ -262,17 +262,17 @@ impl Planner for RebalancePlanner {
             return Ok(Progress::Idle);
         }
         match pass {
-            Pass::Counting(counting) if !are_others => self.count(crew, counting).await,
-            Pass::Moving(pass, plan) if !are_others => self.move_some(crew, pass, plan).await,
+            Pass::Counting(counting) if !are_others => self.count(task_queue, counting).await,
+            Pass::Moving(pass, plan) if !are_others => self.move_some(task_queue, pass, plan).await,
             _ => {
-                crew.drop_queued();
+                task_queue.drop_queued();
                 let counting = Counting {
                     walk: SetWalk::new(SetFilter::All),
                     usage: DriveUsage::of(&self.drives.list),
                     blobs: 0,
                     bytes: 0,
                 };
-                self.count(crew, Box::new(counting)).await
+                self.count(task_queue, Box::new(counting)).await
             }
         }
     }

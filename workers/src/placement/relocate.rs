@@ -21,7 +21,7 @@ const LONGEST_REST: Duration = Duration::from_secs(10);
 
 /// Moves fragments between the drives of a region, as `P` plans.
 pub struct Relocator<P> {
-    crew: TaskQueue,
+    task_queue: TaskQueue,
     pub(crate) planner: P,
 }
 
@@ -30,7 +30,7 @@ pub struct Relocator<P> {
 pub(crate) trait Planner: Sized + Send + 'static {
     const NAME: &'static str;
 
-    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError>;
+    async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError>;
     async fn wait(&mut self, mover: &Mover);
     fn lease_lost(&mut self);
     fn doing(&self) -> String;
@@ -42,7 +42,7 @@ pub(crate) trait Planner: Sized + Send + 'static {
 
     fn into_worker(self, mover: Mover) -> Relocator<Self> {
         Relocator {
-            crew: TaskQueue::new(mover, Self::NAME, Kind::Move),
+            task_queue: TaskQueue::new(mover, Self::NAME, Kind::Move),
             planner: self,
         }
     }
@@ -63,16 +63,16 @@ impl<P: Planner> Worker for Relocator<P> {
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.crew.mover.metadata)
+        Some(&mut self.task_queue.mover.metadata)
     }
 
     fn lease_lost(&mut self) {
         self.planner.lease_lost();
-        self.crew.reset();
+        self.task_queue.reset();
     }
 
     fn set_pace(&mut self, percent: u8) {
-        self.crew.style.pace_percent = percent;
+        self.task_queue.style.pace_percent = percent;
     }
 
     fn longest_rest(&self) -> Duration {
@@ -80,11 +80,11 @@ impl<P: Planner> Worker for Relocator<P> {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        self.planner.work(&mut self.crew).await
+        self.planner.work(&mut self.task_queue).await
     }
 
     async fn wait(&mut self) {
-        self.planner.wait(&self.crew.mover).await;
+        self.planner.wait(&self.task_queue.mover).await;
     }
 
     fn idle_until(&mut self) -> Option<Queue> {
@@ -134,23 +134,26 @@ impl MovePass {
     /// Queues the next blobs and runs one task. After an error, the caller starts a new pass.
     pub(crate) async fn step(
         &mut self,
-        crew: &mut TaskQueue,
+        task_queue: &mut TaskQueue,
         plan: &mut impl MovePlan,
     ) -> Result<Vec<Outcome>, MetadataError> {
         for _ in 0..PAGES_PER_STEP {
-            if self.selection.is_at_end() || !crew.wants_jobs() {
+            if self.selection.is_at_end() || !task_queue.wants_jobs() {
                 break;
             }
             let rank = |set: &PlacementSet| plan.concerns(set, &mut self.chunks).then_some(0);
-            let page = self.selection.next(&crew.mover.metadata, rank).await?;
+            let page = self
+                .selection
+                .next(&task_queue.mover.metadata, rank)
+                .await?;
             for placed in page {
                 let targets = plan.targets(&placed.blob, &mut self.chunks);
                 if !targets.is_empty() {
-                    crew.push(Job::new(placed.blob, targets));
+                    task_queue.push(Job::new(placed.blob, targets));
                 }
             }
         }
-        let outcomes = crew.step().await?;
+        let outcomes = task_queue.step().await?;
         for outcome in &outcomes {
             self.finished_jobs += 1;
             self.moved_bytes += outcome.bytes();
@@ -162,7 +165,7 @@ impl MovePass {
         Ok(outcomes)
     }
 
-    pub(crate) fn is_finished(&self, crew: &TaskQueue) -> bool {
-        self.selection.is_at_end() && crew.is_idle()
+    pub(crate) fn is_finished(&self, task_queue: &TaskQueue) -> bool {
+        self.selection.is_at_end() && task_queue.is_idle()
     }
 }

@@ -140,8 +140,8 @@ impl Planner for SpreadPlanner {
         self.pass = None;
     }
 
-    async fn work(&mut self, crew: &mut TaskQueue) -> Result<Progress, WorkError> {
-        let drives = &crew.mover.store.drives();
+    async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError> {
+        let drives = &task_queue.mover.store.drives();
         let Some(spread) = Spread::over(drives) else {
             self.pass = None;
             return Ok(Progress::Idle);
@@ -150,15 +150,17 @@ impl Planner for SpreadPlanner {
             return Ok(Progress::Idle);
         };
         // A failed step ends the pass. The next count finds the remaining blobs.
-        let step = pass.step(crew, &mut SpreadPlan { spread, drives }).await;
-        for outcome in step.inspect_err(|_| crew.drop_queued())? {
+        let step = pass
+            .step(task_queue, &mut SpreadPlan { spread, drives })
+            .await;
+        for outcome in step.inspect_err(|_| task_queue.drop_queued())? {
             pass.chunks.avoid(&outcome.refused);
             self.handle.change(|status| {
                 status.moved_fragments += outcome.written();
                 status.moved_bytes += outcome.bytes();
             });
         }
-        if pass.is_finished(crew) {
+        if pass.is_finished(task_queue) {
             self.end(pass);
             return Ok(Progress::Idle);
         }

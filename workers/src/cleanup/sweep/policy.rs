@@ -8,7 +8,7 @@
 //!
 //! A gateway that stops reporting may be dead, frozen or cut off from the database. Its listed
 //! versions are kept for one grace period. Its reported time delays the other garbage by at most
-//! [`SILENCE`].
+//! [`MAX_SILENCE`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use uuid::Uuid;
 pub struct SweepPolicy {
     blobs: Blobs,
     grace: Duration,
-    was_short: bool,
+    was_space_low: bool,
     /// When space was last found to be low.
-    short_ms: Option<u64>,
+    space_low_at_ms: Option<u64>,
 }
 
 /// Which garbage may be deleted in one step of the sweeper.
 #[derive(Debug)]
 pub(crate) struct Cutoff {
-    taken: Instant,
-    /// How long before the end of its grace period garbage is no longer needed, as of `taken`. A
+    taken_at: Instant,
+    /// How long before the end of its grace period garbage is no longer needed, as of `taken_at`. A
     /// negative value means after the end.
     unneeded_ms: i64,
-    is_short: bool,
+    is_space_low: bool,
     /// The versions that are being read and must be kept.
     pub(super) being_read: Arc<BTreeSet<Uuid>>,
 }
@@ -49,8 +49,8 @@ impl SweepPolicy {
         Self {
             blobs,
             grace,
-            was_short: false,
-            short_ms: None,
+            was_space_low: false,
+            space_low_at_ms: None,
         }
     }
 
@@ -58,7 +58,7 @@ impl SweepPolicy {
     pub(super) async fn cutoff(&mut self, metadata: &Metadata) -> Result<Cutoff, MetadataError> {
         self.check_space(metadata);
         let mut cutoff = self.earliest_cutoff(metadata).await?;
-        cutoff.is_short = self.was_short;
+        cutoff.is_space_low = self.was_space_low;
         Ok(cutoff)
     }
 
@@ -71,13 +71,13 @@ impl SweepPolicy {
         let (taken, now_ms) = (Instant::now(), metadata.now_ms());
         let own = self.blobs.readers().open(Duration::ZERO);
         let mut cutoff = Cutoff {
-            taken,
+            taken_at: taken,
             unneeded_ms: unneeded_ms(self.grace, own.oldest_unlisted),
-            is_short: true,
+            is_space_low: true,
             being_read: Arc::new(own.versions.into_iter().map(Uuid::from_u128).collect()),
         };
         for gateway in &gateways {
-            cutoff.respect(gateway, self.grace, now_ms);
+            cutoff.restrict_for(gateway, self.grace, now_ms);
         }
         Ok(cutoff)
     }
@@ -88,14 +88,14 @@ impl SweepPolicy {
         let now_ms = metadata.now_ms();
         // The embedded database often shares a disk with the drives, and has its own reserve.
         let is_database_full = metadata.is_embedded() && metadata.writable().is_err();
-        if is_database_full || self.blobs.known_drives().iter().any(is_short) {
-            self.short_ms = Some(now_ms);
+        if is_database_full || self.blobs.known_drives().iter().any(is_space_low) {
+            self.space_low_at_ms = Some(now_ms);
         }
-        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < STAYS_SHORT_MS;
-        let is_short = self.short_ms.is_some_and(is_recent);
-        if is_short != self.was_short {
-            self.was_short = is_short;
-            if is_short {
+        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < STAYS_LOW_MS;
+        let is_space_low = self.space_low_at_ms.is_some_and(is_recent);
+        if is_space_low != self.was_space_low {
+            self.was_space_low = is_space_low;
+            if is_space_low {
                 tracing::warn!(
                     "drives are low on space: reclaiming deleted data without the grace period"
                 );
@@ -105,7 +105,7 @@ impl SweepPolicy {
                 );
             }
         }
-        is_short
+        is_space_low
     }
 }
 
@@ -113,9 +113,9 @@ impl Cutoff {
     /// Returns a cutoff that allows deletion when the grace period ends.
     pub(crate) fn after_grace() -> Self {
         Self {
-            taken: Instant::now(),
+            taken_at: Instant::now(),
             unneeded_ms: i64::MAX,
-            is_short: false,
+            is_space_low: false,
             being_read: Arc::default(),
         }
     }
@@ -126,23 +126,23 @@ impl Cutoff {
     pub(crate) fn sooner_ms(&self) -> i64 {
         let sooner_ms = self
             .unneeded_ms
-            .saturating_sub(millis(self.taken.elapsed()));
-        match self.is_short {
+            .saturating_sub(millis(self.taken_at.elapsed()));
+        match self.is_space_low {
             true => sooner_ms,
             false => sooner_ms.min(0),
         }
     }
 
     /// Restricts the cutoff so that it spares the reads of `gateway`.
-    fn respect(&mut self, gateway: &GatewayReads, grace: Duration, now_ms: u64) {
+    fn restrict_for(&mut self, gateway: &GatewayReads, grace: Duration, now_ms: u64) {
         let silence = Duration::from_millis(gateway.seen_ms_ago);
-        if silence >= grace.max(THREE_REPORTS) {
+        if silence >= grace.max(MIN_REPORT_VALIDITY) {
             return;
         }
         let report = gateway.report.as_ref();
         let versions = report.iter().flat_map(|report| &report.versions);
         Arc::make_mut(&mut self.being_read).extend(versions);
-        if silence >= SILENCE {
+        if silence >= MAX_SILENCE {
             return;
         }
         // A 0.4.0 gateway does not report its reads, which rely on the full grace period.
@@ -167,21 +167,21 @@ fn millis(time: Duration) -> i64 {
 }
 
 /// Returns whether an otherwise writable drive has almost no free space.
-fn is_short(drive: &Drive) -> bool {
-    let is_low = drive.free_bytes < drive.capacity_bytes / SHORT_SHARE;
+fn is_low_on_space(drive: &Drive) -> bool {
+    let is_low = drive.free_bytes < drive.capacity_bytes / LOW_SPACE_DIVISOR;
     drive.is_full() || (drive.state == DriveState::Online && is_low)
 }
 
 /// A drive is low on space if less than a fiftieth of its capacity is free.
-const SHORT_SHARE: u64 = 50;
+const LOW_SPACE_DIVISOR: u64 = 50;
 /// How long space still counts as low. The first deletes bring a drive only just above its reserve,
 /// so the early sweep must continue.
-const STAYS_SHORT_MS: u64 = 10 * 60_000;
+const STAYS_LOW_MS: u64 = 10 * 60_000;
 /// Safety margin. A removal is timestamped when its transaction begins, but reads still find the
 /// version until it commits.
 const MARGIN: Duration = Duration::from_secs(15);
 /// How long a silent gateway delays deletion. Including the margin, a dead gateway keeps a full
 /// store full for less than a minute.
-const SILENCE: Duration = Duration::from_secs(30);
+const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// A report stays valid for at least this long, however short the grace period is.
-const THREE_REPORTS: Duration = Duration::from_secs(15);
+const MIN_REPORT_VALIDITY: Duration = Duration::from_secs(15);

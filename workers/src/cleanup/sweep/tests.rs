@@ -124,8 +124,8 @@ async fn what_an_older_read_needs_stays_after_its_grace() {
 }
 
 fn hasty_sweeper(world: &World) -> Sweeper {
-    let haste = SweepPolicy::new(world.blobs.clone(), Duration::from_millis(HOUR_MS));
-    sweeper(world).with_sweep_policy(haste)
+    let sweep_policy = SweepPolicy::new(world.blobs.clone(), Duration::from_millis(HOUR_MS));
+    sweeper(world).with_sweep_policy(sweep_policy)
 }
 
 /// Announces the only gateway.
@@ -355,7 +355,7 @@ async fn many_are_swept_in_one_round() {
     world.clock.advance_ms(2 * HOUR_MS);
     let mut sweeper = sweeper(&world);
     round(&mut sweeper).await;
-    assert_eq!(sweeper.swept, count as u64);
+    assert_eq!(sweeper.swept_blobs, count as u64);
     assert_eq!(garbage(&world).await, 0);
 }
 
@@ -378,14 +378,14 @@ async fn each_blob_of_a_batch_has_its_own_outcome() {
     for (blob, fragments) in blobs.iter().zip([0, 6, 6, 0]) {
         assert_eq!(world.fragments(*blob).await, fragments);
     }
-    assert_eq!((sweeper.swept, garbage(&world).await), (2, 1));
+    assert_eq!((sweeper.swept_blobs, garbage(&world).await), (2, 1));
 }
 
 #[tokio::test]
 async fn several_damaged_rows_do_not_hold_up_the_blobs_behind_them() {
     let world = World::new().await;
     let mut blobs = Vec::new();
-    for number in 0..=MOST_REFUSALS {
+    for number in 0..=MAX_REJECTIONS {
         let key = format!("film {number}");
         blobs.push(world.put(&key).await);
         world.delete(&key).await;

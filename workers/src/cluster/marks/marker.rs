@@ -53,7 +53,7 @@ pub enum MarkError {
 pub struct Marker {
     marks: Marks,
     /// How long the marks must stay unchanged before a waiting claim is granted.
-    quiet: Duration,
+    quiet_period: Duration,
     observation: Option<Observation>,
     /// Whether another process was granted all counters of the last round.
     has_lost_race: bool,
@@ -90,7 +90,7 @@ impl Marker {
     /// Creates a marker for the drives of storage nodes, which processes of another database can
     /// reach too.
     pub const fn of_nodes(marks: Marks) -> Self {
-        Self::new(marks, QUIET)
+        Self::new(marks, QUIET_PERIOD)
     }
 
     /// Creates a marker for drives that this process has locked.
@@ -98,10 +98,10 @@ impl Marker {
         Self::new(marks, Duration::ZERO)
     }
 
-    pub(super) const fn new(marks: Marks, quiet: Duration) -> Self {
+    pub(super) const fn new(marks: Marks, quiet_period: Duration) -> Self {
         Self {
             marks,
-            quiet,
+            quiet_period,
             observation: None,
             has_lost_race: false,
         }
@@ -145,8 +145,8 @@ impl Marker {
             return Ok(false);
         }
         self.marks.store.use_epoch(records.epoch);
-        let found = self.read(|_| true).await;
-        Ok(superseded(&records, &found).is_none())
+        let drive_marks = self.read(|_| true).await;
+        Ok(find_later_epoch(&records, &drive_marks).is_none())
     }
 
     async fn run(mut self, refused: CancellationToken) {
@@ -182,7 +182,7 @@ impl Marker {
                 self.marks.store.use_epoch(records.epoch);
                 self.compare(&records, round).await
             }
-            Claim::Waiting | Claim::Forced => self.claim(&records).await,
+            Claim::Waiting | Claim::Forced => self.decide_claim(&records).await,
         }
     }
 
@@ -197,9 +197,9 @@ impl Marker {
         let is_own = |drive: &Drive| drive.region == *metadata.region();
         // When a drive has just become due, also mark those that are half due, so that all drives
         // converge on one round.
-        let leads =
+        let is_just_due =
             |drive: &Drive| is_own(drive) && (PERIOD_MS..2 * PERIOD_MS).contains(&age_ms(drive));
-        let own_ms = match self.marks.fragments.known_drives().iter().any(leads) {
+        let own_ms = match self.marks.fragments.known_drives().iter().any(is_just_due) {
             true => PERIOD_MS / 2,
             false => PERIOD_MS,
         };
@@ -208,11 +208,11 @@ impl Marker {
             let due_ms = if is_own(drive) { own_ms } else { 2 * PERIOD_MS };
             round == Round::Check || age_ms(drive) >= due_ms
         };
-        let found = self.read(is_due).await;
-        if let Some(why) = superseded(records, &found) {
+        let drive_marks = self.read(is_due).await;
+        if let Some(why) = find_later_epoch(records, &drive_marks) {
             return self.refuse(records, &why).await;
         }
-        let ahead = marked(&found).find(|(drive, mark)| {
+        let ahead = marked_drives(&drive_marks).find(|(drive, mark)| {
             is_ahead(records, *drive, *mark) && !mutant::active(Mutant::IgnoreDatabaseRollback)
         });
         if let Some((drive, mark)) = ahead {
@@ -232,7 +232,7 @@ impl Marker {
             return Ok(Claim::Waiting);
         }
         if round == Round::Mark {
-            self.mark(records, &found).await?;
+            self.mark(records, &drive_marks).await?;
         }
         Ok(Claim::Held)
     }
@@ -241,9 +241,9 @@ impl Marker {
     pub(super) async fn mark(
         &mut self,
         records: &MarkRecords,
-        found: &DriveMarks,
+        drive_marks: &DriveMarks,
     ) -> Result<(), MetadataError> {
-        if found.is_empty() {
+        if drive_marks.is_empty() {
             return Ok(());
         }
         let (metadata, epoch) = (&self.marks.metadata, records.epoch);
@@ -252,7 +252,7 @@ impl Marker {
             record: records.of(*drive),
             counter: counter(*mark),
         };
-        let requests: Vec<MarkRequest> = found.iter().map(request).collect();
+        let requests: Vec<MarkRequest> = drive_marks.iter().map(request).collect();
         let granted = metadata.issue_marks(epoch, requests.clone()).await?;
         self.has_lost_race = !granted.contains(&true);
         let (mut changes, mut counters) = (Vec::new(), BTreeMap::new());
@@ -266,7 +266,7 @@ impl Marker {
                      drive meanwhile"
                 );
             }
-            let (from, to) = (found[&drive], Mark { epoch, counter });
+            let (from, to) = (drive_marks[&drive], Mark { epoch, counter });
             changes.push(MarkChange { drive, from, to });
             counters.insert(drive, counter);
         }
@@ -282,19 +282,20 @@ impl Marker {
     }
 
     /// Grants or refuses a claim, or lets it wait.
-    async fn claim(&mut self, records: &MarkRecords) -> Result<Claim, MetadataError> {
-        let found = self.read(|_| true).await;
-        if found.is_empty() && !self.marks.fragments.drives().is_empty() {
+    async fn decide_claim(&mut self, records: &MarkRecords) -> Result<Claim, MetadataError> {
+        let drive_marks = self.read(|_| true).await;
+        if drive_marks.is_empty() && !self.marks.fragments.drives().is_empty() {
             self.observation = None;
             return Ok(records.claim);
         }
-        let above = marked(&found).map(|(_, mark)| mark.epoch.number.saturating_add(1));
-        let number = above.fold(records.epoch.number, u64::max);
+        let later_epochs =
+            marked_drives(&drive_marks).map(|(_, mark)| mark.epoch.number.saturating_add(1));
+        let number = later_epochs.fold(records.epoch.number, u64::max);
         if records.claim == Claim::Waiting {
             // Running gateways serve during the observation, so they must learn now whether writes
             // have to wait.
-            if self.observation.is_none() && superseded(records, &found).is_none() {
-                self.keep_lost_state(records, &found, number).await?;
+            if self.observation.is_none() && find_later_epoch(records, &drive_marks).is_none() {
+                self.keep_lost_state(records, &drive_marks, number).await?;
             }
             let observation = self.observation.get_or_insert_with(|| {
                 tracing::info!("checking that no other database is using the drives");
@@ -303,16 +304,16 @@ impl Marker {
                     counters: BTreeMap::new(),
                 }
             });
-            let in_use = observation.is_in_use(&found);
+            let in_use = observation.is_in_use(&drive_marks);
             let in_use = in_use.then(|| "another database is marking the drives".to_owned());
-            let is_quiet = observation.began.elapsed() >= self.quiet;
-            if let Some(why) = superseded(records, &found).or(in_use) {
+            let is_quiet = observation.began.elapsed() >= self.quiet_period;
+            if let Some(why) = find_later_epoch(records, &drive_marks).or(in_use) {
                 return self.refuse(records, &why).await;
             } else if !is_quiet {
                 return Ok(Claim::Waiting);
             }
         }
-        self.keep_lost_state(records, &found, number).await?;
+        self.keep_lost_state(records, &drive_marks, number).await?;
         if self.marks.metadata.grant_claim(records, number).await? {
             tracing::warn!("the drives now belong to this database, in epoch {number}");
         }
@@ -323,9 +324,9 @@ impl Marker {
         }
         // Mark at once, because the nodes refuse the former database from the first new mark on.
         self.marks.store.use_epoch(records.epoch);
-        let mut found = self.read(|_| true).await;
-        found.retain(|_, mark| mark.is_none_or(|it| it.epoch.number < records.epoch.number));
-        self.mark(&records, &found).await?;
+        let mut drive_marks = self.read(|_| true).await;
+        drive_marks.retain(|_, mark| mark.is_none_or(|it| it.epoch.number < records.epoch.number));
+        self.mark(&records, &drive_marks).await?;
         Ok(Claim::Held)
     }
 
@@ -333,14 +334,14 @@ impl Marker {
     async fn keep_lost_state(
         &self,
         records: &MarkRecords,
-        found: &DriveMarks,
+        drive_marks: &DriveMarks,
         number: u64,
     ) -> Result<(), MetadataError> {
         let (Some(files), metadata) = (&self.marks.journal, &self.marks.metadata) else {
             return Ok(());
         };
         // Other drives may have been marked after the rollback. A restore or take-over changes the epoch's id.
-        let rollback_ms = marked(found)
+        let rollback_ms = marked_drives(drive_marks)
             .filter(|(drive, mark)| is_ahead(records, *drive, *mark))
             .map(|(drive, _)| records.of(drive).issued_ms)
             .max();
@@ -349,12 +350,13 @@ impl Marker {
             epoch: records.epoch,
             claim: records.claim,
             number,
-            is_rollback: marked(found).any(|(_, mark)| mark.epoch.id == records.epoch.id),
+            is_rollback: marked_drives(drive_marks)
+                .any(|(_, mark)| mark.epoch.id == records.epoch.id),
             marked_ms: rollback_ms.or(newest_ms).unwrap_or(0),
         };
         metadata.note_new_epoch(new).await?;
         // The journal's maintenance worker repeats this for the drives that don't respond now.
-        let survey = Survey::take(&**files, found.keys().copied().collect()).await;
+        let survey = Survey::take(&**files, drive_marks.keys().copied().collect()).await;
         metadata.update_restore_points(&survey).await.map(drop)
     }
 
@@ -383,8 +385,8 @@ impl Marker {
 impl Observation {
     /// Returns whether another database is marking the drives. One change proves nothing: a counter
     /// that this database issued before its rollback may still arrive.
-    fn is_in_use(&mut self, found: &DriveMarks) -> bool {
-        for (drive, mark) in found {
+    fn is_in_use(&mut self, drive_marks: &DriveMarks) -> bool {
+        for (drive, mark) in drive_marks {
             let now = counter(*mark);
             let (last, changes) = self.counters.entry(*drive).or_insert((now, 0));
             *changes += u32::from(now > *last);
@@ -395,14 +397,15 @@ impl Observation {
     }
 }
 
-fn marked(found: &DriveMarks) -> impl Iterator<Item = (DriveId, Mark)> {
-    let marks = found.iter();
+fn marked_drives(drive_marks: &DriveMarks) -> impl Iterator<Item = (DriveId, Mark)> {
+    let marks = drive_marks.iter();
     marks.filter_map(|(drive, mark)| Some((*drive, (*mark)?)))
 }
 
 /// Names a drive that a later or foreign epoch has marked, if there is one.
-fn superseded(records: &MarkRecords, found: &DriveMarks) -> Option<String> {
-    let (drive, mark) = marked(found).find(|(_, mark)| !records.epoch.may_use(mark.epoch))?;
+fn find_later_epoch(records: &MarkRecords, drive_marks: &DriveMarks) -> Option<String> {
+    let (drive, mark) =
+        marked_drives(drive_marks).find(|(_, mark)| !records.epoch.may_use(mark.epoch))?;
     Some(format!("drive {drive} is in epoch {}", mark.epoch))
 }
 
@@ -447,6 +450,6 @@ const TICK: Duration = Duration::from_secs(1);
 pub(super) const PERIOD_MS: u64 = 2000;
 /// How long a waiting claim observes the drives. A database in use marks a drive at least three
 /// times in this period.
-const QUIET: Duration = Duration::from_secs(10);
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// How long startup waits for the database and for a drive.
 const START_DEADLINE: Duration = Duration::from_secs(60);

@@ -18,35 +18,35 @@ use holdfast_metadata::events::{DeadLetterRetry, LetterCount, RetryOutcome};
 use holdfast_metadata::model::ChangeCursor;
 use tokio::time::Instant;
 
-use super::super::window::Patience;
-use super::{Answer, Delivery, Log, Post, Target};
+use super::super::window::FailedAttempts;
+use super::{Delivery, Log, Post, PostOutcome, Target};
 use crate::worker::RETRY;
 
 /// The state of a webhook's dead letters.
-pub(super) struct LetterBox {
+pub(super) struct DeadLetterState {
     count: LetterCount,
-    look_at: Instant,
+    next_check_at: Instant,
     /// The cursor after which the next letter is searched.
     after: ChangeCursor,
     /// The next letter, while its key's events are held back for it.
-    next: Option<Next>,
+    next: Option<NextLetter>,
     /// The failed attempts of each letter.
-    tried: BTreeMap<ChangeCursor, Patience>,
+    attempts: BTreeMap<ChangeCursor, FailedAttempts>,
 }
 
-struct Next {
-    asked: DeadLetterRetry,
-    is_under_way: bool,
+struct NextLetter {
+    request: DeadLetterRetry,
+    is_in_flight: bool,
 }
 
-impl LetterBox {
+impl DeadLetterState {
     pub(super) fn new(count: LetterCount, now: Instant) -> Self {
         Self {
             count,
-            look_at: now,
+            next_check_at: now,
             after: ChangeCursor::default(),
             next: None,
-            tried: BTreeMap::new(),
+            attempts: BTreeMap::new(),
         }
     }
 
@@ -55,55 +55,55 @@ impl LetterBox {
     }
 
     /// Sets the count to the value that was read from the metadata.
-    pub(super) const fn counted(&mut self, count: LetterCount) {
+    pub(super) const fn set_count(&mut self, count: LetterCount) {
         self.count = count;
     }
 
     /// Counts a new dead letter.
-    pub(super) const fn one_more(&mut self) {
+    pub(super) const fn increment_count(&mut self) {
         self.count.all += 1;
     }
 
     /// Returns when to check for the next letter. Returns `None` if there are none, or if one is
     /// waiting for a response.
-    pub(super) fn next_at(&self) -> Option<Instant> {
+    pub(super) fn next_wake_at(&self) -> Option<Instant> {
         match &self.next {
             // The letter or an event of its key is in flight, and that response wakes the loop.
             Some(_) => None,
-            None => (self.count.all > 0).then_some(self.look_at),
+            None => (self.count.all > 0).then_some(self.next_check_at),
         }
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        self.next_at().is_some_and(|at| at <= now)
+        self.next_wake_at().is_some_and(|at| at <= now)
     }
 
-    fn refused(&mut self, cursor: ChangeCursor, now: Instant) -> Patience {
-        let tried = self.tried.entry(cursor).or_insert(Patience {
+    fn refused(&mut self, cursor: ChangeCursor, now: Instant) -> FailedAttempts {
+        let attempts = self.attempts.entry(cursor).or_insert(FailedAttempts {
             tries: 0,
             since: now,
         });
-        tried.tries = tried.tries.saturating_add(1);
-        *tried
+        attempts.tries = attempts.tries.saturating_add(1);
+        *attempts
     }
 }
 
 impl<L: Log, T: Target> Delivery<L, T> {
     /// Posts the next requested letter, if there is one and it is due.
-    pub(super) async fn look_at_letters(&mut self) -> Result<(), MetadataError> {
+    pub(super) async fn post_dead_letter(&mut self) -> Result<(), MetadataError> {
         let now = Instant::now();
-        if self.under_way >= self.limit(now) || !self.log.may_post() {
+        if self.in_flight >= self.limit(now) || !self.log.may_post() {
             return Ok(());
         }
         if self.letters.is_due(now) {
-            self.letters.look_at = now + LETTERS_EVERY;
-            match self.log.asked_letter(self.letters.after).await? {
-                Some(asked) => {
-                    let key = asked.letter.key.as_slice().into();
-                    self.window.hold((asked.letter.bucket, key));
-                    self.letters.next = Some(Next {
-                        asked,
-                        is_under_way: false,
+            self.letters.next_check_at = now + LETTERS_EVERY;
+            match self.log.next_requested_letter(self.letters.after).await? {
+                Some(request) => {
+                    let key = request.letter.key.as_slice().into();
+                    self.window.hold((request.letter.bucket, key));
+                    self.letters.next = Some(NextLetter {
+                        request,
+                        is_in_flight: false,
                     });
                 }
                 // Start from the beginning next time, because some letters were skipped.
@@ -114,71 +114,71 @@ impl<L: Log, T: Target> Delivery<L, T> {
         let Some(next) = &mut self.letters.next else {
             return Ok(());
         };
-        if next.is_under_way || !is_free {
+        if next.is_in_flight || !is_free {
             return Ok(());
         }
-        next.is_under_way = true;
-        let asked = next.asked.clone();
-        self.under_way += 1;
+        next.is_in_flight = true;
+        let request = next.request.clone();
+        self.in_flight += 1;
         let target = Arc::clone(&self.target);
         self.posts.spawn(async move {
-            let answer = target.post(asked.letter.body.clone()).await;
-            (Post::Letter(asked), now, answer)
+            let outcome = target.post(request.letter.body.clone()).await;
+            (Post::Letter(request), now, outcome)
         });
         Ok(())
     }
 
-    pub(super) async fn letter_answered(
+    pub(super) async fn handle_letter_response(
         &mut self,
-        asked: DeadLetterRetry,
+        request: DeadLetterRetry,
         began: Instant,
-        answer: Answer,
+        outcome: PostOutcome,
     ) -> Result<(), MetadataError> {
-        self.under_way -= 1;
+        self.in_flight -= 1;
         let now = Instant::now();
-        let cursor = asked.letter.cursor;
+        let cursor = request.letter.cursor;
         // Release the key first, so that its events and other letters continue even if a later step
         // fails.
         self.window.release();
         self.letters.next = None;
         self.letters.after = cursor;
-        self.letters.look_at = now;
-        let end = match answer {
-            Answer::Taken => {
+        self.letters.next_check_at = now;
+        let result = match outcome {
+            PostOutcome::Taken => {
                 self.breaker.failures = 0;
-                self.last_taken = Some(now);
-                self.telling.sent(self.clock.now_ms());
+                self.last_accepted_at = Some(now);
+                self.status_cell.sent(self.clock.now_ms());
                 RetryOutcome::Taken
             }
-            Answer::Poison(refusal) => {
+            PostOutcome::Poison(refusal) => {
                 self.breaker.failures = 0;
-                self.telling.refused(&refusal.0);
+                self.status_cell.refused(&refusal.0);
                 RetryOutcome::Refused { reason: refusal.0 }
             }
-            Answer::Failing(refusal, wait) => {
+            PostOutcome::Failing(refusal, wait) => {
                 self.breaker.failed(began, now, wait);
-                self.telling.failed(&refusal.0, self.clock.now_ms());
-                let patience = self.letters.refused(cursor, now);
+                self.status_cell.failed(&refusal.0, self.clock.now_ms());
+                let refusal_timeout = self.letters.refused(cursor, now);
                 // Try events first, or a letter that always fails would keep them waiting.
                 let open_until = self.breaker.open_until.max(now);
-                self.letters.look_at = open_until + RETRY.pause(patience.tries);
-                if now.duration_since(patience.since) < self.patience {
+                self.letters.next_check_at = open_until + RETRY.pause(refusal_timeout.tries);
+                if now.duration_since(refusal_timeout.since) < self.refusal_timeout {
                     return Ok(());
                 }
                 RetryOutcome::Refused { reason: refusal.0 }
             }
         };
-        let is_taken = end == RetryOutcome::Taken;
-        self.log.settle_letter(asked, end).await?;
-        self.letters.tried.remove(&cursor);
+        let is_taken = result == RetryOutcome::Taken;
+        self.log.settle_letter(request, result).await?;
+        self.letters.attempts.remove(&cursor);
         if is_taken {
-            self.telling.change(|status| status.retried += 1);
+            self.status_cell.change(|status| status.retried += 1);
         } else {
-            self.telling.change(|status| status.parked += 1);
+            self.status_cell.change(|status| status.parked += 1);
         }
         let count = self.log.letter_count().await?;
-        self.letters.counted(count);
-        self.telling.count_letters(count);
+        self.letters.set_count(count);
+        self.status_cell.count_letters(count);
         Ok(())
     }
 }

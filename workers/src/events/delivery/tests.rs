@@ -367,7 +367,7 @@ struct SimTarget(Arc<World>);
 
 #[async_trait]
 impl Target for SimTarget {
-    async fn post(&self, body: String) -> Answer {
+    async fn post(&self, body: String) -> PostOutcome {
         let weather = self.0.lock().weather;
         self.0.lock().posts += 1;
         let is_test = body.contains("s3:TestEvent");
@@ -376,31 +376,31 @@ impl Target for SimTarget {
         let _posting = key.map(|key| Posting::begin(&self.0, key));
         tokio::time::sleep(Duration::from_millis(self.0.between(0, weather.slow_ms))).await;
         if self.0.chance(weather.refused) {
-            return Answer::Failing(Refusal("503".to_owned()), None);
+            return PostOutcome::Failing(Refusal("503".to_owned()), None);
         }
         let Some(seen) = seen else {
             self.0.lock().tests_received += 1;
-            return Answer::Taken;
+            return PostOutcome::Taken;
         };
         self.0.lock().receive(&seen);
         if seen.0.starts_with("poison-400") && !weather.cured {
-            return Answer::Poison(Refusal("400".to_owned()));
+            return PostOutcome::Poison(Refusal("400".to_owned()));
         }
         if seen.0.starts_with("poison-500") && !weather.cured {
-            return Answer::Failing(Refusal("500".to_owned()), None);
+            return PostOutcome::Failing(Refusal("500".to_owned()), None);
         }
         let lost = self.0.chance(weather.lost);
         if lost && self.0.chance(50) {
             tokio::time::sleep(Duration::from_secs(10)).await;
-            return Answer::Failing(Refusal("no answer".to_owned()), None);
+            return PostOutcome::Failing(Refusal("no answer".to_owned()), None);
         }
         self.0.lock().acknowledged.insert(seen);
         // The response is in transit, and the process may die before it arrives.
         tokio::time::sleep(Duration::from_millis(self.0.between(0, weather.slow_ms))).await;
         if lost {
-            return Answer::Failing(Refusal("the answer was lost".to_owned()), None);
+            return PostOutcome::Failing(Refusal("the answer was lost".to_owned()), None);
         }
-        Answer::Taken
+        PostOutcome::Taken
     }
 }
 
@@ -441,7 +441,7 @@ fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLo
     };
     let begin = {
         let inner = world.lock();
-        Begin {
+        SavedState {
             cursor: inner.cursor,
             letters: inner.letter_count(),
         }
@@ -449,12 +449,12 @@ fn pausable(world: &Arc<World>, paused: watch::Receiver<bool>) -> Delivery<SimLo
     Delivery::new(
         Arc::new(SimLog(Arc::clone(world))),
         Arc::new(SimTarget(Arc::clone(world))),
-        Surroundings {
+        DeliveryContext {
             facts: Arc::new(facts()),
-            telling: Arc::new(StatusCell::new(&webhook)),
+            status_cell: Arc::new(StatusCell::new(&webhook)),
             clock: Arc::new(ManualClock::new(1_767_225_600_000)),
             paused,
-            patience: Duration::from_secs(3600),
+            refusal_timeout: Duration::from_secs(3600),
         },
         begin,
     )
@@ -766,5 +766,5 @@ fn a_target_that_asks_for_time_is_given_it() {
     breaker.failed(after(401), after(401), Some(Duration::MAX));
     assert_eq!(breaker.limit(after(401) + LONGEST_WAIT), 1);
     breaker.failures = 0;
-    assert_eq!(breaker.limit(after(402)), AT_ONCE);
+    assert_eq!(breaker.limit(after(402)), MAX_IN_FLIGHT);
 }

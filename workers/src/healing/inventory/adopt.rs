@@ -27,7 +27,7 @@ impl Inventory {
             return Ok(false);
         };
         let index = usize::from(fragment.index.0);
-        let Some(&home) = placed.placement.drives.get(index) else {
+        let Some(&placed_drive) = placed.placement.drives.get(index) else {
             return Ok(false);
         };
         let drives = self.store.known_drives();
@@ -35,8 +35,8 @@ impl Inventory {
             .iter()
             .filter(|it| it.state == DriveState::Online || it.is_full());
         if !online.any(|it| it.id == drive)
-            || !self.is_lacking(home, fragment).await?
-            || !self.is_whole(drive, fragment).await
+            || !self.is_lacking(placed_drive, fragment).await?
+            || !self.is_intact(drive, fragment).await
         {
             return Ok(false);
         }
@@ -65,7 +65,7 @@ impl Inventory {
             generation: fragment.generation,
             settled: vec![Settled {
                 index: fragment.index,
-                from: home,
+                from: placed_drive,
                 to: drive,
             }],
         };
@@ -77,14 +77,14 @@ impl Inventory {
     /// the move.
     async fn is_lacking(
         &self,
-        home: Option<DriveId>,
+        placed_drive: Option<DriveId>,
         fragment: &FragmentId,
     ) -> Result<bool, WorkError> {
-        let Some(home) = home else {
+        let Some(placed_drive) = placed_drive else {
             return Ok(true);
         };
-        if self.is_online(home) {
-            let found = self.store.stat(home, fragment).await;
+        if self.is_online(placed_drive) {
+            let found = self.store.stat(placed_drive, fragment).await;
             if let Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. }) = found {
                 return Ok(true);
             }

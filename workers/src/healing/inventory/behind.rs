@@ -18,13 +18,13 @@ use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::placement::walk::PlacementWalk;
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 
-use super::walk::{LIST, NEWEST, OLDEST, expected_by};
+use super::walk::{LIST_PAGE, NEWEST, OLDEST, expected_by};
 use super::{Inventory, PAGE};
 use crate::cluster::marks::Marks;
 use crate::worker::WorkError;
 
 /// The state of these comparisons.
-pub(super) struct Behind {
+pub(super) struct RollbackChecks {
     marks: Marks,
     /// Each drive's session, and when it was last seen in that session.
     sessions: HashMap<DriveId, (u64, u64)>,
@@ -47,7 +47,7 @@ struct Pass {
     end: BlobId,
 }
 
-impl Behind {
+impl RollbackChecks {
     pub(super) fn new(marks: Marks) -> Self {
         Self {
             marks,
@@ -75,18 +75,18 @@ impl Behind {
     fn plan(&mut self, online: Vec<DriveId>, now_ms: u64) -> Vec<(DriveId, Pass)> {
         let behind = self.marks.status().behind;
         for &drive in &online {
-            let (behind_since_ms, under_way) =
+            let (behind_since_ms, running_pass) =
                 (behind.get(&drive).copied(), self.passes.get(&drive));
             let is_new = behind_since_ms.is_some()
-                && under_way.is_none_or(|pass| pass.behind_since_ms != behind_since_ms);
-            let under_way = under_way.map(|pass| pass.oldest);
+                && running_pass.is_none_or(|pass| pass.behind_since_ms != behind_since_ms);
+            let running_pass = running_pass.map(|pass| pass.oldest);
             let restarted = self.marks.session(drive).and_then(|session| {
                 let (before, seen_ms) = self.sessions.insert(drive, (session, now_ms))?;
                 (before != session).then(|| BlobId::first_made(seen_ms.saturating_sub(RECENT_MS)))
             });
             let oldest = match restarted {
                 _ if is_new => OLDEST,
-                Some(recent) => under_way.map_or(recent, |oldest| oldest.min(recent)),
+                Some(recent) => running_pass.map_or(recent, |oldest| oldest.min(recent)),
                 None => continue,
             };
             let pass = Pass {
@@ -114,8 +114,12 @@ impl Inventory {
     }
 
     /// Returns whether the marks require a comparison now.
-    pub(super) fn is_called_by_marks(&mut self) -> bool {
-        !self.passes().is_empty() || self.behind.as_ref().is_some_and(Behind::needs_cycle)
+    pub(super) fn has_rollback_work(&mut self) -> bool {
+        !self.passes().is_empty()
+            || self
+                .behind
+                .as_ref()
+                .is_some_and(RollbackChecks::needs_cycle)
     }
 
     /// Compares the newest page that any drive still needs. Returns whether a drive made progress.
@@ -137,9 +141,10 @@ impl Inventory {
             let (first, placed) = self.page_before(end).await?;
             let (mut expected, mut has_progress) = (expected_by(&placed), false);
             while let Some((drive, pass)) = passes.pop_if(|(_, pass)| pass.end == end) {
-                let wanted = expected.remove(&drive).unwrap_or_default();
-                if self.compare_page(drive, wanted).await? {
-                    self.pass_page(drive, Pass { end: first, ..pass }).await?;
+                let expected_ids = expected.remove(&drive).unwrap_or_default();
+                if self.compare_page(drive, expected_ids).await? {
+                    self.record_progress(drive, Pass { end: first, ..pass })
+                        .await?;
                     has_progress = true;
                 }
             }
@@ -166,33 +171,34 @@ impl Inventory {
         Ok((first, placed))
     }
 
-    /// Records the fragments of `wanted` that the drive lacks as debts. Returns `false` if the
+    /// Records the fragments of `expected_ids` that the drive lacks as debts. Returns `false` if the
     /// drive did not respond.
     async fn compare_page(
         &self,
         drive: DriveId,
-        mut wanted: BTreeSet<FragmentId>,
+        mut expected_ids: BTreeSet<FragmentId>,
     ) -> Result<bool, WorkError> {
-        let (Some(mut after), Some(last)) = (wanted.first().cloned(), wanted.last().cloned())
+        let (Some(mut after), Some(last)) =
+            (expected_ids.first().cloned(), expected_ids.last().cloned())
         else {
             return Ok(true);
         };
-        let mut limit = wanted.len();
+        let mut limit = expected_ids.len();
         while after < last {
             let Ok(mut listed) = self.store.list(drive, Some(&after), limit).await else {
                 return Ok(false);
             };
             for fragment in &listed {
-                wanted.remove(fragment);
+                expected_ids.remove(fragment);
             }
             let is_end = listed.len() < limit;
             match listed.pop() {
-                Some(next) if !is_end => (after, limit) = (next, LIST),
+                Some(next) if !is_end => (after, limit) = (next, LIST_PAGE),
                 _ => break,
             }
         }
         let mut debts = Vec::new();
-        for fragment in wanted {
+        for fragment in expected_ids {
             match self.is_missing(drive, &fragment).await {
                 Some(true) => debts.push(Debt {
                     fragment,
@@ -211,7 +217,7 @@ impl Inventory {
     }
 
     /// Records a drive's progress, or that its comparison is complete.
-    async fn pass_page(&mut self, drive: DriveId, pass: Pass) -> Result<(), WorkError> {
+    async fn record_progress(&mut self, drive: DriveId, pass: Pass) -> Result<(), WorkError> {
         let Some(behind) = &mut self.behind else {
             return Ok(());
         };

@@ -57,7 +57,7 @@ impl Inventory {
     /// Begins a cycle.
     pub(super) async fn begin(&mut self) -> Result<Cycle, MetadataError> {
         let reconcile_pending_since_ms = self.metadata.reconcile_pending().await?;
-        self.due = Instant::now() + self.patience.period;
+        self.due = Instant::now() + self.periods.period;
         self.saved_ms = self.clock.now_ms();
         let drives = reconcile_pending_since_ms.map(|_| self.store.known_drives());
         self.checkpoint = Some(Checkpoint {
@@ -86,7 +86,7 @@ impl Inventory {
         if !is_repeat {
             self.files_due = self.due;
         }
-        let (mut drives, last) = (Vec::new(), self.last.borrow());
+        let (mut drives, last) = (Vec::new(), self.last_report.borrow());
         for drive in self.store.drives() {
             if !is_compared(&drive) {
                 report.skipped.insert(drive.id);
@@ -110,7 +110,7 @@ impl Inventory {
         let Some(mut saved) = saved.filter(|it| it.reconcile_pending_since_ms == pending) else {
             return self.begin().await;
         };
-        self.last.send_replace(saved.last.clone());
+        self.last_report.send_replace(saved.last.clone());
         self.saved_ms = self.clock.now_ms();
         // A cycle that began in the future shows that the clock was wrong, and the next one is due.
         let age = self
@@ -118,7 +118,7 @@ impl Inventory {
             .checked_sub(saved.began_ms)
             .map(Duration::from_millis);
         let left = age.map_or(Duration::ZERO, |age| {
-            self.patience.period.saturating_sub(age)
+            self.periods.period.saturating_sub(age)
         });
         let cycle = match saved.running.take() {
             Some((passed, report)) => Cycle::after(passed, report),
@@ -161,7 +161,7 @@ impl Inventory {
             return Ok(());
         };
         checkpoint.running = running;
-        checkpoint.last = self.last.borrow().clone();
+        checkpoint.last = self.last_report.borrow().clone();
         let text = serde_json::to_string(checkpoint).expect("numbers and ids are valid JSON");
         self.saved_ms = self.clock.now_ms();
         match self.metadata.put_setting(&setting, &text).await {

@@ -40,7 +40,7 @@ impl Inventory {
     }
 
     /// Handles a fragment that no placement expected when the page was read.
-    pub(super) async fn judge(
+    pub(super) async fn classify_unexpected(
         &self,
         drive: DriveId,
         fragment: &FragmentId,
@@ -53,15 +53,19 @@ impl Inventory {
         if mutant::active(Mutant::DeleteByAbsence) {
             let _ = self.store.delete(drive, fragment).await;
         }
-        let elsewhere = match self.note(drive, fragment, None, report).await? {
+        let elsewhere = match self
+            .record_unexpected(drive, fragment, None, report)
+            .await?
+        {
             FoundVerdict::Surplus { elsewhere } => elsewhere,
             _ => return Ok(()),
         };
         if let Some(other) = elsewhere
             && self.is_online(other)
-            && self.is_whole(other, fragment).await
+            && self.is_intact(other, fragment).await
             && !matches!(
-                self.note(drive, fragment, Some(other), report).await?,
+                self.record_unexpected(drive, fragment, Some(other), report)
+                    .await?,
                 FoundVerdict::Surplus { .. }
             )
         {
@@ -76,11 +80,11 @@ impl Inventory {
     fn is_old(&self, fragment: &FragmentId) -> bool {
         let now_ms = self.metadata.trusted_ms();
         fragment.blob.made_ms().is_some_and(|made_ms| {
-            now_ms.saturating_sub(made_ms) >= self.patience.unknown_age_ms && made_ms <= now_ms
+            now_ms.saturating_sub(made_ms) >= self.periods.unknown_age_ms && made_ms <= now_ms
         })
     }
 
-    async fn note(
+    async fn record_unexpected(
         &self,
         drive: DriveId,
         fragment: &FragmentId,
@@ -93,10 +97,10 @@ impl Inventory {
                 fragment: fragment.clone(),
             },
             seen_on,
-            quarantine_ms: self.patience.quarantine_ms,
+            quarantine_ms: self.periods.quarantine_ms,
         };
-        let verdict = self.metadata.note_found(note).await?;
-        match verdict {
+        let decision = self.metadata.note_found(note).await?;
+        match decision {
             FoundVerdict::Noted => {
                 tracing::info!(%drive, %fragment, "quarantined an unreferenced fragment");
                 report.noted += 1;
@@ -104,12 +108,12 @@ impl Inventory {
             FoundVerdict::Known => report.in_quarantine += 1,
             FoundVerdict::Placed | FoundVerdict::Surplus { .. } => {}
         }
-        Ok(verdict)
+        Ok(decision)
     }
 
     /// Returns whether the drive has the fragment with every block intact. If not, another copy may
     /// be the only good one.
-    pub(super) async fn is_whole(&self, drive: DriveId, fragment: &FragmentId) -> bool {
+    pub(super) async fn is_intact(&self, drive: DriveId, fragment: &FragmentId) -> bool {
         let Ok(header) = self.store.stat(drive, fragment).await else {
             return false;
         };

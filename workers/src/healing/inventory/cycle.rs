@@ -41,7 +41,7 @@ pub(super) struct Page {
 }
 
 /// How the visit of one drive ended.
-enum Visit {
+enum DriveOutcome {
     /// The ids in memory matched the page.
     Matched,
     /// The drive is done with the page, after at least one request.
@@ -116,15 +116,15 @@ impl Inventory {
             None => self.next_page(cycle).await?,
         };
         while let Some((drive, mut expected)) = page.todo.pop_first() {
-            let visit = self.visit(cycle, &page, drive, &mut expected).await;
-            match visit {
-                Ok(Visit::Matched | Visit::Done) => cycle.walks.requeue(drive),
-                Ok(Visit::Failed) => cycle.skip(drive),
-                Ok(Visit::Unfinished) | Err(_) => drop(page.todo.insert(drive, expected)),
+            let outcome = self.compare_drive(cycle, &page, drive, &mut expected).await;
+            match outcome {
+                Ok(DriveOutcome::Matched | DriveOutcome::Done) => cycle.walks.requeue(drive),
+                Ok(DriveOutcome::Failed) => cycle.skip(drive),
+                Ok(DriveOutcome::Unfinished) | Err(_) => drop(page.todo.insert(drive, expected)),
             }
-            if !matches!(visit, Ok(Visit::Matched)) {
+            if !matches!(outcome, Ok(DriveOutcome::Matched)) {
                 cycle.page = Some(page);
-                return visit.map(|_| Progress::Busy);
+                return outcome.map(|_| Progress::Busy);
             }
         }
         let Some(placements) = &page.placements else {
@@ -175,53 +175,53 @@ impl Inventory {
 
     /// Compares one drive with the page, with at most one listing. Each fragment is counted and
     /// removed only after it is fully handled, so the visit can be repeated.
-    async fn visit(
+    async fn compare_drive(
         &self,
         cycle: &mut Cycle,
         page: &Page,
         drive: DriveId,
         expected: &mut BTreeSet<FragmentId>,
-    ) -> Result<Visit, WorkError> {
+    ) -> Result<DriveOutcome, WorkError> {
         let (Some(walk), report) = (cycle.walks.of(drive), &mut cycle.report) else {
-            return Ok(Visit::Matched);
+            return Ok(DriveOutcome::Matched);
         };
-        let mut visit = Visit::Matched;
+        let mut outcome = DriveOutcome::Matched;
         if needs_list(walk, cycle.pages, expected) {
             let listed = walk.list(&*self.store, drive, &self.region, cycle.passed);
             if listed.await.is_err() {
-                return Ok(Visit::Failed);
+                return Ok(DriveOutcome::Failed);
             }
-            (walk.listed_for, visit) = (cycle.pages, Visit::Done);
+            (walk.listed_for, outcome) = (cycle.pages, DriveOutcome::Done);
         }
         while let Some(fragment) = walk.ids.front().filter(|id| id.blob <= page.end()) {
             if expected.remove(fragment) {
                 report.expected += 1;
             } else if !page.hides(fragment.blob) {
-                visit = Visit::Done;
+                outcome = DriveOutcome::Done;
                 // If the fragment was listed before the page was read, it may have been swept or
                 // moved in between.
-                let is_gone = match walk.listed_for == cycle.pages {
+                let was_deleted = match walk.listed_for == cycle.pages {
                     true => Some(false),
                     false => self.is_missing(drive, fragment).await,
                 };
-                match is_gone {
+                match was_deleted {
                     Some(true) => {}
                     Some(false) => {
                         self.handle_unexpected(page, drive, fragment, report)
                             .await?
                     }
-                    None => return Ok(Visit::Failed),
+                    None => return Ok(DriveOutcome::Failed),
                 }
             }
             walk.ids.pop_front();
         }
         if needs_list(walk, cycle.pages, expected) {
-            return Ok(Visit::Unfinished);
+            return Ok(DriveOutcome::Unfinished);
         }
         while let Some(fragment) = expected.first() {
-            visit = Visit::Done;
+            outcome = DriveOutcome::Done;
             let Some(is_missing) = self.is_missing(drive, fragment).await else {
-                return Ok(Visit::Failed);
+                return Ok(DriveOutcome::Failed);
             };
             if is_missing {
                 self.report_missing(drive, fragment).await?;
@@ -230,7 +230,7 @@ impl Inventory {
             report.expected += 1;
             expected.pop_first();
         }
-        Ok(visit)
+        Ok(outcome)
     }
 
     async fn handle_unexpected(
@@ -241,7 +241,7 @@ impl Inventory {
         report: &mut InventoryReport,
     ) -> Result<(), WorkError> {
         if !self.adopt(page, drive, fragment).await? {
-            return self.judge(drive, fragment, report).await;
+            return self.classify_unexpected(drive, fragment, report).await;
         }
         tracing::info!(%drive, %fragment, "added an existing fragment to the placement that lacked it");
         report.adopted += 1;

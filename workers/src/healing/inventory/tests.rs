@@ -53,7 +53,7 @@ async fn page_read(inventory: &mut Inventory) {
 /// Runs the current cycle, or a new one, to its end.
 async fn run(inventory: &mut Inventory) -> InventoryReport {
     while inventory.work().await.unwrap() == Progress::Busy {}
-    inventory.last.borrow().clone()
+    inventory.last_report.borrow().clone()
 }
 
 async fn placed(world: &World, blob: BlobId) -> BlobLocation {

@@ -98,9 +98,12 @@ impl Walk {
             generation: Generation(0),
             index: FragmentIndex(0),
         };
-        let after = self.last.as_ref().map_or(&floor, |last| last.max(&floor));
-        let listed = store.list(drive, Some(after), LIST).await?;
-        self.has_ended = listed.len() < LIST;
+        let after = self
+            .last
+            .as_ref()
+            .map_or(&floor, |last| last.max(&floor));
+        let listed = store.list(drive, Some(after), LIST_PAGE).await?;
+        self.has_ended = listed.len() < LIST_PAGE;
         if let Some(last) = listed.last() {
             self.last = Some(last.clone());
         }
@@ -113,4 +116,4 @@ impl Walk {
 pub(super) const OLDEST: BlobId = BlobId::from_bytes([0; 16]);
 pub(super) const NEWEST: BlobId = BlobId::from_bytes([0xff; 16]);
 /// Ids per listing, and the most that are kept for each drive: under 40 MB for 1,000 drives.
-pub(super) const LIST: usize = 500;
+pub(super) const LIST_PAGE: usize = 500;

@@ -16,7 +16,7 @@ use crate::worker::{Advance, Progress, WorkError, Worker};
 /// Scrubs one drive.
 pub struct DriveScrub {
     scrub: Scrub,
-    notes: Notes,
+    reporter: DebtReporter,
     clock: Arc<dyn Clock>,
 }
 
@@ -26,9 +26,9 @@ impl DriveScrub {
     pub fn new(scrub: Scrub, metadata: &Metadata, clock: &Arc<dyn Clock>) -> Self {
         Self {
             scrub,
-            notes: Notes {
+            reporter: DebtReporter {
                 metadata: metadata.clone(),
-                refused: Mutex::default(),
+                last_error: Mutex::default(),
             },
             clock: Arc::clone(clock),
         }
@@ -51,10 +51,10 @@ impl Worker for DriveScrub {
     }
 
     fn advance(&self) -> Option<Advance> {
-        let at = self.scrub.progress();
-        (at.fragments > 0 && !at.is_resting).then(|| Advance {
-            done: at.verified.min(at.fragments),
-            total: at.fragments,
+        let progress = self.scrub.progress();
+        (progress.fragments > 0 && !progress.is_resting).then(|| Advance {
+            done: progress.verified.min(progress.fragments),
+            total: progress.fragments,
             unit: "fragments",
         })
     }
@@ -68,12 +68,12 @@ impl Worker for DriveScrub {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        match self.scrub.step(&self.notes).await {
+        match self.scrub.step(&self.reporter).await {
             // The scrub throttles itself, with a pause after each piece.
             Ok(ScrubStep::More | ScrubStep::Done | ScrubStep::Away) => Ok(Progress::Idle),
             Err(NotTaken(reason)) => Err(WorkError::Metadata(
-                self.notes
-                    .take_refused()
+                self.reporter
+                    .take_error()
                     .unwrap_or(MetadataError::Unavailable(reason)),
             )),
         }
@@ -84,45 +84,45 @@ impl Worker for DriveScrub {
     }
 
     fn doing(&self) -> String {
-        let at = self.scrub.progress();
-        let place = self.scrub.place();
+        let progress = self.scrub.progress();
+        let location = self.scrub.place();
         if self.scrub.is_away() {
-            return format!("{place}: waiting for the drive");
+            return format!("{location}: waiting for the drive");
         }
         let hours = self
             .clock
             .now_ms()
-            .saturating_sub(at.verified_since_ms.max(1)) as f64
+            .saturating_sub(progress.verified_since_ms.max(1)) as f64
             / 3_600_000.0;
-        let verified = match at.verified_since_ms {
+        let verified = match progress.verified_since_ms {
             0 => "no complete cycle yet".to_owned(),
             _ => format!("all verified within the last {hours:.1} hours"),
         };
         format!(
-            "{place}: {} of {} fragments verified in cycle {}, {} of them bad; {verified}",
-            at.verified,
-            at.fragments,
-            at.cycles + u64::from(!at.is_resting),
-            at.bad,
+            "{location}: {} of {} fragments verified in cycle {}, {} of them bad; {verified}",
+            progress.verified,
+            progress.fragments,
+            progress.cycles + u64::from(!progress.is_resting),
+            progress.bad,
         )
     }
 }
 
 /// Records findings as debts (pending repairs). The metadata accepts only those whose placement
 /// still names the drive.
-struct Notes {
+struct DebtReporter {
     metadata: Metadata,
-    refused: Mutex<Option<MetadataError>>,
+    last_error: Mutex<Option<MetadataError>>,
 }
 
-impl Notes {
-    fn take_refused(&self) -> Option<MetadataError> {
-        self.refused.lock().take()
+impl DebtReporter {
+    fn take_error(&self) -> Option<MetadataError> {
+        self.last_error.lock().take()
     }
 }
 
 #[async_trait]
-impl ScrubReport for Notes {
+impl ScrubReport for DebtReporter {
     async fn bad(
         &self,
         drive: DriveId,
@@ -140,7 +140,7 @@ impl ScrubReport for Notes {
         let report = ReportDebts { debts: vec![debt] };
         self.metadata.report_debts(report).await.map_err(|error| {
             let reason = error.to_string();
-            *self.refused.lock() = Some(error);
+            *self.last_error.lock() = Some(error);
             NotTaken(reason)
         })
     }

@@ -25,21 +25,21 @@ impl DriveWatch {
     pub async fn start(
         store: Arc<LocalStore>,
         metadata: Metadata,
-        whereabouts: DriveLocator,
+        locator: DriveLocator,
         file_systems: Arc<FileSystems>,
     ) -> Self {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let mut seen = Seen::default();
-        look(&store, &metadata, &file_systems, &mut seen).await;
+        let mut observed = ObservedDrives::default();
+        check_drives(&store, &metadata, &file_systems, &mut observed).await;
         let task = tokio::spawn(async move {
             loop {
                 tokio::select! {
                     () = stopped.cancelled() => return,
-                    () = tokio::time::sleep(EVERY) => {}
+                    () = tokio::time::sleep(CHECK_INTERVAL) => {}
                 }
-                follow(&store, &whereabouts).await;
-                look(&store, &metadata, &file_systems, &mut seen).await;
+                follow_moved_drives(&store, &locator).await;
+                check_drives(&store, &metadata, &file_systems, &mut observed).await;
             }
         });
         Self { task, stop }
@@ -59,15 +59,15 @@ impl DriveWatch {
 }
 
 /// Searches for unreadable drives in other folders, and switches to their new paths.
-async fn follow(store: &Arc<LocalStore>, whereabouts: &DriveLocator) {
+async fn follow_moved_drives(store: &Arc<LocalStore>, locator: &DriveLocator) {
     let drives = store.drives();
     if drives.iter().all(|drive| drive.state.readable()) {
         return;
     }
-    let whereabouts = whereabouts.clone();
-    let looking = tokio::task::spawn_blocking(move || whereabouts.moved(&drives));
+    let locator = locator.clone();
+    let search = tokio::task::spawn_blocking(move || locator.moved(&drives));
     // A hanging disk blocks only the search.
-    let Ok(Ok(moved)) = tokio::time::timeout(SEARCH_TIMEOUT, looking).await else {
+    let Ok(Ok(moved)) = tokio::time::timeout(SEARCH_TIMEOUT, search).await else {
         return;
     };
     for (drive, path) in moved {
@@ -77,21 +77,21 @@ async fn follow(store: &Arc<LocalStore>, whereabouts: &DriveLocator) {
     }
 }
 
-async fn look(
+async fn check_drives(
     store: &Arc<LocalStore>,
     metadata: &Metadata,
     file_systems: &FileSystems,
-    seen: &mut Seen,
+    observed: &mut ObservedDrives,
 ) {
     store.refresh().await;
     let drives = store.drives();
     file_systems.learn(&drives).await;
-    seen.log_changes(&drives);
-    if seen.is_told(&drives) {
+    observed.log_changes(&drives);
+    if observed.is_saved(&drives) {
         return;
     }
     match metadata.upsert_drives(drives.clone()).await {
-        Ok(()) => seen.told(&drives),
+        Ok(()) => observed.mark_saved(&drives),
         Err(error) => {
             tracing::debug!("can't record the drive states in the metadata, will retry: {error}");
         }
@@ -100,19 +100,19 @@ async fn look(
 
 /// The drives' last observed states, and their rows as last saved in the metadata.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ObservedDrives {
     states: HashMap<DriveId, (DriveState, String)>,
-    told: HashMap<DriveId, Drive>,
+    saved: HashMap<DriveId, Drive>,
 }
 
 /// A drive whose state has changed.
 #[derive(Debug, PartialEq, Eq)]
-struct Changed {
+struct StateChange {
     drive: Drive,
     before: Option<DriveState>,
 }
 
-impl Changed {
+impl StateChange {
     fn log(&self) {
         let Drive {
             id,
@@ -133,7 +133,7 @@ impl Changed {
     }
 }
 
-impl Seen {
+impl ObservedDrives {
     /// Logs the drives whose state has changed.
     pub(crate) fn log_changes(&mut self, drives: &[Drive]) {
         for change in self.changes(drives) {
@@ -143,14 +143,14 @@ impl Seen {
 
     /// Returns the drives whose state has changed. The first call returns those that are not
     /// online.
-    fn changes(&mut self, drives: &[Drive]) -> Vec<Changed> {
+    fn changes(&mut self, drives: &[Drive]) -> Vec<StateChange> {
         let mut changes = Vec::new();
         for drive in drives {
             let now = (drive.state, drive.reason.clone());
             let before = self.states.insert(drive.id, now);
             let before = before.map(|(state, _)| state);
             if before.unwrap_or(DriveState::Online) != drive.state {
-                changes.push(Changed {
+                changes.push(StateChange {
                     drive: drive.clone(),
                     before,
                 });
@@ -161,34 +161,34 @@ impl Seen {
 
     /// Returns whether the metadata's rows are up to date. Free space may differ by a small
     /// fraction of the capacity.
-    pub(crate) fn is_told(&self, drives: &[Drive]) -> bool {
-        drives.len() == self.told.len()
+    pub(crate) fn is_saved(&self, drives: &[Drive]) -> bool {
+        drives.len() == self.saved.len()
             && drives.iter().all(|drive| {
-                self.told
+                self.saved
                     .get(&drive.id)
-                    .is_some_and(|told| is_near(told, drive))
+                    .is_some_and(|saved| is_nearly_equal(saved, drive))
             })
     }
 
-    pub(crate) fn told(&mut self, drives: &[Drive]) {
-        self.told = drives
+    pub(crate) fn mark_saved(&mut self, drives: &[Drive]) {
+        self.saved = drives
             .iter()
             .map(|drive| (drive.id, drive.clone()))
             .collect();
     }
 }
 
-fn is_near(told: &Drive, drive: &Drive) -> bool {
+fn is_nearly_equal(saved: &Drive, drive: &Drive) -> bool {
     let with_free_of = Drive {
-        free_bytes: told.free_bytes,
+        free_bytes: saved.free_bytes,
         ..drive.clone()
     };
-    *told == with_free_of
-        && told.free_bytes.abs_diff(drive.free_bytes) <= drive.capacity_bytes / FREE_SPACE_PARTS
+    *saved == with_free_of
+        && saved.free_bytes.abs_diff(drive.free_bytes) <= drive.capacity_bytes / FREE_SPACE_PARTS
 }
 
 /// Interval between checks, so a removed drive is noticed within a second.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Free space is saved in the metadata when it changes by more than the capacity divided by this.
 const FREE_SPACE_PARTS: u64 = 100;
 /// How long one search through the folders may take.
@@ -220,43 +220,43 @@ mod tests {
 
     #[test]
     fn a_change_of_state_is_said_once() {
-        let mut seen = Seen::default();
+        let mut observed = ObservedDrives::default();
         let online = drive(DriveState::Online, 500);
         let missing = drive(DriveState::Missing, 0);
-        assert_eq!(seen.changes(std::slice::from_ref(&online)), []);
-        let gone = Changed {
+        assert_eq!(observed.changes(std::slice::from_ref(&online)), []);
+        let gone = StateChange {
             drive: missing.clone(),
             before: Some(DriveState::Online),
         };
-        assert_eq!(seen.changes(std::slice::from_ref(&missing)), [gone]);
-        assert_eq!(seen.changes(std::slice::from_ref(&missing)), []);
-        let back = Changed {
+        assert_eq!(observed.changes(std::slice::from_ref(&missing)), [gone]);
+        assert_eq!(observed.changes(std::slice::from_ref(&missing)), []);
+        let back = StateChange {
             drive: online.clone(),
             before: Some(DriveState::Missing),
         };
-        assert_eq!(seen.changes(&[online]), [back]);
+        assert_eq!(observed.changes(&[online]), [back]);
     }
 
     #[test]
     fn what_is_wrong_at_the_start_is_said() {
-        let mut seen = Seen::default();
+        let mut observed = ObservedDrives::default();
         let missing = drive(DriveState::Missing, 0);
-        let gone = Changed {
+        let gone = StateChange {
             drive: missing.clone(),
             before: None,
         };
-        assert_eq!(seen.changes(&[missing]), [gone]);
+        assert_eq!(observed.changes(&[missing]), [gone]);
     }
 
     #[test]
     fn the_metadata_is_told_of_states_at_once_and_of_space_in_steps() {
-        let mut seen = Seen::default();
+        let mut observed = ObservedDrives::default();
         let first = [drive(DriveState::Online, 500)];
-        assert!(!seen.is_told(&first));
-        seen.told(&first);
-        assert!(seen.is_told(&first));
-        assert!(seen.is_told(&[drive(DriveState::Online, 495)]));
-        assert!(!seen.is_told(&[drive(DriveState::Online, 480)]));
-        assert!(!seen.is_told(&[drive(DriveState::ReadOnly, 500)]));
+        assert!(!observed.is_saved(&first));
+        observed.mark_saved(&first);
+        assert!(observed.is_saved(&first));
+        assert!(observed.is_saved(&[drive(DriveState::Online, 495)]));
+        assert!(!observed.is_saved(&[drive(DriveState::Online, 480)]));
+        assert!(!observed.is_saved(&[drive(DriveState::ReadOnly, 500)]));
     }
 }

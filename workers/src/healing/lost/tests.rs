@@ -309,20 +309,26 @@ async fn a_zone_is_waited_for_longer_than_a_drive() {
     for id in &ids[..3] {
         away(*id, DriveState::NotResponding);
     }
-    assert_eq!(lost.unreadable(), BTreeSet::new());
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::new());
     tokio::time::advance(minutes).await;
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[2]]));
     // With one drive of the zone back, the other counts as an ordinary offline drive.
     away(ids[0], DriveState::Online);
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[1], ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[1], ids[2]]));
     away(ids[0], DriveState::NotResponding);
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[2]]));
     // A node that reports a dead disk shows that its zone is not cut off.
     away(ids[0], DriveState::Faulty);
     tokio::time::advance(minutes).await;
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[0], ids[1], ids[2]]));
+    assert_eq!(
+        lost.unreadable_too_long(),
+        BTreeSet::from([ids[0], ids[1], ids[2]])
+    );
     away(ids[0], DriveState::NotResponding);
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
+    assert_eq!(lost.unreadable_too_long(), BTreeSet::from([ids[2]]));
     tokio::time::advance(day).await;
-    assert_eq!(lost.unreadable(), BTreeSet::from([ids[0], ids[1], ids[2]]));
+    assert_eq!(
+        lost.unreadable_too_long(),
+        BTreeSet::from([ids[0], ids[1], ids[2]])
+    );
 }

@@ -14,14 +14,14 @@ use holdfast_types::DriveId;
 use super::status::Owed;
 
 /// A count in progress.
-pub(super) struct Count {
+pub(super) struct BacklogCount {
     walk: SetWalk,
     began: Instant,
     pages: u32,
     pub(super) by_spares: BTreeMap<i16, Owed>,
 }
 
-impl Count {
+impl BacklogCount {
     pub(super) fn new() -> Self {
         Self {
             walk: SetWalk::new(SetFilter::Damaged),
@@ -40,14 +40,14 @@ impl Count {
         for set in metadata.next_sets(&mut self.walk).await? {
             let debts = u64::from(set.damaged.count_ones());
             let entry = self.by_spares.entry(set.spares(&is_readable));
-            let owed = entry.or_insert(Owed {
+            let backlog = entry.or_insert(Owed {
                 oldest_ms: set.oldest_ms,
                 ..Owed::default()
             });
-            owed.blobs += set.blobs;
-            owed.fragments += set.blobs * debts;
-            owed.bytes += set.bytes * debts;
-            owed.oldest_ms = owed.oldest_ms.min(set.oldest_ms);
+            backlog.blobs += set.blobs;
+            backlog.fragments += set.blobs * debts;
+            backlog.bytes += set.bytes * debts;
+            backlog.oldest_ms = backlog.oldest_ms.min(set.oldest_ms);
         }
         self.pages += 1;
         Ok(self.walk.is_at_end())

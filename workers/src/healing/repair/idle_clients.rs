@@ -14,12 +14,12 @@ const OFFLINE_AFTER_MS: u64 = 60_000;
 
 /// Whether the store's clients were idle at the last check.
 #[derive(Debug, Default)]
-pub(super) struct Clients {
+pub(super) struct ClientActivity {
     checked: Option<Instant>,
     are_idle: bool,
 }
 
-impl Clients {
+impl ClientActivity {
     pub(super) const fn are_idle(&self) -> bool {
         self.are_idle
     }

@@ -21,15 +21,15 @@ const LOW_SPACE_DIVISOR: u64 = 10;
 const STAYS_LOW_MS: u64 = 10 * 60_000;
 
 pub(super) struct SpacePressure {
-    haste: SweepPolicy,
+    sweep_policy: SweepPolicy,
     /// When each drive was last low on space.
     low_ms: HashMap<DriveId, u64>,
 }
 
 impl SpacePressure {
-    pub(super) fn new(haste: SweepPolicy) -> Self {
+    pub(super) fn new(sweep_policy: SweepPolicy) -> Self {
         Self {
-            haste,
+            sweep_policy,
             low_ms: HashMap::new(),
         }
     }
@@ -41,7 +41,7 @@ impl SpacePressure {
         drive: DriveId,
     ) -> Result<Cutoff, MetadataError> {
         match self.low_ms.contains_key(&drive) {
-            true => self.haste.earliest_cutoff(&mover.metadata).await,
+            true => self.sweep_policy.earliest_cutoff(&mover.metadata).await,
             false => Ok(Cutoff::after_grace()),
         }
     }

@@ -81,15 +81,15 @@ impl ReadBack {
         let readable = readable_drives(mover);
         let (mut is_replaced, mut reads, mut placements) = (Vec::new(), Vec::new(), Vec::new());
         let mut bytes = 0;
-        for (at, stray) in strays.iter().enumerate() {
+        for (position, stray) in strays.iter().enumerate() {
             let replacement = Replacement::of(drive, &stray.fragment, &placed, &readable);
             is_replaced.push(!matches!(replacement, Replacement::Unavailable));
             let (location, fragments) = match replacement {
-                Replacement::Fragment(location, home) => {
-                    (location, vec![(home, stray.fragment.clone())])
+                Replacement::Fragment(location, placed_drive) => {
+                    (location, vec![(placed_drive, stray.fragment.clone())])
                 }
                 Replacement::Placement(location) if !self.was_intact(location) => {
-                    placements.extend((!stray.is_doomed).then_some((at, location)));
+                    placements.extend((!stray.is_doomed).then_some((position, location)));
                     (location, location.fragments().collect())
                 }
                 _ => continue,
@@ -98,13 +98,13 @@ impl ReadBack {
                 let len = location.placement.layout.fragment_len(location.len);
                 let cost_bytes = len * fragments.len() as u64;
                 if cost_bytes > budget.largest_bytes {
-                    is_replaced[at] = false;
+                    is_replaced[position] = false;
                     continue;
                 }
                 bytes += cost_bytes;
             }
             reads.extend(fragments.into_iter().map(|(drive, fragment)| Read {
-                stray: at,
+                stray: position,
                 is_header_enough: stray.is_doomed,
                 location: location.clone(),
                 drive,
@@ -114,8 +114,8 @@ impl ReadBack {
                 break;
             }
         }
-        for at in read_all(mover, reads).await? {
-            is_replaced[at] = false;
+        for position in read_all(mover, reads).await? {
+            is_replaced[position] = false;
         }
         for (_, location) in placements.into_iter().filter(|it| is_replaced[it.0]) {
             self.intact
@@ -147,13 +147,13 @@ impl<'a> Replacement<'a> {
         for current in here.iter().copied() {
             let placement = &current.blob.placement;
             if placement.generation == stray.generation
-                && let Some(&home) = placement.drives.get(usize::from(stray.index.0))
+                && let Some(&placed_drive) = placement.drives.get(usize::from(stray.index.0))
             {
                 let has_debt = current.owed.iter().any(|debt| debt.index == stray.index);
-                return match home {
-                    Some(home) if home == drive => Self::Unneeded,
-                    Some(home) if !has_debt && readable.contains(&home) => {
-                        Self::Fragment(&current.blob, home)
+                return match placed_drive {
+                    Some(placed_drive) if placed_drive == drive => Self::Unneeded,
+                    Some(placed_drive) if !has_debt && readable.contains(&placed_drive) => {
+                        Self::Fragment(&current.blob, placed_drive)
                     }
                     _ => Self::Unavailable,
                 };

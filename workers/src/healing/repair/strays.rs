@@ -20,7 +20,7 @@ use crate::placement::moves::Mover;
 use crate::worker::WorkError;
 
 /// Maximum strays per step.
-const STRAYS: usize = 128;
+const STRAYS_PER_STEP: usize = 128;
 /// Bytes that one step reads back: a few seconds of one disk, and far less while repairs are
 /// waiting.
 const READ_BACK_BYTES: u64 = 512 << 20;
@@ -95,14 +95,19 @@ impl StrayPass {
             self.read_back.forget_before(after.blob);
         }
         let (began, metadata) = (Instant::now(), &step.mover.metadata);
-        let page = metadata.stray_page(drive, after.as_ref(), STRAYS, step.cutoff.sooner_ms());
+        let page = metadata.stray_page(
+            drive,
+            after.as_ref(),
+            STRAYS_PER_STEP,
+            step.cutoff.sooner_ms(),
+        );
         let page = page.await?;
         self.scan_took += began.elapsed();
         let due = page.strays.as_slice();
         if due.is_empty() {
             return Ok(self.cursors.is_empty());
         }
-        match self.sweep_around_damage(step, drive, due).await {
+        match self.sweep_skipping_corrupt(step, drive, due).await {
             Ok(Some(checked)) if checked < due.len() || !page.is_last => {
                 let last = due[checked - 1].fragment.clone();
                 self.cursors.insert((Some(last), drive));
@@ -126,7 +131,7 @@ impl StrayPass {
     }
 
     /// Calls [`Self::sweep`], and retries with fewer strays if a blob's rows are corrupt.
-    async fn sweep_around_damage(
+    async fn sweep_skipping_corrupt(
         &mut self,
         step: &StrayStep<'_>,
         drive: DriveId,
@@ -183,10 +188,11 @@ async fn delete(
     let (mover, metadata) = (step.mover, &step.mover.metadata);
     let mut doomed = Vec::new();
     if !surplus.is_empty() {
-        let verdicts = metadata.judge_strays(drive, mark, surplus.clone(), step.cutoff.sooner_ms());
-        let judged = std::iter::zip(surplus, verdicts.await?);
+        let decisions =
+            metadata.judge_strays(drive, mark, surplus.clone(), step.cutoff.sooner_ms());
+        let decided = std::iter::zip(surplus, decisions.await?);
         doomed.extend(
-            judged.filter_map(|(it, verdict)| (verdict == StrayVerdict::Doomed).then_some(it)),
+            decided.filter_map(|(it, decision)| (decision == StrayVerdict::Doomed).then_some(it)),
         );
     }
     interrupted.retain(|stray| !doomed.contains(stray));
@@ -195,15 +201,15 @@ async fn delete(
         return Ok(());
     }
     let doomed = doomed.into_iter().map(|it| (drive, it)).collect::<Vec<_>>();
-    let gone = mover
+    let deleted = mover
         .blobs
         .under(metadata.term()?)
         .delete(doomed)
         .await
         .gone;
-    if !gone.is_empty() {
-        let gone = gone.into_iter().map(|(_, fragment)| fragment);
-        metadata.forget_strays(drive, gone.collect()).await?;
+    if !deleted.is_empty() {
+        let deleted = deleted.into_iter().map(|(_, fragment)| fragment);
+        metadata.forget_strays(drive, deleted.collect()).await?;
     }
     Ok(())
 }
@@ -237,8 +243,8 @@ async fn blocking_a_repair(
             continue;
         }
         let mut present = 0;
-        for (home, other) in placed.blob.fragments() {
-            if !has_debt(other.index) && mover.store.stat(home, &other).await.is_ok() {
+        for (placed_drive, other) in placed.blob.fragments() {
+            if !has_debt(other.index) && mover.store.stat(placed_drive, &other).await.is_ok() {
                 present += 1;
             }
         }

@@ -164,11 +164,11 @@ fn rests_and_pages_without_debts_postpone_the_next_start_of_a_round() {
         ..Outcome::default()
     };
     round.count_step(second, 10, &[Outcome::default()]);
-    assert_eq!(round.in_vain, Duration::ZERO);
+    assert_eq!(round.wasted_time, Duration::ZERO);
     round.count_step(second, 10, &[blocked, Outcome::default()]);
-    assert_eq!(round.in_vain, 5 * second);
+    assert_eq!(round.wasted_time, 5 * second);
     round.count_step(second, 50, &[]);
-    assert_eq!(round.in_vain, 7 * second);
+    assert_eq!(round.wasted_time, 7 * second);
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 /// The result of hashing an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Hashed {
+pub(crate) enum HashOutcome {
     /// All comparable hashes match.
     Same {
         /// Number of bytes read.
@@ -35,7 +35,7 @@ pub(crate) struct Content {
     uid: Uuid,
     size: u64,
     etag: String,
-    is_of_parts: bool,
+    is_multipart: bool,
 }
 
 impl Content {
@@ -44,7 +44,7 @@ impl Content {
             uid: version.uid,
             size: version.size,
             etag: version.etag.clone(),
-            is_of_parts: version.parts.is_some(),
+            is_multipart: version.parts.is_some(),
         }
     }
 
@@ -53,7 +53,7 @@ impl Content {
             uid: version.uid,
             size: version.size,
             etag: version.etag.clone(),
-            is_of_parts: version.parts.is_some(),
+            is_multipart: version.parts.is_some(),
         }
     }
 }
@@ -65,7 +65,7 @@ pub(crate) struct Reader<'r> {
 }
 
 /// The reason why reading an object stopped.
-pub(crate) enum Stopped {
+pub(crate) enum ReadError {
     /// A metadata query failed.
     Metadata(MetadataError),
     /// The data could not be read.
@@ -74,13 +74,13 @@ pub(crate) enum Stopped {
     Sealed,
 }
 
-impl From<MetadataError> for Stopped {
+impl From<MetadataError> for ReadError {
     fn from(error: MetadataError) -> Self {
         Self::Metadata(error)
     }
 }
 
-impl From<GetError> for Stopped {
+impl From<GetError> for ReadError {
     fn from(error: GetError) -> Self {
         Self::Bytes(error.to_string())
     }
@@ -92,32 +92,41 @@ impl Reader<'_> {
         &self,
         version: &Content,
         attributes: &Attributes,
-    ) -> Result<Hashed, MetadataError> {
-        let plan = Plan::of(version, attributes);
-        if !plan.compares() {
-            return Ok(Hashed::Nothing);
+    ) -> Result<HashOutcome, MetadataError> {
+        let stored_hashes = StoredHashes::of(version, attributes);
+        if !stored_hashes.has_any() {
+            return Ok(HashOutcome::Nothing);
         }
-        match self.compare(version, &plan).await {
-            Ok(wrong) if wrong.is_empty() => Ok(Hashed::Same {
+        match self.compare(version, &stored_hashes).await {
+            Ok(problems) if problems.is_empty() => Ok(HashOutcome::Same {
                 bytes: version.size,
             }),
-            Ok(wrong) => Ok(Hashed::Other(wrong)),
+            Ok(problems) => Ok(HashOutcome::Other(problems)),
             // Corrupt rows are a finding about this version, not a failure of the verification.
-            Err(Stopped::Metadata(MetadataError::Corrupt(why))) => Ok(Hashed::Unreadable(why)),
+            Err(ReadError::Metadata(MetadataError::Corrupt(why))) => {
+                Ok(HashOutcome::Unreadable(why))
+            }
             // The version was lost with a region that an operator gave up, and is already listed as
             // lost.
-            Err(Stopped::Metadata(MetadataError::Lost)) => Ok(Hashed::Nothing),
-            Err(Stopped::Metadata(error)) => Err(error),
-            Err(Stopped::Bytes(why)) => Ok(Hashed::Unreadable(why)),
-            Err(Stopped::Sealed) => Ok(Hashed::Encrypted),
+            Err(ReadError::Metadata(MetadataError::Lost)) => Ok(HashOutcome::Nothing),
+            Err(ReadError::Metadata(error)) => Err(error),
+            Err(ReadError::Bytes(why)) => Ok(HashOutcome::Unreadable(why)),
+            Err(ReadError::Sealed) => Ok(HashOutcome::Encrypted),
         }
     }
 
-    async fn compare(&self, version: &Content, plan: &Plan<'_>) -> Result<Vec<String>, Stopped> {
-        let mut wrong = Vec::new();
-        let mut whole = Hashes::new(plan.whole_md5.is_some(), plan.whole_checksum);
-        let mut of_parts = OfParts::new(plan);
-        if version.is_of_parts {
+    async fn compare(
+        &self,
+        version: &Content,
+        stored_hashes: &StoredHashes<'_>,
+    ) -> Result<Vec<String>, ReadError> {
+        let mut problems = Vec::new();
+        let mut whole = Hashes::new(
+            stored_hashes.whole_md5.is_some(),
+            stored_hashes.whole_checksum,
+        );
+        let mut part_hashes = PartHashes::new(stored_hashes);
+        if version.is_multipart {
             let mut after = 0;
             loop {
                 let page = self
@@ -127,7 +136,7 @@ impl Reader<'_> {
                 let Some(last) = page.last() else { break };
                 after = last.part_number;
                 for part in &page {
-                    self.read_part(version, part, &mut whole, &mut of_parts, &mut wrong)
+                    self.read_part(version, part, &mut whole, &mut part_hashes, &mut problems)
                         .await?;
                 }
             }
@@ -139,15 +148,20 @@ impl Reader<'_> {
         let whole = whole.finish();
         compare_md5(
             "its bytes",
-            plan.whole_md5,
+            stored_hashes.whole_md5,
             whole.md5.as_deref(),
-            &mut wrong,
+            &mut problems,
         );
-        if let Some(stored) = plan.whole_checksum {
-            compare_checksum("its bytes", stored, whole.checksum.as_deref(), &mut wrong);
+        if let Some(stored) = stored_hashes.whole_checksum {
+            compare_checksum(
+                "its bytes",
+                stored,
+                whole.checksum.as_deref(),
+                &mut problems,
+            );
         }
-        of_parts.compare(plan, &mut wrong);
-        Ok(wrong)
+        part_hashes.compare(stored_hashes, &mut problems);
+        Ok(problems)
     }
 
     async fn read_part(
@@ -155,19 +169,19 @@ impl Reader<'_> {
         version: &Content,
         part: &ObjectPart,
         whole: &mut Hashes,
-        of_parts: &mut OfParts,
-        wrong: &mut Vec<String>,
-    ) -> Result<(), Stopped> {
+        part_hashes: &mut PartHashes,
+        problems: &mut Vec<String>,
+    ) -> Result<(), ReadError> {
         let stored = part.checksum.as_ref().filter(|stored| !stored.composite);
-        let mut hashes = Hashes::new(of_parts.md5.is_some(), stored);
+        let mut hashes = Hashes::new(part_hashes.md5.is_some(), stored);
         let range = part.start..part.start + part.size;
         self.read(version, range, whole, &mut hashes).await?;
-        let done = hashes.finish();
+        let digests = hashes.finish();
         if let Some(stored) = stored {
-            let what = format!("part {}", part.part_number);
-            compare_checksum(&what, stored, done.checksum.as_deref(), wrong);
+            let subject = format!("part {}", part.part_number);
+            compare_checksum(&subject, stored, digests.checksum.as_deref(), problems);
         }
-        of_parts.add(&done);
+        part_hashes.add(&digests);
         Ok(())
     }
 
@@ -178,19 +192,19 @@ impl Reader<'_> {
         range: Range<u64>,
         whole: &mut Hashes,
         part: &mut Hashes,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ReadError> {
         let mut at = range.start;
         while at < range.end {
             // Query one window at a time, because an object of many small slices has many rows.
             let window = at..range.end.min(at + WINDOW);
             for slice in self.metadata.slices(version.uid, window.clone()).await? {
                 if slice.seal.is_some() {
-                    return Err(Stopped::Sealed);
+                    return Err(ReadError::Sealed);
                 }
                 let from = window.start.max(slice.start);
                 let to = window.end.min(slice.start + slice.len);
                 if from != at || to <= from {
-                    return Err(Stopped::Bytes(format!("no slice covers byte {at}")));
+                    return Err(ReadError::Bytes(format!("no slice covers byte {at}")));
                 }
                 let skip = slice.blob_offset + (from - slice.start);
                 let mut stream = self.blobs.get(slice.blob, skip..skip + (to - from));
@@ -202,7 +216,7 @@ impl Reader<'_> {
                 }
             }
             if at != window.end {
-                return Err(Stopped::Bytes(format!("no slice covers byte {at}")));
+                return Err(ReadError::Bytes(format!("no slice covers byte {at}")));
             }
         }
         Ok(())
@@ -210,7 +224,7 @@ impl Reader<'_> {
 }
 
 /// The stored hashes that can be compared.
-struct Plan<'v> {
+struct StoredHashes<'v> {
     /// The ETag, if it is the MD5 of the data.
     whole_md5: Option<&'v str>,
     /// The checksum, if it covers the entire data.
@@ -221,7 +235,7 @@ struct Plan<'v> {
     parts_checksum: Option<&'v StoredChecksum>,
 }
 
-impl<'v> Plan<'v> {
+impl<'v> StoredHashes<'v> {
     fn of(version: &'v Content, attributes: &'v Attributes) -> Self {
         // The ETag of an object encrypted with a customer key can be checked only with that key.
         // This includes an empty object, which has no encrypted blob that would reveal the
@@ -242,12 +256,12 @@ impl<'v> Plan<'v> {
         Self {
             whole_md5: is_hex(etag).then_some(etag),
             whole_checksum: checksum.filter(|stored| !stored.composite),
-            parts_md5: (counted && version.is_of_parts).then_some(etag),
-            parts_checksum: checksum.filter(|stored| stored.composite && version.is_of_parts),
+            parts_md5: (counted && version.is_multipart).then_some(etag),
+            parts_checksum: checksum.filter(|stored| stored.composite && version.is_multipart),
         }
     }
 
-    const fn compares(&self) -> bool {
+    const fn has_any(&self) -> bool {
         self.whole_md5.is_some()
             || self.whole_checksum.is_some()
             || self.parts_md5.is_some()
@@ -256,7 +270,7 @@ impl<'v> Plan<'v> {
 }
 
 /// The hashes over the parts' hashes.
-struct OfParts {
+struct PartHashes {
     count: u64,
     md5: Option<Md5>,
     checksum: Option<Hasher>,
@@ -264,44 +278,44 @@ struct OfParts {
     is_partial: bool,
 }
 
-impl OfParts {
-    fn new(plan: &Plan<'_>) -> Self {
+impl PartHashes {
+    fn new(stored_hashes: &StoredHashes<'_>) -> Self {
         Self {
             count: 0,
-            md5: plan.parts_md5.map(|_| Md5::new()),
-            checksum: plan
+            md5: stored_hashes.parts_md5.map(|_| Md5::new()),
+            checksum: stored_hashes
                 .parts_checksum
                 .and_then(|stored| Hasher::by_name(&stored.algorithm)),
             is_partial: false,
         }
     }
 
-    fn add(&mut self, part: &Done) {
+    fn add(&mut self, part: &Digests) {
         self.count += 1;
-        if let (Some(of_parts), Some(md5)) = (&mut self.md5, &part.md5) {
-            of_parts.update(md5);
+        if let (Some(part_hashes), Some(md5)) = (&mut self.md5, &part.md5) {
+            part_hashes.update(md5);
         }
         match (&mut self.checksum, &part.checksum) {
-            (Some(of_parts), Some(checksum)) => of_parts.update(checksum),
+            (Some(part_hashes), Some(checksum)) => part_hashes.update(checksum),
             (Some(_), None) => self.is_partial = true,
             _ => {}
         }
     }
 
-    fn compare(self, plan: &Plan<'_>, wrong: &mut Vec<String>) {
-        if let (Some(stored), Some(md5)) = (plan.parts_md5, self.md5) {
+    fn compare(self, stored_hashes: &StoredHashes<'_>, problems: &mut Vec<String>) {
+        if let (Some(stored), Some(md5)) = (stored_hashes.parts_md5, self.md5) {
             let found = format!("{}-{}", hex::encode(md5.finalize()), self.count);
             if found != stored {
-                wrong.push(format!("its parts have ETag {found}, not {stored}"));
+                problems.push(format!("its parts have ETag {found}, not {stored}"));
             }
         }
-        if let (Some(stored), Some(sum)) = (plan.parts_checksum, self.checksum)
+        if let (Some(stored), Some(sum)) = (stored_hashes.parts_checksum, self.checksum)
             && !self.is_partial
         {
             let digest = sum.finish();
             let expected = stored.value.split('-').next().unwrap_or_default();
             if base64(&digest) != expected {
-                wrong.push(format!(
+                problems.push(format!(
                     "its parts' checksums have {} {}, not {expected}",
                     stored.algorithm,
                     base64(&digest)
@@ -319,7 +333,7 @@ struct Hashes {
 }
 
 /// The finished digests of one range of bytes.
-struct Done {
+struct Digests {
     md5: Option<Vec<u8>>,
     checksum: Option<Vec<u8>>,
 }
@@ -341,34 +355,39 @@ impl Hashes {
         }
     }
 
-    fn finish(self) -> Done {
-        Done {
+    fn finish(self) -> Digests {
+        Digests {
             md5: self.md5.map(|md5| md5.finalize().to_vec()),
             checksum: self.checksum.map(Hasher::finish),
         }
     }
 }
 
-fn compare_md5(what: &str, stored: Option<&str>, found: Option<&[u8]>, wrong: &mut Vec<String>) {
+fn compare_md5(
+    subject: &str,
+    stored: Option<&str>,
+    found: Option<&[u8]>,
+    problems: &mut Vec<String>,
+) {
     if let (Some(stored), Some(found)) = (stored, found)
         && !hex::encode(found).eq_ignore_ascii_case(stored)
     {
         let found = hex::encode(found);
-        wrong.push(format!("{what} have MD5 {found}, not {stored}"));
+        problems.push(format!("{subject} have MD5 {found}, not {stored}"));
     }
 }
 
 fn compare_checksum(
-    what: &str,
+    subject: &str,
     stored: &StoredChecksum,
     found: Option<&[u8]>,
-    wrong: &mut Vec<String>,
+    problems: &mut Vec<String>,
 ) {
     if let Some(found) = found
         && base64(found) != stored.value
     {
-        wrong.push(format!(
-            "{what} have {} {}, not {}",
+        problems.push(format!(
+            "{subject} have {} {}, not {}",
             stored.algorithm,
             base64(found),
             stored.value

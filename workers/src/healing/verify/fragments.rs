@@ -23,7 +23,7 @@ use holdfast_types::{
 
 use super::judge::{self, Held, Judgement, Seen, Severity};
 use super::progress::Phase;
-use super::{OWNERS, Run, VerifyError, concerned, record};
+use super::{OWNERS, Run, VerifyError, affected, record};
 use crate::healing::file_check::FileCheck;
 
 /// The position in the listing of one drive's fragments.
@@ -33,13 +33,13 @@ struct Cursor {
 }
 
 /// The fragments that a page expects on each drive, including those of deleted blobs.
-type Wanted = HashSet<(DriveId, FragmentId)>;
+type ExpectedFragments = HashSet<(DriveId, FragmentId)>;
 
 impl Run<'_> {
     /// Checks all blobs and all fragments.
     pub(super) async fn fragments(&mut self, total: u64) -> Result<(), VerifyError> {
         self.watch.begin(Phase::Fragments, total);
-        let drives = self.of.store.drives();
+        let drives = self.verifier.store.drives();
         let mut cursors: Vec<Cursor> = drives
             .iter()
             .filter(|drive| drive.state.readable())
@@ -52,19 +52,19 @@ impl Run<'_> {
         self.check_files(FileCheck::of(drives)).await?;
         let mut after = None;
         loop {
-            self.go_on().await?;
-            let page = self.of.metadata.audit_blobs(after, PAGE).await?;
-            let has = self.list(&mut cursors, &page, after).await?;
+            self.checkpoint().await?;
+            let page = self.verifier.metadata.audit_blobs(after, PAGE).await?;
+            let listings = self.list(&mut cursors, &page, after).await?;
             self.report.looked.blobs += page.blobs.len() as u64;
             for blob in &page.blobs {
-                let held = self.look(blob, &has).await;
+                let held = self.fragment_states(blob, &listings).await;
                 self.report.looked.fragments += held.len() as u64;
-                let judged = judge::judge(blob, &held);
-                if !judged.is_empty() {
-                    self.suspect(blob.blob, judged).await?;
+                let problems = judge::judge(blob, &held);
+                if !problems.is_empty() {
+                    self.recheck_and_report(blob.blob, problems).await?;
                 }
                 self.watch.change(|progress| progress.done += 1);
-                self.go_on().await?;
+                self.checkpoint().await?;
             }
             match page.end {
                 Some(end) => after = Some(end),
@@ -75,13 +75,13 @@ impl Run<'_> {
 
     async fn check_files(&mut self, mut check: FileCheck) -> Result<(), VerifyError> {
         while check.drives_left() > 0 {
-            for drive in check.step(&*self.of.store).await {
+            for drive in check.step(&*self.verifier.store).await {
                 let why = format!(
                     "the folders of drive {drive} could not be checked: verify again when it is online"
                 );
                 self.report.skip(Invariant::I6, &why);
             }
-            self.go_on().await?;
+            self.checkpoint().await?;
         }
         Ok(())
     }
@@ -93,13 +93,13 @@ impl Run<'_> {
         cursors: &mut [Cursor],
         page: &BlobPage,
         page_after: Option<BlobId>,
-    ) -> Result<Lists, VerifyError> {
-        let wanted = wanted(page, &self.of.region);
-        let mut lists = Lists::default();
+    ) -> Result<Listings, VerifyError> {
+        let expected = expected(page, &self.verifier.region);
+        let mut lists = Listings::default();
         for cursor in cursors {
             loop {
                 let after = cursor.after.as_ref();
-                let listed = match self.of.store.list(cursor.drive, after, LIST).await {
+                let listed = match self.verifier.store.list(cursor.drive, after, LIST).await {
                     Ok(listed) => listed,
                     Err(error) => {
                         lists.unreadable.insert(cursor.drive, error.to_string());
@@ -119,13 +119,13 @@ impl Run<'_> {
                         continue;
                     }
                     let key = (cursor.drive, fragment);
-                    if wanted.contains(&key) {
+                    if expected.contains(&key) {
                         lists.has.insert(key);
                     } else {
-                        self.unplaced(key.0, &key.1).await?;
+                        self.check_unplaced(key.0, &key.1).await?;
                     }
                 }
-                self.go_on().await?;
+                self.checkpoint().await?;
                 if is_end {
                     lists.listed.insert(cursor.drive);
                     break;
@@ -136,12 +136,12 @@ impl Run<'_> {
     }
 
     /// Returns the state of each fragment of a blob's current placement.
-    async fn look(&self, blob: &BlobAudit, has: &Lists) -> Vec<Held> {
+    async fn fragment_states(&self, blob: &BlobAudit, listings: &Listings) -> Vec<Held> {
         let Some((placement, layout)) = judge::current(blob).filter(|_| blob.len > 0) else {
             return Vec::new();
         };
-        let place = Placement {
-            region: self.of.region.clone(),
+        let current = Placement {
+            region: self.verifier.region.clone(),
             generation: placement.generation,
             layout,
             drives: placement.drives.iter().map(|named| named.drive()).collect(),
@@ -149,7 +149,7 @@ impl Run<'_> {
         let location = BlobLocation {
             blob: blob.blob,
             len: blob.len,
-            placement: place,
+            placement: current,
         };
         let fragments: Vec<(DriveId, FragmentId)> = location.fragments().collect();
         stream::iter(fragments)
@@ -157,22 +157,25 @@ impl Run<'_> {
                 let location = &location;
                 async move {
                     let index = id.index;
-                    let seen = match has.of(drive, &id) {
-                        Listed::Yes if self.report.depth == Depth::Quick && has.ask.is_none() => {
+                    let seen = match listings.of(drive, &id) {
+                        Listed::Yes
+                            if self.report.depth == Depth::Quick
+                                && listings.individual_drives.is_none() =>
+                        {
                             Seen::Good
                         }
-                        Listed::Yes => self.open(location, drive, &id).await,
+                        Listed::Yes => self.check_fragment(location, drive, &id).await,
                         Listed::No => Seen::Missing,
                         Listed::Unknown(why) => Seen::Unreadable(why),
                     };
                     // A fragment that is recorded as damaged appears intact unless its blocks are
                     // read.
-                    let is_owed = blob
+                    let has_debt = blob
                         .debts
                         .iter()
                         .any(|debt| debt.generation == placement.generation && debt.index == index);
                     let seen = match seen {
-                        Seen::Good if is_owed && self.report.depth != Depth::Deep => {
+                        Seen::Good if has_debt && self.report.depth != Depth::Deep => {
                             Seen::Bad("recorded as damaged and waiting for repair".to_owned())
                         }
                         seen => seen,
@@ -180,84 +183,91 @@ impl Run<'_> {
                     Held { index, drive, seen }
                 }
             })
-            .buffered(AT_ONCE)
+            .buffered(CONCURRENT_OPENS)
             .collect()
             .await
     }
 
     /// Checks a fragment's header, and in a deep verification also its blocks.
-    async fn open(&self, location: &BlobLocation, drive: DriveId, id: &FragmentId) -> Seen {
+    async fn check_fragment(
+        &self,
+        location: &BlobLocation,
+        drive: DriveId,
+        id: &FragmentId,
+    ) -> Seen {
         let header = FragmentHeader {
             id: id.clone(),
             layout: location.placement.layout,
             blob_len: location.len,
         };
-        match self.of.store.stat(drive, id).await {
+        match self.verifier.store.stat(drive, id).await {
             Ok(found) if found != header => {
                 return Seen::Bad("it has a different layout or length".to_owned());
             }
             Ok(_) => {}
-            Err(error) => return seen(error),
+            Err(error) => return state_from_error(error),
         }
         if self.report.depth != Depth::Deep {
             return Seen::Good;
         }
         match self
-            .of
+            .verifier
             .blobs
             .check_fragment(location, id.index, drive)
             .await
         {
             FragmentCheck::Good => Seen::Good,
             FragmentCheck::Missing => Seen::Missing,
-            FragmentCheck::Corrupt(what) => Seen::Bad(what),
+            FragmentCheck::Corrupt(message) => Seen::Bad(message),
             FragmentCheck::Unreadable(why) => Seen::Unreadable(why),
         }
     }
 
     /// Reports a blob that appears to have a problem. On a live store, rechecks its current state
     /// first.
-    async fn suspect(
+    async fn recheck_and_report(
         &mut self,
         blob: BlobId,
-        mut judged: Vec<Judgement>,
+        mut problems: Vec<Judgement>,
     ) -> Result<(), VerifyError> {
-        if self.of.is_live {
+        if self.verifier.is_live {
             let mut debts = Vec::new();
             for pause in RECHECKS {
-                let Some(now) = self.of.metadata.audit_blob(blob).await? else {
+                let Some(now) = self.verifier.metadata.audit_blob(blob).await? else {
                     return Ok(());
                 };
-                let held = self.look(&now, &Lists::ask(&self.of.store.drives())).await;
-                judged = judge::judge(&now, &held);
-                debts = record::new_debts(&now, &held, &self.of.region);
-                let is_broken = judged
+                let held = self
+                    .fragment_states(&now, &Listings::individual(&self.verifier.store.drives()))
+                    .await;
+                problems = judge::judge(&now, &held);
+                debts = record::new_debts(&now, &held, &self.verifier.region);
+                let is_broken = problems
                     .iter()
-                    .any(|judgement| judgement.severity == Severity::Broken);
-                if !is_broken || !self.may_wait(pause).await {
+                    .any(|problem| problem.severity == Severity::Broken);
+                if !is_broken || !self.wait_for_recheck(pause).await {
                     break;
                 }
             }
-            if !judged.is_empty() {
+            if !problems.is_empty() {
                 self.record_debts(debts).await;
             }
         }
-        let objects = match judged.iter().find(|judgement| self.has_room(judgement)) {
-            Some(_) => self.concerned(blob).await?,
+        let objects = match problems.iter().find(|problem| self.has_room(problem)) {
+            Some(_) => self.affected(blob).await?,
             None => Vec::new(),
         };
-        let is_lost = |judgement: &Judgement| {
-            (judgement.invariant, judgement.severity) == (Invariant::I1, Severity::Broken)
+        let is_lost = |problem: &Judgement| {
+            (problem.invariant, problem.severity) == (Invariant::I1, Severity::Broken)
         };
-        if judged.iter().any(is_lost) {
-            let now_ms = self.of.clock.now_ms();
-            let metadata = &self.of.metadata;
+        if problems.iter().any(is_lost) {
+            let now_ms = self.verifier.clock.now_ms();
+            let metadata = &self.verifier.metadata;
             let locked = metadata.audit_locked_owners(blob, now_ms, OWNERS).await?;
             if !locked.is_empty() {
                 let finding = Finding {
                     invariant: Invariant::I17,
                     what: "a locked version can't be read".to_owned(),
-                    objects: locked.iter().map(concerned).collect(),
+                    objects: locked.iter().map(affected).collect(),
                     blob: Some(blob.to_string()),
                     drive: None,
                     fragment: None,
@@ -265,39 +275,43 @@ impl Run<'_> {
                 self.add(Severity::Broken, finding);
             }
         }
-        for judgement in judged {
-            let fragment = judgement
+        for problem in problems {
+            let fragment = problem
                 .generation_index
                 .map(|(generation, index)| FragmentId {
                     blob,
-                    region: self.of.region.clone(),
+                    region: self.verifier.region.clone(),
                     generation,
                     index,
                 });
             let finding = Finding {
-                invariant: judgement.invariant,
-                what: judgement.what,
+                invariant: problem.invariant,
+                what: problem.what,
                 objects: objects.clone(),
                 blob: Some(blob.to_string()),
-                drive: judgement.drive.map(|drive| drive.to_string()),
+                drive: problem.drive.map(|drive| drive.to_string()),
                 fragment: fragment.map(|fragment| fragment.to_string()),
             };
-            self.add(judgement.severity, finding);
+            self.add(problem.severity, finding);
         }
         Ok(())
     }
 
-    fn has_room(&self, judgement: &Judgement) -> bool {
-        let findings = match judgement.severity {
+    fn has_room(&self, problem: &Judgement) -> bool {
+        let findings = match problem.severity {
             Severity::Broken => &self.report.broken,
             Severity::Degraded => &self.report.degraded,
         };
-        findings.has_room(judgement.invariant)
+        findings.has_room(problem.invariant)
     }
 
     /// Checks a fragment that the page's placements do not name on this drive.
-    async fn unplaced(&mut self, drive: DriveId, fragment: &FragmentId) -> Result<(), VerifyError> {
-        if fragment.region != self.of.region {
+    async fn check_unplaced(
+        &mut self,
+        drive: DriveId,
+        fragment: &FragmentId,
+    ) -> Result<(), VerifyError> {
+        if fragment.region != self.verifier.region {
             return Ok(());
         }
         self.report.looked.unplaced_fragments += 1;
@@ -305,24 +319,24 @@ impl Run<'_> {
             self.report.looked.unreconciled += 1;
             return Ok(());
         }
-        let now_ms = self.of.clock.now_ms();
+        let now_ms = self.verifier.clock.now_ms();
         let made_ms = fragment.blob.made_ms().unwrap_or(0);
-        if made_ms.saturating_add(self.of.grace_ms) > now_ms {
+        if made_ms.saturating_add(self.verifier.grace_ms) > now_ms {
             self.report.looked.young_unplaced += 1;
             return Ok(());
         }
-        let mut found = self.of.metadata.audit_found(drive, fragment).await?;
-        if self.of.is_live {
+        let mut found = self.verifier.metadata.audit_found(drive, fragment).await?;
+        if self.verifier.is_live {
             for pause in RECHECKS {
-                let is_gone = matches!(
-                    self.of.store.stat(drive, fragment).await,
+                let was_deleted = matches!(
+                    self.verifier.store.stat(drive, fragment).await,
                     Err(StoreError::NotFound { .. } | StoreError::Unavailable { .. })
                 );
-                if is_gone {
+                if was_deleted {
                     return Ok(());
                 }
-                found = self.of.metadata.audit_found(drive, fragment).await?;
-                if is_known(&found, drive) || !self.may_wait(pause).await {
+                found = self.verifier.metadata.audit_found(drive, fragment).await?;
+                if is_known(&found, drive) || !self.wait_for_recheck(pause).await {
                     break;
                 }
             }
@@ -331,7 +345,7 @@ impl Run<'_> {
             self.report.looked.known_unplaced += 1;
             return Ok(());
         }
-        let (invariant, what) = match (found.state.as_deref(), found.placed) {
+        let (invariant, message) = match (found.state.as_deref(), found.placed) {
             (Some("live"), Some(named)) => {
                 let other = match named.drive() {
                     Some(other) => format!("drive {other}"),
@@ -357,7 +371,7 @@ impl Run<'_> {
             ),
         };
         let objects = if self.report.broken.has_room(invariant) {
-            self.concerned(fragment.blob).await?
+            self.affected(fragment.blob).await?
         } else {
             Vec::new()
         };
@@ -365,7 +379,7 @@ impl Run<'_> {
             Severity::Broken,
             Finding {
                 invariant,
-                what: format!("orphan fragment: {what}"),
+                what: format!("orphan fragment: {message}"),
                 objects,
                 blob: Some(fragment.blob.to_string()),
                 drive: Some(drive.to_string()),
@@ -382,8 +396,8 @@ fn is_known(found: &holdfast_metadata::repair::audit::FragmentAudit, drive: Driv
         || found.placed.and_then(|named| named.drive()) == Some(drive)
 }
 
-fn wanted(page: &BlobPage, region: &holdfast_types::Region) -> Wanted {
-    let mut wanted = Wanted::new();
+fn expected_fragments(page: &BlobPage, region: &holdfast_types::Region) -> ExpectedFragments {
+    let mut expected = ExpectedFragments::new();
     for blob in &page.blobs {
         for placement in &blob.placements {
             for (index, named) in (0u8..).zip(placement.drives.iter().take(MAX_WIDTH)) {
@@ -394,34 +408,34 @@ fn wanted(page: &BlobPage, region: &holdfast_types::Region) -> Wanted {
                     generation: placement.generation,
                     index: FragmentIndex(index),
                 };
-                wanted.insert((drive, id));
+                expected.insert((drive, id));
             }
         }
     }
-    wanted
+    expected
 }
 
-fn seen(error: StoreError) -> Seen {
+fn state_from_error(error: StoreError) -> Seen {
     match error {
         StoreError::NotFound { .. } => Seen::Missing,
         StoreError::Corrupt {
             found: Some(other), ..
         } => Seen::Another(*other),
-        StoreError::Corrupt { what, .. } => Seen::Bad(what),
+        StoreError::Corrupt { what: message, .. } => Seen::Bad(message),
         other => Seen::Unreadable(other.to_string()),
     }
 }
 
 /// The drives' listings for one page.
 #[derive(Default)]
-struct Lists {
+struct Listings {
     has: HashSet<(DriveId, FragmentId)>,
     /// Drives whose listing of the page is complete.
     listed: HashSet<DriveId>,
     unreadable: HashMap<DriveId, String>,
     /// If set, fragments are looked up individually. Holds each drive, with the reason if it is
     /// unreadable.
-    ask: Option<BTreeMap<DriveId, Result<(), String>>>,
+    individual_drives: Option<BTreeMap<DriveId, Result<(), String>>>,
 }
 
 enum Listed {
@@ -430,22 +444,22 @@ enum Listed {
     Unknown(String),
 }
 
-impl Lists {
+impl Listings {
     /// Returns a value without listings, so that every fragment is looked up individually.
-    fn ask(drives: &[Drive]) -> Self {
+    fn individual(drives: &[Drive]) -> Self {
         let state = |drive: &Drive| match drive.state.readable() {
             true => Ok(()),
             false => Err(format!("it is {}", drive.state)),
         };
         Self {
-            ask: Some(drives.iter().map(|d| (d.id, state(d))).collect()),
+            individual_drives: Some(drives.iter().map(|d| (d.id, state(d))).collect()),
             ..Self::default()
         }
     }
 
     fn of(&self, drive: DriveId, id: &FragmentId) -> Listed {
-        if let Some(ask) = &self.ask {
-            return match ask.get(&drive) {
+        if let Some(drives) = &self.individual_drives {
+            return match drives.get(&drive) {
                 Some(Ok(())) => Listed::Yes,
                 Some(Err(why)) => Listed::Unknown(why.clone()),
                 None => Listed::Unknown("the drive does not belong to this store".to_owned()),
@@ -467,7 +481,7 @@ const PAGE: usize = 500;
 /// Fragments per list request.
 const LIST: usize = 1000;
 /// Number of fragments opened concurrently.
-const AT_ONCE: usize = 8;
+const CONCURRENT_OPENS: usize = 8;
 /// The maximum number of fragments in a placement.
 const MAX_WIDTH: usize = Layout::MAX_K as usize + Layout::MAX_M as usize;
 /// Pauses between the rechecks of a suspected problem.

@@ -17,33 +17,33 @@ impl Run<'_> {
         if self.report.depth == Depth::Quick {
             return Ok(());
         }
-        let mut found: Vec<(DriveId, JournalCheck)> = Vec::new();
-        for shelf in (self.of.journal)() {
+        let mut checks: Vec<(DriveId, JournalCheck)> = Vec::new();
+        for shelf in (self.verifier.journal)() {
             let drive = shelf.drive();
             // An unreadable drive is already reported in the list of drives.
             if let Some(check) = self.read(shelf).await {
-                found.push((drive, check));
+                checks.push((drive, check));
             }
-            self.go_on().await?;
+            self.checkpoint().await?;
         }
-        let is_whole = |check: &JournalCheck| check.has_image && check.damaged.is_empty();
-        let severity = match found.iter().any(|(_, check)| is_whole(check)) {
+        let is_intact = |check: &JournalCheck| check.has_image && check.damaged.is_empty();
+        let severity = match checks.iter().any(|(_, check)| is_intact(check)) {
             true => Severity::Degraded,
             false => Severity::Broken,
         };
-        let remedy = match self.of.is_live {
+        let remedy = match self.verifier.is_live {
             true => "the server is replacing it",
             false => "the next start replaces it",
         };
-        for (drive, check) in found {
-            if self.of.is_live && !check.damaged.is_empty() {
+        for (drive, check) in checks {
+            if self.verifier.is_live && !check.damaged.is_empty() {
                 let damage = check.damaged.join("; ");
-                self.of.metadata.report_journal_damage(drive, damage);
+                self.verifier.metadata.report_journal_damage(drive, damage);
             }
-            for what in check.damaged {
+            for damage_text in check.damaged {
                 let finding = Finding {
                     invariant: Invariant::Journal,
-                    what: format!("{what} ({remedy})"),
+                    what: format!("{damage_text} ({remedy})"),
                     objects: Vec::new(),
                     blob: None,
                     drive: Some(drive.to_string()),
@@ -56,7 +56,7 @@ impl Run<'_> {
     }
 
     async fn read(&self, shelf: Arc<dyn FileStore>) -> Option<JournalCheck> {
-        let (pace, until_dropped) = match self.of.is_live {
+        let (pace, until_dropped) = match self.verifier.is_live {
             true => {
                 let (pace, guard) = CheckPace::beside_requests();
                 (pace, Some(guard))
@@ -64,11 +64,11 @@ impl Run<'_> {
             false => (CheckPace::default(), None),
         };
         let reading = tokio::task::spawn_blocking(move || check(&*shelf, &pace).ok());
-        let found = tokio::select! {
-            found = reading => found.ok().flatten(),
+        let checks = tokio::select! {
+            checks = reading => checks.ok().flatten(),
             () = self.stop.cancelled() => None,
         };
         drop(until_dropped);
-        found
+        checks
     }
 }

@@ -58,7 +58,11 @@ impl Run<'_> {
     /// mentions the failure.
     pub(super) async fn record_debts(&mut self, debts: Vec<Debt>) {
         if !debts.is_empty()
-            && let Err(error) = self.of.metadata.report_debts(ReportDebts { debts }).await
+            && let Err(error) = self
+                .verifier
+                .metadata
+                .report_debts(ReportDebts { debts })
+                .await
         {
             self.record_error = Some(error);
         }
@@ -71,7 +75,7 @@ impl Run<'_> {
             count: of_rows + self.wrong_hashes,
             depth: self.report.depth,
         };
-        let saved = result.save(&self.of.metadata).await;
+        let saved = result.save(&self.verifier.metadata).await;
         if let Some(error) = self.record_error.take().or(saved.err()) {
             let why = format!(
                 "some results did not reach repair and the status ({error}): verify again when \

@@ -7,7 +7,7 @@ use holdfast_metadata::repair::audit::{ChangeAudit, OwnerName, Totals, UsageAudi
 use holdfast_model::verification::{AffectedObject, Invariant};
 
 use super::progress::Phase;
-use super::{Run, VerifyError, concerned};
+use super::{Run, VerifyError, affected};
 use crate::cleanup::change_log::CHANGE_LOG_BOUNDS;
 
 /// Number of versions that one statement sums in a large bucket.
@@ -27,8 +27,8 @@ impl Run<'_> {
     async fn ownerless_slices(&mut self) -> Result<(), VerifyError> {
         let mut after = None;
         loop {
-            self.go_on().await?;
-            let metadata = &self.of.metadata;
+            self.checkpoint().await?;
+            let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_ownerless_slices(after, PAGE).await?;
             for (owner, blob) in found {
                 let what = format!("a reference to blob {blob} has the missing owner {owner}");
@@ -44,8 +44,8 @@ impl Run<'_> {
     async fn ownerless_parts(&mut self) -> Result<(), VerifyError> {
         let mut after = None;
         loop {
-            self.go_on().await?;
-            let metadata = &self.of.metadata;
+            self.checkpoint().await?;
+            let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_ownerless_parts(after, PAGE).await?;
             for owner in found {
                 let what = format!("parts belong to the missing version {owner}");
@@ -61,8 +61,8 @@ impl Run<'_> {
     async fn parts(&mut self) -> Result<(), VerifyError> {
         let mut after = None;
         loop {
-            self.go_on().await?;
-            let metadata = &self.of.metadata;
+            self.checkpoint().await?;
+            let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_bad_parts(after, PAGE).await?;
             for part in found {
                 let state = part.state.as_deref().unwrap_or("missing");
@@ -89,8 +89,8 @@ impl Run<'_> {
     async fn totals(&mut self) -> Result<(), VerifyError> {
         let mut after = BucketId(i64::MIN);
         loop {
-            self.go_on().await?;
-            let Some(mut usage) = self.of.metadata.audit_usage(after, 1).await?.pop() else {
+            self.checkpoint().await?;
+            let Some(mut usage) = self.verifier.metadata.audit_usage(after, 1).await?.pop() else {
                 return Ok(());
             };
             after = usage.bucket;
@@ -129,8 +129,8 @@ impl Run<'_> {
     async fn count_in_pages(&mut self, usage: &UsageAudit) -> Result<Totals, VerifyError> {
         let (mut versions, mut bytes, mut next) = (0, 0, Some(Vec::new()));
         while let Some(after) = next {
-            self.go_on().await?;
-            let metadata = &self.of.metadata;
+            self.checkpoint().await?;
+            let metadata = &self.verifier.metadata;
             let page = metadata
                 .audit_usage_page(usage.bucket, &after, SUMMED_AT_ONCE)
                 .await?;
@@ -145,15 +145,15 @@ impl Run<'_> {
 
     async fn is_unchanged(&mut self, usage: &UsageAudit) -> Result<bool, VerifyError> {
         let before = BucketId(usage.bucket.0 - 1);
-        let now = self.of.metadata.audit_usage(before, 1).await?.pop();
+        let now = self.verifier.metadata.audit_usage(before, 1).await?.pop();
         Ok(now.is_some_and(|now| now.bucket == usage.bucket && now.told == usage.told))
     }
 
     async fn change_log(&mut self) -> Result<(), VerifyError> {
         let mut after = 0;
         loop {
-            self.go_on().await?;
-            let page = self.of.metadata.audit_changes(after, PAGE).await?;
+            self.checkpoint().await?;
+            let page = self.verifier.metadata.audit_changes(after, PAGE).await?;
             self.report.looked.changes += page.rows;
             for change in page.bad {
                 self.change(&change);
@@ -201,7 +201,7 @@ impl Run<'_> {
     /// Checks the limits on the queues in the metadata, and on the memory buffers of a live
     /// process.
     pub(super) async fn limits(&mut self) -> Result<(), VerifyError> {
-        let queues = self.of.metadata.audit_limits(CHANGE_LOG_BOUNDS, PAGE);
+        let queues = self.verifier.metadata.audit_limits(CHANGE_LOG_BOUNDS, PAGE);
         for queue in queues.await? {
             let what = format!(
                 "{}: {} rows, above the limit of {}",
@@ -209,7 +209,7 @@ impl Run<'_> {
             );
             self.rows_finding(Invariant::I21, what, None);
         }
-        if !self.of.is_live {
+        if !self.verifier.is_live {
             self.report.skip(
                 Invariant::I21,
                 "no server is running, so only the queues in the metadata were checked, not \
@@ -217,7 +217,7 @@ impl Run<'_> {
             );
             return Ok(());
         }
-        for what in too_much_memory(self.of.blobs.memory_use()) {
+        for what in too_much_memory(self.verifier.blobs.memory_use()) {
             self.rows_finding(Invariant::I21, what, None);
         }
         Ok(())
@@ -225,7 +225,7 @@ impl Run<'_> {
 }
 
 fn whom(change: &ChangeAudit) -> AffectedObject {
-    concerned(&OwnerName {
+    affected(&OwnerName {
         bucket: None,
         key: change.key.clone(),
         version_id: Some(change.version_id.clone()),

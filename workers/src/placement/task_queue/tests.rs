@@ -30,12 +30,12 @@ fn helper(world: &World) -> MoveWorker {
 /// Returns a queue that has repaired four of eight damaged blobs, and posted a task with the
 /// others.
 async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> TaskQueue {
-    let mut crew = TaskQueue::new(
+    let mut task_queue = TaskQueue::new(
         mover(world, world.take_lease(MOVING).await),
         "repair",
         Kind::Repair,
     );
-    crew.is_shared = true;
+    task_queue.is_shared = true;
     for number in 0..8 {
         let blob = world.put(&format!("film {number}")).await;
         let location = world.metadata.placement(blob, Generation(0)).await;
@@ -58,15 +58,15 @@ async fn crew_with_a_posted_task(world: &World, damage: DebtKind) -> TaskQueue {
             .report_debts(ReportDebts { debts })
             .await
             .unwrap();
-        crew.push(Job::new(location, Vec::new()));
+        task_queue.push(Job::new(location, Vec::new()));
     }
-    assert_eq!(written(&mut crew).await, 4);
-    assert_eq!((crew.posted.len(), debts(world).await), (1, 4));
-    crew
+    assert_eq!(written(&mut task_queue).await, 4);
+    assert_eq!((task_queue.posted.len(), debts(world).await), (1, 4));
+    task_queue
 }
 
-async fn written(crew: &mut TaskQueue) -> u64 {
-    let outcomes = crew.step().await.unwrap();
+async fn written(task_queue: &mut TaskQueue) -> u64 {
+    let outcomes = task_queue.step().await.unwrap();
     assert!(outcomes.iter().all(|it| it.blocked == 0), "{outcomes:?}");
     outcomes.iter().map(Outcome::written).sum()
 }
@@ -78,21 +78,21 @@ async fn debts(world: &World) -> usize {
 #[tokio::test]
 async fn a_helper_repairs_a_task_and_the_holder_counts_it() {
     let world = World::new().await;
-    let mut crew = crew_with_a_posted_task(&world, DebtKind::Missing).await;
+    let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Missing).await;
     let mut helper = helper(&world);
     assert_eq!(helper.work().await.unwrap(), Progress::Busy);
     assert_eq!(debts(&world).await, 0);
     assert_eq!(helper.work().await.unwrap(), Progress::Idle);
-    assert_eq!(written(&mut crew).await, 4);
-    assert!(crew.is_idle());
+    assert_eq!(written(&mut task_queue).await, 4);
+    assert!(task_queue.is_idle());
 }
 
 #[tokio::test]
 async fn without_a_helper_the_holder_takes_the_task_back() {
     let world = World::new().await;
-    let mut crew = crew_with_a_posted_task(&world, DebtKind::Missing).await;
-    assert_eq!(written(&mut crew).await, 4);
-    assert!(crew.is_idle() && world.metadata.claim_task().await.unwrap().is_none());
+    let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Missing).await;
+    assert_eq!(written(&mut task_queue).await, 4);
+    assert!(task_queue.is_idle() && world.metadata.claim_task().await.unwrap().is_none());
     assert_eq!(debts(&world).await, 0);
 }
 
@@ -100,14 +100,14 @@ async fn without_a_helper_the_holder_takes_the_task_back() {
 #[tokio::test]
 async fn a_helper_deletes_nothing_and_leaves_such_jobs_to_the_holder() {
     let world = World::new().await;
-    let mut crew = crew_with_a_posted_task(&world, DebtKind::Corrupt).await;
+    let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Corrupt).await;
     helper(&world).work().await.unwrap();
     for debt in world.metadata.debts(None, 100).await.unwrap() {
         let stat = world.store.stat(debt.drive.unwrap(), &debt.fragment).await;
         assert!(stat.is_ok(), "the corrupt fragment is still there");
     }
     assert_eq!(debts(&world).await, 4);
-    assert_eq!(written(&mut crew).await, 4);
+    assert_eq!(written(&mut task_queue).await, 4);
     assert_eq!(debts(&world).await, 0);
 }
 
@@ -115,15 +115,19 @@ async fn a_helper_deletes_nothing_and_leaves_such_jobs_to_the_holder() {
 async fn a_frozen_helper_changes_nothing_once_its_task_is_taken_back_or_the_lease_has_moved() {
     for has_lease_moved in [false, true] {
         let world = World::new().await;
-        let mut crew = crew_with_a_posted_task(&world, DebtKind::Missing).await;
+        let mut task_queue = crew_with_a_posted_task(&world, DebtKind::Missing).await;
         let claimed = world.metadata.claim_task().await.unwrap().unwrap();
-        assert_eq!(written(&mut crew).await, 0, "a claimed task is left alone");
+        assert_eq!(
+            written(&mut task_queue).await,
+            0,
+            "a claimed task is left alone"
+        );
         if has_lease_moved {
             world.take_lease(MOVING).await;
         } else {
             world.clock.advance_ms(CLAIM_MS + 1);
-            crew.collect(&mut Vec::new()).await.unwrap();
-            assert_eq!(crew.returned.len(), 4);
+            task_queue.collect(&mut Vec::new()).await.unwrap();
+            assert_eq!(task_queue.returned.len(), 4);
         }
         let frozen = mover(&world, world.metadata.under(&claimed.fence));
         let task = serde_json::from_str(&claimed.jobs).unwrap();

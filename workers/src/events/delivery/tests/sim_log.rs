@@ -77,7 +77,7 @@ impl Log for SimLog {
         self.0.reply(fails, ()).await
     }
 
-    async fn put_aside(&self, letter: DeadLetter) -> Result<(), MetadataError> {
+    async fn store_dead_letter(&self, letter: DeadLetter) -> Result<(), MetadataError> {
         let fails = self.0.metadata().await?;
         {
             let mut inner = self.0.lock();
@@ -88,7 +88,7 @@ impl Log for SimLog {
         self.0.reply(fails, ()).await
     }
 
-    async fn asked_letter(
+    async fn next_requested_letter(
         &self,
         after: ChangeCursor,
     ) -> Result<Option<DeadLetterRetry>, MetadataError> {

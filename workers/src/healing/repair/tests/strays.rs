@@ -63,8 +63,8 @@ async fn an_old_copy_goes_early_only_from_a_drive_that_is_low_on_space() {
     let (world, grace) = (World::new().await, Duration::from_millis(HOUR_MS));
     let (strays, new) = moved(&world, 1).await;
     let stays = async || {
-        let haste = SweepPolicy::new(world.blobs.clone(), grace);
-        rounds(&mut repairer(&world).0.with_sweep_policy(haste)).await;
+        let sweep_policy = SweepPolicy::new(world.blobs.clone(), grace);
+        rounds(&mut repairer(&world).0.with_sweep_policy(sweep_policy)).await;
         is_there(&world, &strays[0])
     };
     world.store.set_free_bytes(strays[0].drive, 1);
