@@ -1,12 +1,13 @@
-//! Copies pending blobs into a region: see [`holdfast_metadata::regions`].
+//! The worker that copies blobs from other regions into its own. A write records a *pending copy*
+//! for each region that lacks its blob: see [`holdfast_metadata::regions`].
 //!
 //! The destination region pulls each blob. The bytes that objects use cross the link once and are
 //! encoded at the destination. If the worker is killed at any point, the pending copy remains in
-//! the database, and the fragments already written are recorded as strays.
+//! the database, and the fragments already written are deleted later.
 //!
-//! Each source region has its own [lanes](lane), so a slow, throttled or offline source delays no
-//! other. One worker of the region holds the lease and [offers] the other workers the copies that
-//! exceed its own bandwidth.
+//! Each source region has its own [lanes](lane) (queues with their own concurrency limits), so a
+//! slow, throttled or offline source delays no other. One worker of the region holds the lease and
+//! [offers] the other workers the copies that exceed its own bandwidth.
 
 mod backfill;
 mod batch;
@@ -102,7 +103,7 @@ impl Copier {
         }
     }
 
-    /// Sets how often the worker polls for pins and read reports.
+    /// Sets how often the worker polls for pinned prefixes and for the gateways' reports of reads.
     #[must_use]
     pub const fn with_demand_interval(mut self, interval: Duration) -> Self {
         self.demand.interval = Some(interval);

@@ -4,7 +4,10 @@
 //! A step is never cancelled: on shutdown, the runner lets each worker finish its current step. A
 //! panic counts as an ordinary failure and is retried, because a repair worker that silently ended
 //! would be worse than the defect. A worker that may run in only one process at a time starts no
-//! step without its lease.
+//! step without its *lease*, a time-limited right that is recorded in the metadata.
+//!
+//! A worker's *pace* is the share of the time that it may work, and *orders* are an operator's
+//! settings for pace and pause.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;

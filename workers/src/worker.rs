@@ -4,6 +4,9 @@
 //! The state of the work is in the metadata and on the drives, never in the worker, so a restarted
 //! worker finds what is left to do. The idea is Garage's: one trait for all background work, so
 //! that one loop throttles it and one table shows it.
+//!
+//! A worker that changes anything runs in one process at a time, under a *lease*. The runner
+//! *fences* its metadata handle, so that the database rejects its writes once the lease is lost.
 
 use std::time::Duration;
 

@@ -1,14 +1,16 @@
 //! Drains drives: moves all fragments off the drives that an operator wants to remove.
 //!
-//! There are two kinds of pass over the placement sets of the draining drives. A *count* finds what
-//! those drives still hold, and a *move* gives each such fragment another drive (`moves.rs`). All
-//! state is in the metadata: which drives are draining, and the placements that still name them. So
-//! after a crash at any point, the next pass finds the rest.
+//! There are two kinds of pass over the draining drives' *placement sets* (groups of blobs on the
+//! same drives). A *count* finds what those drives still hold, and a *move* gives each such
+//! fragment another drive (`moves.rs`). All state is in the metadata: which drives are draining,
+//! and the placements that still name them. So after a crash at any point, the next pass finds the
+//! rest.
 //!
 //! A drive is *drained* when a complete count found nothing. It is counted again periodically,
 //! because a write that chose the drive earlier may commit late.
 //!
-//! Once a fragment on an unreadable drive has a debt, only the repair rebuilds it.
+//! Once a fragment on an unreadable drive has a *debt* (a row that queues its repair), only the
+//! repair rebuilds it.
 //!
 //! Progress is saved in the metadata every few seconds, for processes that do not have the lease.
 

@@ -1,10 +1,14 @@
 //! Repairs and moves fragments of live blobs in batches. The steps are: plan, reserve, write, read
 //! back, and *settle* (update the placements).
 //!
-//! Each target is recorded as a stray (an orphan) before its first byte is written. One transaction
-//! then puts the targets into the placements, if those are unchanged since they were read. The old
-//! fragment stays as a stray until the grace period is over and the new one has been read again. So
-//! after a crash between any two steps, each placement names drives that have its fragments.
+//! A *placement* records which drive holds each fragment of a blob, and a *debt* is a row that
+//! queues a fragment for repair.
+//!
+//! Each target is recorded as a *stray* (a fragment to delete unless a placement names it) before
+//! its first byte is written. One transaction then puts the targets into the placements, if those
+//! are unchanged since they were read. The old fragment stays as a stray until the grace period is
+//! over and the new one has been read again. So after a crash between any two steps, each placement
+//! names drives that have its fragments.
 
 mod chunks;
 mod old_copy;
@@ -62,9 +66,9 @@ pub(crate) struct Task {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Style {
     pub(crate) kind: Kind,
-    /// The percentage of the time that a process works on such tasks.
+    /// The percentage of the time that a process works on such tasks. It rests for the remainder.
     pub(crate) pace_percent: u8,
-    /// See [`Blobs::yielding`].
+    /// How long a rebuild rests, as a multiple of the time that it worked. See [`Blobs::yielding`].
     pub(crate) rest_factor: u32,
 }
 

@@ -1,10 +1,10 @@
 //! Moves fragments to drives that hold less than their share, and moves no more than necessary.
 //!
 //! New blobs go where there is free space, so drives even out by themselves, but after a drive is
-//! added that would take too long. A *count* pass feeds all placement sets to a [`DriveUsage`]. If
-//! a drive is far from its share, a *move* pass feeds them to the resulting [`BalancePlan`] and
-//! carries out its moves. In a large cluster the plan decides on whole sets, and only the members
-//! of those that move are read.
+//! added that would take too long. A *count* pass feeds all *placement sets* (groups of blobs on
+//! the same drives) to a [`DriveUsage`]. If a drive is far from its share, a *move* pass feeds them
+//! to the resulting [`BalancePlan`] and carries out its moves. In a large cluster the plan decides
+//! on whole sets, and only the members of those that move are read.
 //!
 //! All state is in the metadata, so after a crash at any point the next count finds what is left.
 //! Rebalancing pauses while repairs are pending.
@@ -81,7 +81,8 @@ struct Counting {
     bytes: u64,
 }
 
-/// The plan's moves, decided a chunk at a time.
+/// The plan's moves. They are decided for a *chunk* at a time: a run of blobs of one set that move
+/// together.
 struct Decisions {
     plan: BalancePlan,
     /// Bytes of a chunk on each of its drives. With 0, each blob is decided separately.

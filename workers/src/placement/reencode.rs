@@ -6,17 +6,18 @@
 //! then every version of every key.
 //!
 //! A blob is moved if its layout or drive class differs from the policy's for its key, storage
-//! class and size. It is read and written as a new generation of its placement, which becomes
-//! current once it is durable (`reencode_blob.rs`). Reads and writes continue meanwhile. A blob that several
-//! objects share is moved once per job, when the first of its hottest owners is reached
-//! (`target.rs`). For that, each placement records the job that created it. With several regions,
-//! each region's worker handles its own placements.
+//! class and size. It is read and written as a new *generation* of its *placement* (the record of
+//! its layout and drives), which becomes current once it is durable (`reencode_blob.rs`). Reads and
+//! writes continue meanwhile. A blob that several objects share is moved once per job, when the
+//! scan reaches the first of those objects with the hottest storage class (`target.rs`). For that,
+//! each placement records the job that created it. With several regions, each region's worker
+//! handles its own placements.
 //!
 //! Too few drives or a busy store only delay the job. An unreadable blob is counted, reported and
 //! skipped.
 //!
 //! Between the steps of a job, the same worker moves the blobs whose storage class has changed, or
-//! that have too little redundancy for one of their owners (`checks.rs`, `scan.rs`).
+//! that have too little redundancy for one of the objects that share them (`checks.rs`, `scan.rs`).
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};

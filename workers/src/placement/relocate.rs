@@ -1,7 +1,8 @@
 //! The worker behind drain, rebalance and spread.
 //!
-//! A [`Planner`] decides when a [`MovePass`] over the placement sets is due, and its [`MovePlan`] decides which
-//! fragments go where. The [`TaskQueue`] moves them.
+//! A [`Planner`] decides when a [`MovePass`] over the *placement sets* (groups of blobs on the same
+//! drives) is due, and its [`MovePlan`] decides which fragments go where. The [`TaskQueue`] moves
+//! them.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! Writes a blob as a new generation, for a re-encode or for a copy from another region.
+//! Writes a blob as a new *generation* (a fresh set of fragments that can't be confused with the
+//! old ones), for a re-encode or for a copy from another region.
 //!
-//! The target drives are reserved before the first byte is written, and the generation is committed once it is durable
-//! on its write quorum. A failed attempt abandons the reservation, so its fragments are deleted as strays.
+//! The target drives are reserved before the first byte is written, and the generation is committed
+//! once it is durable on its write quorum. A failed attempt abandons the reservation, and the
+//! repair worker later deletes its fragments.
 
 use async_trait::async_trait;
 use holdfast_erasure::{PutSpec, Receipt};
@@ -27,12 +29,18 @@ pub(crate) enum End {
 /// The steps of rewriting a blob `B`, with an outcome of type `O`.
 #[async_trait]
 pub(crate) trait Rewrite<B: Sync, O: Send>: Sync {
+    /// Records the target drives in the metadata, and returns the new generation.
     async fn reserve(&self, blob: &B, targets: Targets) -> Result<Begun>;
+    /// Writes the fragments. An error is the outcome of the entire rewrite.
     async fn write(&self, blob: &B, spec: PutSpec, drives: &Drives) -> Result<Receipt, O>;
+    /// Makes the new placement current.
     async fn commit(&self, blob: &B, to: Placement, debts: Debts) -> Result<SwitchOutcome>;
+    /// Releases the reservation of a generation that will not be committed.
     async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()>;
+    /// Converts the end of the rewrite to the implementor's result.
     async fn outcome(&self, blob: &B, end: End) -> Result<O>;
 
+    /// Runs all steps in order.
     async fn rewrite(&self, blob: &B, mut spec: PutSpec, drives: &Drives) -> Result<O> {
         let targets: Targets = ((0..).map(FragmentIndex).zip(drives))
             .filter_map(|(index, drive)| Some((index, (*drive)?)))

@@ -1,10 +1,10 @@
 //! Moves the fragments of misplaced blobs, which occupy fewer zones or nodes than they could.
 //!
 //! A blob is misplaced if it was written or repaired while a zone was offline, or written by a
-//! gateway that did not yet know a new zone. The census counts such blobs. This worker then finds
-//! their placement sets and moves fragments to better drives ([`Spread`]). It keeps no state across
-//! a crash, because the placements show what is left to do. While no blob is misplaced, it reads
-//! nothing.
+//! gateway that did not yet know a new zone. The *census* (`healing/census.rs`) counts such blobs
+//! periodically. This worker then finds their *placement sets* (groups of blobs on the same drives)
+//! and moves fragments to better drives ([`Spread`]). It keeps no state across a crash, because the
+//! placements show what is left to do. While no blob is misplaced, it reads nothing.
 
 use std::sync::Arc;
 use std::time::Duration;

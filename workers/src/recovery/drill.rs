@@ -1,4 +1,6 @@
-//! The worker that runs a [drill](holdfast_metadata::recovery::drill) of its region's journal, each week and on request.
+//! The worker that runs a [*drill*](holdfast_metadata::recovery::drill), each week and on request.
+//! A drill rebuilds a key range of the metadata from the journal on the region's drives, and
+//! compares it with the live database.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -140,8 +142,8 @@ impl Worker for DrillWorker {
                 if self.has_failed_once =>
             {
                 tracing::error!("the recovery drill failed: {error}");
-                // The next journal chain starts from a copy of the database, so the next drill
-                // passes even if the database is the damaged side.
+                // The journal then restarts from a copy of the database, so the next drill passes
+                // even if the database is the damaged side.
                 if matches!(error, DrillError::LostRows(_)) && !self.metadata.is_embedded() {
                     self.metadata.note_lost_rows().await?;
                 }

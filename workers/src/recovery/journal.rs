@@ -1,9 +1,9 @@
-//! Stores the journal of PostgreSQL ([`holdfast_metadata::recovery::row_journal`]), a continuous metadata
-//! backup, on the drives of one region.
+//! Stores the journal of PostgreSQL ([`holdfast_metadata::recovery::row_journal`]), a continuous
+//! metadata backup, on the drives of one region.
 //!
-//! `writer` stores a *segment* of changes every two seconds, `upkeep` repairs and trims the files,
-//! and `holders` chooses their drives. Consecutive segments form a *chain*. A *walk* copies all
-//! tables into the chain, so that older segments become unnecessary.
+//! `writer` stores a *segment* of changes every two seconds, `maintenance` repairs and trims the
+//! files, and `holders` chooses their drives. Consecutive segments form a *chain*. A *walk* copies
+//! all tables into the chain, so that older segments become unnecessary.
 
 mod holders;
 mod maintenance;
@@ -32,7 +32,7 @@ pub struct JournalDrives {
     pub drives: Arc<dyn FragmentStore>,
     /// The drives' journal files.
     pub files: Arc<dyn JournalStore>,
-    /// The drives' marks, which reveal a rolled-back database.
+    /// The drives' marks: counters that reveal a rolled-back database.
     pub marks: Option<crate::Marks>,
 }
 

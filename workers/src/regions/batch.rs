@@ -1,5 +1,6 @@
-//! Group commit: copies that begin or settle at the same time share a transaction, and small blobs
-//! share a read.
+//! Group commit for copies between regions. Each copy has a *begin* transaction, which reserves its
+//! drives, and a *settle* transaction, which commits its placement. Copies that begin or settle at
+//! the same time share a transaction, and small blobs share a read.
 //!
 //! With a remote database, thousands of copies are in flight and still need only a few connections.
 //! No request waits for a batch to fill: a batch contains the requests that arrived while earlier

@@ -1,8 +1,12 @@
-//! Copies one blob to this region: chooses drives, records them, reads the source, writes the
-//! fragments and commits the placement.
+//! Copies one blob from another region to this one: chooses drives, records them, reads the source,
+//! writes the fragments and commits the placement.
 //!
 //! Recording the drives takes five round trips to the database, so a large blob is read ahead
 //! meanwhile. Nothing is written before the drives are recorded.
+//!
+//! One process of the region holds the *lease* for copying, and others may help it. A *term* is one
+//! uninterrupted period of holding the lease. A *lane* limits the concurrent copies from one source
+//! region.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -46,7 +50,7 @@ pub(super) enum Copied {
     Needless,
     /// The attempt failed for this reason and will be retried.
     Not(String),
-    /// Like `Not`, but bytes had already crossed the link.
+    /// Like `Failed`, but bytes had already crossed the link.
     Discarded(String),
     /// The worker lost its lease or was paused for too long. This does not count as a failure of
     /// the copy.

@@ -2,8 +2,11 @@
 //! [`holdfast_metadata::regions::demand`].
 //!
 //! It sums the gateways' read reports, evicts the coldest copies to free space, and queues the
-//! blobs that were read often enough or are [pinned](pins). The transfers then copy them like any
-//! other blob. A restart loses only the read counts.
+//! blobs that were read often enough or are [pinned](pins) by an operator. The transfers then copy
+//! them like any other blob. A restart loses only the read counts.
+//!
+//! A *full copy* is a regular, permanent copy in another region, and a *victim* is a copy on demand
+//! that is chosen for eviction. Each policy has a *budget* of bytes for copies on demand.
 
 mod heat;
 mod pins;

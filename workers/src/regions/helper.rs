@@ -1,9 +1,11 @@
 //! The worker that runs the copies that another process of its region [offers](super::offers).
 //!
-//! It claims tasks while its own lanes need work, so each worker takes as much as its bandwidth
-//! allows. Its transactions run under the lease holder's term. They don't lock the task's row, so
-//! the copies of all tasks can share transactions. If a task is withdrawn, two workers may attempt
-//! the same blob. Each writes its own generation, and only one can settle.
+//! That process holds the lease for copying, and posts *tasks* (batches of copies) in the metadata.
+//! This worker claims tasks while its own *lanes* (the queues for each source region) need work, so
+//! each worker takes as much as its bandwidth allows. Its transactions are valid only while that
+//! process keeps its lease. They don't lock the task's row, so the copies of all tasks can share
+//! transactions. If a task is withdrawn, two workers may attempt the same blob. Each writes
+//! separate fragments, and only one can commit.
 
 use std::collections::BTreeMap;
 use std::fmt;

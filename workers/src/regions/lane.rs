@@ -1,14 +1,17 @@
 //! Limits how many copies run concurrently. Each source region has two lanes (queues with their own
 //! limits): one for small blobs and one for large blobs.
 //!
-//! A copy is *admitted* from its begin transaction to its settle transaction. A small copy spends
-//! most of that time waiting for the database and holds no data, so a lane admits several seconds
-//! of data at the [measured rate](DeliveryRate). Fewer copies may *transfer* at once, which bounds
-//! memory and requests to the nodes. [`Blobs`] bounds the bytes in flight on the link, for all
-//! reads together.
+//! A copy is *admitted* from the transaction that reserves its drives to the one that commits it. A
+//! small copy spends most of that time waiting for the database and holds no data, so a lane admits
+//! several seconds of data at the [measured rate](DeliveryRate). Fewer copies may *transfer* at
+//! once, which bounds memory and requests to the nodes. [`Blobs`] bounds the bytes in flight on the
+//! link, for all reads together.
 //!
-//! One copy of each [`Turn`] can always run, so that a backfill of huge blobs never blocks new
-//! writes.
+//! A [`Turn`] is a copy's priority class: awaited by a request, a new write, or an older object.
+//! One copy of each can always run, so that a backfill of huge blobs never blocks new writes.
+//!
+//! *Helpers* are the region's other worker processes. The *spool* is the region's cache of blocks
+//! that were recently read from other regions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -176,7 +179,7 @@ impl Lane {
     }
 
     /// An additional check to [`Lane::has_room`], for a copy that must leave capacity for the blobs
-    /// of safe points.
+    /// that a safe point (a fully replicated snapshot) is waiting for.
     pub(super) fn has_spare_room(&self, turn: Turn) -> bool {
         let load = self.load.lock();
         let is_guaranteed = load.admitted[turn as usize] == 0 || load.count() < MIN_ADMITTED;

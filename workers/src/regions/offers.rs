@@ -1,9 +1,10 @@
 //! Tracks the copies that the lease holder has offered to the other workers of its region (ADR 18).
 //!
-//! The holder offers only copies that its own lanes can't admit, and withdraws a task that is not
-//! claimed soon. Tasks are posted and collected in the background, because each transaction with a
-//! remote database takes half a second. An unclaimed task therefore delays its copies by seconds,
-//! so a region's only worker offers nothing.
+//! An offer is posted in the metadata as a *task*, which another worker (a *helper*) claims. The
+//! holder offers only copies that its own *lanes* (queues for each source region) can't admit, and
+//! withdraws a task that is not claimed soon. Tasks are posted and collected in the background,
+//! because each transaction with a remote database takes half a second. An unclaimed task therefore
+//! delays its copies by seconds, so a region's only worker offers nothing.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -57,8 +58,8 @@ pub(super) struct Offers {
     waiting: Vec<u64>,
     /// Number of tasks claimed by helpers as of the last exchange.
     claimed: usize,
-    /// The term in which the task table was last seen empty. Earlier terms and lost responses can
-    /// leave tasks behind.
+    /// The lease term in which the task table was last seen empty. Earlier terms and lost responses
+    /// can leave tasks behind.
     clean_in: Option<u64>,
     alone_until: Option<Instant>,
     is_only_worker: bool,

@@ -1,5 +1,5 @@
-//! Lets an operator pause the copies. Running copies wait at their current offset, so no byte
-//! crosses the link twice.
+//! Lets an operator pause the copies between regions. Running copies wait at their current offset,
+//! so no byte crosses the link twice.
 
 use std::time::Duration;
 

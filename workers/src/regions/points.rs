@@ -1,9 +1,9 @@
-//! Finds the blobs that the next safe points need, in buckets whose backlog exceeds what their
-//! lanes admit.
+//! Finds the blobs that the next safe points need, in buckets with a backlog of copies.
 //!
-//! Copying oldest first would also copy the versions that were replaced before the cut, so the safe
-//! point would lag as far as the backlog. Each query takes several round trips, so the queries run
-//! in the background.
+//! A *safe point* is the newest snapshot of a bucket of which a region has every object. Copying
+//! oldest first would also copy the versions that were replaced before the next snapshot, so the
+//! safe point would lag as far as the backlog. Each query takes several round trips, so the queries
+//! run in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

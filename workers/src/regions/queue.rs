@@ -1,11 +1,13 @@
-//! Decides which blob each lane copies next.
+//! Decides which blob each lane copies next. A *lane* runs the small or the large copies from one
+//! source region.
 //!
-//! Buckets are served round-robin. Each bucket has three lists, in order of priority: blobs that a
-//! request is waiting for, new writes, and older objects. Every lane reads every list with its own
-//! cursors and keeps only its own blobs, so a full lane blocks no other. Lanes at the same position
-//! share a page.
+//! Buckets are served round-robin. Each bucket has three lists of pending copies (one for each
+//! [`Turn`]), in order of priority: blobs that a request is waiting for, new writes, and older
+//! objects. Every lane reads every list with its own cursors and keeps only its own blobs, so a
+//! full lane blocks no other. Lanes at the same position share a page.
 //!
-//! Among a bucket's writes, those that its next safe point [waits for](super::points) come first.
+//! Among a bucket's writes, those that its next *safe point* (a snapshot that the region has
+//! completely) [waits for](super::points) come first.
 //!
 //! The head cursor only moves forward and finds new pending copies. Every few seconds a retry
 //! cursor rescans the rows behind the head. It finds failed copies, blobs that have changed lanes,

@@ -1,8 +1,11 @@
 //! The worker that maintains a safe point of each replicated bucket in each of its regions. A safe
 //! point is the newest snapshot of which a region has every object.
 //!
-//! `metadata/src/snapshots/safe_points.rs` has the rules. This worker adds the facts that the
-//! database lacks: which regions are offline, and which pools are full.
+//! `metadata/src/snapshots/safe_points.rs` has the rules. A point begins as a *cut* (a consistent
+//! state of the bucket), is *arriving* while its blobs are copied, and replaces the previous point
+//! when it is complete. A point keeps overwritten data, so it is *dropped* if that blocks writes.
+//! This worker adds the facts that the database lacks: which regions are offline, and which pools
+//! are full.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

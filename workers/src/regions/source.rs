@@ -4,6 +4,9 @@
 //! reachable again. The fragments being written stay open meanwhile. Every block is verified on its
 //! drive and on the wire. The complete blob is compared with its upload checksum before the stream
 //! ends, and thus before any fragment is committed.
+//!
+//! A *helper* is a worker process that copies for the holder of the lease. The *spool* is the
+//! region's cache of blocks that were recently read from other regions.
 
 use std::pin::Pin;
 use std::time::Duration;

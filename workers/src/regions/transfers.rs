@@ -1,4 +1,9 @@
-//! Runs the copies: starts them as their lanes have capacity, and collects their results.
+//! Runs a region's pending copies: starts them as their lanes have capacity, and collects their
+//! results.
+//!
+//! A *lane* limits the concurrent copies from one source region. Copies that exceed it are
+//! *offered* to the region's other worker processes (*helpers*). Blobs that a *safe point* (a fully
+//! replicated snapshot) is waiting for come first.
 
 use std::collections::HashSet;
 use std::sync::Arc;

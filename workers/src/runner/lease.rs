@@ -9,6 +9,9 @@
 //!
 //! Only one process at a time uses the embedded database, so its leases are never waited for and
 //! rarely renewed.
+//!
+//! A *term* is one uninterrupted period of holding a lease, numbered by its *generation*. A *fence*
+//! ties a metadata handle to a term, so that the database rejects its writes afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

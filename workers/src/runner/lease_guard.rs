@@ -1,5 +1,8 @@
 //! Manages a worker's lease for the runner: acquires it before a step, fences the worker's metadata
 //! changes with it, and renews it in the background.
+//!
+//! A *term* is one uninterrupted period of holding the lease. A *fence* ties a metadata handle to a
+//! term, so that the database rejects its writes afterwards.
 
 use std::time::Duration;
 
@@ -155,8 +158,8 @@ pub(super) async fn lost(tenure: Option<&LeaseGuard>) {
     }
 }
 
-/// Renews the leases of this process until cancelled, and picks up orders that operators gave
-/// through other processes.
+/// Renews the leases of this process until cancelled, and picks up the pace and pause settings that
+/// operators gave through other processes.
 pub(super) async fn keep(leases: Leases, table: WorkerTable) {
     loop {
         tokio::time::sleep(leases.renew_every()).await;

@@ -1,7 +1,8 @@
 //! The status of the workers as shown to operators, and the settings that operators gave them.
 //!
-//! Orders (pace and pause) are kept by worker name and outlive the workers. They also apply to a
-//! worker that starts later under the same name, such as the scrub of a newly added drive.
+//! These *orders* are a pause and a *pace*, the share of the time that a worker may work. They are
+//! kept by worker name and outlive the workers. They also apply to a worker that starts later under
+//! the same name, such as the scrub of a newly added drive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Validates one blob, given its rows and the observed state of its fragments. Does no I/O.
+//!
+//! A *placement* records which drive holds each fragment of the blob, and each re-encode creates
+//! one with a higher *generation*. A *debt* is a row that queues a fragment for repair. The
+//! invariants `I1`, `I2`, … are listed in `docs/internals/faults.md`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -86,8 +86,8 @@ impl Run<'_> {
     }
 }
 
-/// Returns debts for the blob's missing and damaged fragments that have none yet. `lost-drives`
-/// handles offline drives.
+/// Returns debts (pending repairs) for the blob's missing and damaged fragments that have none yet.
+/// `lost-drives` handles offline drives.
 pub(super) fn new_debts(blob: &BlobAudit, held: &[Held], region: &Region) -> Vec<Debt> {
     let Some((placement, _)) = judge::current(blob) else {
         return Vec::new();

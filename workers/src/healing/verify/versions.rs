@@ -1,4 +1,7 @@
-//! Checks that the rows of a version are consistent with each other.
+//! Checks that the rows of an object version are consistent with each other.
+//!
+//! A *slice* is the version's reference to a byte range of a blob. A key's *head* row has the
+//! sequence number of its last change.
 
 use holdfast_metadata::model::{Bypass, VersionLock};
 use holdfast_metadata::repair::audit::VersionAudit;

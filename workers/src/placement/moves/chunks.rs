@@ -1,8 +1,10 @@
-//! Keeps the blobs of a placement set together when they move.
+//! Keeps the blobs of a *placement set* (the blobs that lie on the same drives) together when they
+//! move.
 //!
-//! If each blob got a random target, every repair would split a set into hundreds, and the index
-//! would end up with a set for each blob. So one choice of targets applies to a *chunk*:
-//! consecutive blobs on the same drives, up to a total size.
+//! If each blob got a random target, every repair would split a set into hundreds, and the
+//! placement index, which has a row for each set, would end up with a set for each blob. So one
+//! choice of targets applies to a *chunk*: consecutive blobs on the same drives, up to a total
+//! size.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,9 @@
-//! Finds a blob's bytes among its strays, for a repair that has too few intact fragments.
+//! Finds a blob's bytes among its *strays* (old fragments that await deletion), for a repair that
+//! has too few intact fragments.
 //!
-//! The old copy stays while its replacement has a debt (`repair/replacements.rs`). The metadata no longer has the layout
-//! of an old generation, so that comes from the fragments' headers.
+//! An old copy stays while its replacement awaits repair (`repair/replacements.rs`). Each re-encode
+//! gives a blob a new *generation*. The metadata no longer has the layout of an old generation, so
+//! that comes from the fragments' headers.
 
 use std::collections::BTreeMap;
 

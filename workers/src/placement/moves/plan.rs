@@ -1,9 +1,9 @@
 //! Decides what a job does with each fragment.
 //!
-//! A repair verifies each debt first. If the fragment's drive is readable, the fragment is checked,
-//! and the debt of an intact one is cleared without a copy. A missing fragment is rebuilt on its
-//! own drive. A corrupt one is rebuilt on another drive, and is replaced in place only if there is
-//! no other.
+//! A repair first verifies each *debt* (a row that reports a fragment as missing or damaged). If
+//! the fragment's drive is readable, the fragment is checked, and the debt of an intact one is
+//! cleared without a copy. A missing fragment is rebuilt on its own drive. A corrupt one is rebuilt
+//! on another drive, and is replaced in place only if there is no other.
 
 use holdfast_erasure::FragmentCheck;
 use holdfast_metadata::repair::{OwedBlob, OwedFragment};

@@ -1,4 +1,6 @@
-//! The blobs of those placement sets that a worker chooses.
+//! Pages through the blobs that a worker wants to repair or move. The worker chooses among
+//! *placement sets* (groups of blobs on the same drives), and only the members of the chosen sets
+//! are read.
 
 use holdfast_metadata::placement::index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::repair::OwedBlob;
@@ -27,8 +29,8 @@ impl Selection {
     }
 
     /// Returns the next blobs. The list may be empty before the end. `choose` returns a set's rank,
-    /// or `None` to skip the set. Within a page of sets the lowest rank comes first, then the
-    /// oldest debt.
+    /// or `None` to skip the set. Within a page of sets the lowest rank comes first, then the set
+    /// whose pending repair is oldest.
     pub(crate) async fn next(
         &mut self,
         metadata: &Metadata,

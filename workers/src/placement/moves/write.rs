@@ -1,4 +1,8 @@
-//! Makes the fragments of a job durable on their reserved drives.
+//! Writes the fragments of a repair or move to their reserved drives, by copying or rebuilding
+//! them, and reads each one back.
+//!
+//! A source fragment that turns out to be damaged is reported as a *debt*, the row that queues its
+//! repair.
 
 use holdfast_erasure::{Blobs, CopyError, FragmentCheck, RebuildError, Rebuilt};
 use holdfast_metadata::model::{Debt, DebtKind};

@@ -1,5 +1,6 @@
-//! Processes a region's queue of layout checks. A blob is queued when an owner gets another storage
-//! class, by a transition or a copy, or when it has too little redundancy for an owner.
+//! Processes a region's queue of layout checks. A *layout check* is a row that requests a review of
+//! one blob's layout. A blob is queued when an *owner* (an object that uses it) gets another
+//! storage class, by a transition or a copy, or when it has too little redundancy for an owner.
 //!
 //! A check is removed only after its blob has the right layout, so a crash repeats it. A failed
 //! check is postponed and blocks no other. Its blob stays readable in the old layout meanwhile.

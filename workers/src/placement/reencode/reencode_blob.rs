@@ -1,10 +1,10 @@
 //! Moves one blob to another layout or drive class: choose drives, record them, read, write, read
 //! back, switch.
 //!
-//! The old generation is not touched. The bytes are moved unchanged, so encrypted ones stay
-//! encrypted, and each block is verified as it is read. After a crash before the switch, the blob
-//! is where it was, and the new fragments are recorded as strays. After the switch, the old
-//! fragments are strays.
+//! The new fragments form a new *generation*, and the old one is not touched. The bytes are moved
+//! unchanged, so encrypted ones stay encrypted, and each block is verified as it is read. After a
+//! crash before the switch, the blob is where it was, and the new fragments are *strays*, which are
+//! deleted later. After the switch, the old fragments are strays.
 
 use async_trait::async_trait;
 use futures::TryStreamExt;

@@ -1,5 +1,7 @@
 //! Chooses the layout and drive class of a blob. Jobs, layout checks and region copies all use this
-//! module, so they never undo each other's work. A blob's owners are the objects that share it.
+//! module, so they never undo each other's work. A blob's *owners* are the objects that share it. A
+//! *layout check* is a queued review of one blob's layout, and a *scheme* is a layout together with
+//! a pool of drives.
 //!
 //! - **The layout must survive as many losses as any owner requires**, because any client that may
 //!   read an object can add an owner by copying it.

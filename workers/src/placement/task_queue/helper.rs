@@ -1,4 +1,8 @@
 //! The worker that runs the repairs and moves that another process has planned.
+//!
+//! The process that holds the lease for moving fragments posts *tasks* (batches of blobs) in the
+//! metadata. This worker *claims* one, renews the claim while it works, and reports the outcomes. A
+//! task whose claim expires goes back to the lease holder.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

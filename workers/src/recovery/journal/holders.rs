@@ -1,4 +1,8 @@
-//! Chooses the drives of a journal file, and writes it to them.
+//! Chooses the drives that hold a file of the metadata journal, and writes it to them.
+//!
+//! The journal is a *chain* of *segments*, each with a few seconds of changes in one or more files.
+//! A recovery needs every segment of the chain, so each file is copied to several nodes. A drive's
+//! *reserve* is the space that it keeps free after it refuses fragments.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;

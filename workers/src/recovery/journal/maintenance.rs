@@ -1,6 +1,13 @@
-//! The worker that verifies the journal's files, adds missing copies, merges small files, and deletes obsolete ones.
+//! The worker that verifies the files of the metadata journal, adds missing copies, merges small
+//! files, and deletes obsolete ones.
 //!
-//! A round lists all drives of the region. It begins when a drive changes its state, or after a pause.
+//! The journal is a *chain* of *segments*, each with a few seconds of changes and a link to the
+//! previous one. The *head* is the newest confirmed segment, and a *side branch* consists of files
+//! that the head does not lead back to. A *walk* copies all tables into the chain, which makes
+//! older segments unnecessary. A *run* is a series of small segments that can be merged.
+//!
+//! A round lists all drives of the region (the *survey*). It begins when a drive changes its state,
+//! or after a pause.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;

@@ -1,4 +1,5 @@
-//! Replaces runs of small journal files by merged ones on the drives.
+//! Replaces *runs* (series of consecutive small files) of the metadata journal by merged files on
+//! the drives. The journal's maintenance worker calls this.
 
 use std::io;
 
@@ -14,8 +15,8 @@ pub(super) const MERGE_AGE_MS: u64 = 3 * 3_600_000;
 
 impl JournalDrives {
     /// Merges a run of files. Deletes the originals only after all copies of their replacement were
-    /// read back. Any originals that remain are a side branch of the chain, which the maintenance
-    /// worker deletes.
+    /// read back. Any originals that remain are no longer part of the journal, and the maintenance
+    /// worker deletes them.
     pub(super) async fn merge(&self, mut run: Run, survey: &Survey) -> Result<(), JournalError> {
         let (copies, drives) = (self.wanted_copies().await?, self.drives.drives());
         let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));

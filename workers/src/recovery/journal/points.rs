@@ -1,4 +1,8 @@
 //! Records restore points on the drives, where a recovery finds them without the database.
+//!
+//! A *restore point* is the state of the metadata journal from before PostgreSQL lost rows, for
+//! example in a failover. Its record is an empty file whose name describes it. A rolled-back
+//! database is recognised by the drives' *marks*, counters that they share with the database.
 
 use std::io;
 use std::time::Duration;

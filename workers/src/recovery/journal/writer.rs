@@ -1,9 +1,14 @@
-//! The worker that stores the journal's segments.
+//! The worker that stores the metadata journal on the drives.
 //!
-//! It takes no lease, because a dead holder's lease would last longer than the journal may lag. The
-//! process that wrote the last segment continues, and another takes over when the chain stalls. If
-//! both write at once, they only waste work. Gateways wait longer before each segment, so they
-//! write only while no worker does.
+//! Every two seconds it writes the database's changes as a *segment*, and then *confirms* the
+//! segment in the database. Consecutive segments form the *chain*, and their *stamps* number them.
+//! A *walk* copies all tables into the chain, a part with each segment, so that older segments
+//! become unnecessary.
+//!
+//! The worker takes no lease, because a dead holder's lease would last longer than the journal may
+//! lag. The process that wrote the last segment continues, and another takes over when the chain
+//! stalls. If both write at once, they only waste work. Gateways wait longer before each segment,
+//! so they write only while no worker does.
 
 use std::time::Duration;
 
@@ -156,6 +161,8 @@ impl JournalWriter {
         progress
     }
 
+    /// Returns whether this process writes the next segment: it wrote the last one, or the chain
+    /// has stalled.
     fn has_turn(&mut self, journal: &RegionJournal) -> bool {
         // A new process counts the time before its start, or a worker that restarts every few seconds would never write.
         let age = journal.recovery_point().age_ms.map(Duration::from_millis);

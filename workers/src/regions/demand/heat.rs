@@ -1,4 +1,5 @@
-//! Counts the reads of recently read blobs, in bounded memory.
+//! Counts the reads of recently read blobs, in bounded memory, to decide which blobs of other
+//! regions are worth caching.
 //!
 //! There are two tables. A read moves its blob into the newer table. When that table is full or a
 //! day old, the older table is discarded, along with the blobs that were not read in the meantime.

@@ -1,6 +1,8 @@
 //! Copies pinned prefixes to this region: see [`holdfast_metadata::regions::pins`].
 //!
-//! A pinned blob can evict any unpinned copy, however recently that copy was read.
+//! A *pin* is an operator's request to keep all objects under a prefix in the region's cache. The
+//! prefix is listed first, and its absent blobs are then queued a *window* (a page) at a time. A
+//! pinned blob can evict any unpinned copy, however recently that copy was read.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Decides which copies to evict for which new blobs. Does no I/O.
+//! Decides which of a region's cached copies to evict for which new blobs. Does no I/O.
 //!
 //! A blob evicts only copies that were not read at all since its own first counted read. Plain LRU
 //! would evict every copy just before its next read when clients cycle through more data than the
