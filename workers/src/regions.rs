@@ -35,7 +35,7 @@ use holdfast_metadata::cluster::queues::Queue;
 use holdfast_metadata::repair::move_tasks::COPY_WORKER;
 use tokio_util::sync::CancellationToken;
 
-use self::backfill::Search;
+use self::backfill::Backfill;
 use self::copy_blob::Copied;
 use self::demand::Demand;
 pub use self::helper::CopyHelper;
@@ -44,7 +44,7 @@ use crate::worker::{Progress, WorkError, Worker};
 
 /// Copy statistics since the process started.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Done {
+struct CopyStats {
     blobs: u64,
     /// Total size of the copied blobs, which equals the bytes transferred over the link.
     bytes: u64,
@@ -54,15 +54,15 @@ struct Done {
     last_failure: Option<String>,
 }
 
-impl Done {
+impl CopyStats {
     fn count(&mut self, copied: Copied) {
         match copied {
-            Copied::Whole { bytes } => {
+            Copied::Complete { bytes } => {
                 self.blobs += 1;
                 self.bytes += bytes;
             }
-            Copied::Needless | Copied::Suspended => {}
-            Copied::Not(why) | Copied::Discarded(why) => {
+            Copied::NotNeeded | Copied::Suspended => {}
+            Copied::Failed(why) | Copied::Discarded(why) => {
                 self.failed += 1;
                 self.last_failure = Some(why);
             }
@@ -83,10 +83,10 @@ impl Done {
 pub struct Copier {
     metadata: Metadata,
     blobs: Blobs,
-    search: Search,
+    backfill: Backfill,
     demand: Demand,
     transfers: Transfers,
-    done: Done,
+    stats: CopyStats,
 }
 
 impl Copier {
@@ -96,10 +96,10 @@ impl Copier {
         Self {
             metadata,
             blobs: blobs.for_region_copies(),
-            search: Search::default(),
+            backfill: Backfill::default(),
             demand: Demand::default(),
             transfers: Transfers::default(),
-            done: Done::default(),
+            stats: CopyStats::default(),
         }
     }
 
@@ -134,13 +134,13 @@ impl Worker for Copier {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let was_idle = self.transfers.under_way() == 0;
+        let was_idle = self.transfers.in_progress() == 0;
         let queued = CancellationToken::new();
         let queue = async {
-            let searched = self.search.step(&self.metadata).await;
-            let demanded = self.demand.step(&self.metadata, &self.blobs).await;
+            let backfilled = self.backfill.step(&self.metadata).await;
+            let demand_result = self.demand.step(&self.metadata, &self.blobs).await;
             queued.cancel();
-            (searched, demanded)
+            (backfilled, demand_result)
         };
         // Queueing takes seconds if the database is remote, so keep refilling the lanes meanwhile.
         let copy = async {
@@ -151,7 +151,7 @@ impl Worker for Copier {
                 let was_queued = queued.is_cancelled();
                 let step = self
                     .transfers
-                    .step(&self.metadata, &self.blobs, &mut self.done);
+                    .step(&self.metadata, &self.blobs, &mut self.stats);
                 match step.await {
                     Ok(Progress::Busy) if !queued.is_cancelled() => {}
                     Ok(Progress::Idle) if !was_queued => queued.cancelled().await,
@@ -159,16 +159,18 @@ impl Worker for Copier {
                 }
             }
         };
-        let ((searched, demanded), copied) = tokio::join!(queue, copy);
-        if let Err(error) = searched {
+        let ((backfilled, demand_result), copied) = tokio::join!(queue, copy);
+        if let Err(error) = backfilled {
             // Copies that are already queued need not wait for the backfill.
-            self.done.last_failure = Some(format!("backfill of older objects failed: {error}"));
+            self.stats.last_failure = Some(format!("backfill of older objects failed: {error}"));
         }
-        if let Err(error) = demanded {
-            self.done.last_failure = Some(format!("can't update the copies on demand: {error}"));
+        if let Err(error) = demand_result {
+            self.stats.last_failure = Some(format!("can't update the copies on demand: {error}"));
         }
         Ok(match copied? {
-            Progress::Idle if !self.search.goes_on() && !self.demand.has_more() => Progress::Idle,
+            Progress::Idle if !self.backfill.has_more() && !self.demand.has_more() => {
+                Progress::Idle
+            }
             _ => Progress::Busy,
         })
     }
@@ -190,20 +192,20 @@ impl Worker for Copier {
     fn doing(&self) -> String {
         if self.transfers.pause().is_set() {
             // Copies that finish during the pause are counted after it.
-            return self.done.describe("to this region before the pause");
+            return self.stats.describe("to this region before the pause");
         }
         let offered = self.transfers.offered();
         let mut state = format!(
             "to this region, {} in progress",
-            self.transfers.under_way() - offered
+            self.transfers.in_progress() - offered
         );
         if offered > 0 {
             state += &format!(", {offered} offered to other workers");
         }
-        if self.search.goes_on() {
+        if self.backfill.has_more() {
             state += ", backfilling older objects";
         }
-        self.done.describe(&state)
+        self.stats.describe(&state)
     }
 }
 

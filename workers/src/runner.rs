@@ -34,7 +34,7 @@ pub(crate) mod status;
 mod table;
 
 use self::forecast::Forecast;
-use self::lease_guard::{LeaseGuard, Turn};
+use self::lease_guard::{LeaseAttempt, LeaseGuard};
 pub use self::table::{LeaseStatus, Orders, WorkerState, WorkerStatus, WorkerTable};
 
 /// The workers of this process. Cheap to clone: all clones share one set.
@@ -62,12 +62,12 @@ impl Workers {
         let table = WorkerTable::default();
         let pending = queues::Pending::default();
         let poll = queues::poll(leases.metadata().clone(), pending.clone());
-        let renew = lease_guard::keep(leases.clone(), table.clone());
-        let keeper = tokio::spawn(futures::future::join(poll, renew)).abort_handle();
+        let renew = lease_guard::renew_leases(leases.clone(), table.clone());
+        let renewal_task = tokio::spawn(futures::future::join(poll, renew)).abort_handle();
         Self(Arc::new(Running {
             pending,
             table,
-            leases: Some((leases, keeper)),
+            leases: Some((leases, renewal_task)),
             ..Running::default()
         }))
     }
@@ -80,22 +80,22 @@ impl Workers {
 
     fn start_boxed(&self, mut worker: Box<dyn Worker>) -> CancellationToken {
         let table = self.0.table.clone();
-        let (row, nudge) = table.add(&*worker);
+        let (row, wake_up) = table.add(&*worker);
         let leases = self.0.leases.as_ref().map(|(leases, _)| leases);
-        let tenure = LeaseGuard::new(leases, &mut *worker);
+        let lease_guard = LeaseGuard::new(leases, &mut *worker);
         let (all, own) = (self.0.stop.clone(), self.0.stop.child_token());
         let (ended, pending) = (own.clone(), self.0.pending.clone());
         let mut tasks = self.0.tasks.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
-            let seat = Seat {
+            let context = RunContext {
                 stop: &ended,
-                nudge: &nudge,
+                wake_up: &wake_up,
                 table: &table,
                 pending: &pending,
                 row,
             };
-            run(worker, tenure, &seat).await;
+            run(worker, lease_guard, &context).await;
             if all.is_cancelled() {
                 table.change(row, |status| status.state = WorkerState::Stopped);
             } else {
@@ -128,8 +128,8 @@ impl Workers {
         let all = async { while tasks.join_next().await.is_some() {} };
         let finished = tokio::time::timeout(deadline, all).await.is_ok();
         tasks.abort_all();
-        if let Some((leases, keeper)) = &self.0.leases {
-            keeper.abort();
+        if let Some((leases, renewal_task)) = &self.0.leases {
+            renewal_task.abort();
             // An aborted step may still have I/O in flight on the drives, so in that case the
             // leases are left to expire.
             if finished {
@@ -141,28 +141,32 @@ impl Workers {
 }
 
 /// The runner's context for one worker.
-struct Seat<'a> {
+struct RunContext<'a> {
     stop: &'a CancellationToken,
-    nudge: &'a Notify,
+    wake_up: &'a Notify,
     table: &'a WorkerTable,
     pending: &'a queues::Pending,
     row: u64,
 }
 
-async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: &Seat<'_>) {
-    let Seat {
+async fn run(
+    mut worker: Box<dyn Worker>,
+    mut lease_guard: Option<LeaseGuard>,
+    context: &RunContext<'_>,
+) {
+    let RunContext {
         stop,
-        nudge,
+        wake_up,
         table,
         pending,
         row,
-    } = *seat;
+    } = *context;
     let (mut failures, mut is_paused) = (0, false);
     let mut forecast = Forecast::default();
     let name = worker.name();
     while !stop.is_cancelled() {
-        if let Some(tenure) = &mut tenure {
-            tenure.notice(&mut *worker, seat);
+        if let Some(lease_guard) = &mut lease_guard {
+            lease_guard.check_lease(&mut *worker, context);
         }
         let orders = table.orders(name);
         if orders.paused != is_paused {
@@ -178,24 +182,24 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: 
             forecast = Forecast::default();
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = nudge.notified() => {}
-                () = lease_guard::lost(tenure.as_ref()) => {}
+                () = wake_up.notified() => {}
+                () = lease_guard::lost(lease_guard.as_ref()) => {}
             }
             continue;
         }
-        if let Some(tenure) = &mut tenure {
-            match tenure.turn(&mut *worker, seat).await {
-                Turn::Ours => {}
-                Turn::Theirs(ask_again) => {
+        if let Some(lease_guard) = &mut lease_guard {
+            match lease_guard.try_acquire(&mut *worker, context).await {
+                LeaseAttempt::Ours => {}
+                LeaseAttempt::Theirs(retry_after) => {
                     forecast = Forecast::default();
                     failures = 0;
-                    rest(stop, Some(nudge), ask_again).await;
+                    rest(stop, Some(wake_up), retry_after).await;
                     continue;
                 }
-                Turn::Unknown(error) => {
+                LeaseAttempt::Unknown(error) => {
                     failures += 1;
-                    fail(&error.into(), name, failures, seat);
-                    rest(stop, Some(nudge), RETRY.pause(failures)).await;
+                    record_failure(&error.into(), name, failures, context);
+                    rest(stop, Some(wake_up), RETRY.pause(failures)).await;
                     continue;
                 }
             }
@@ -203,10 +207,10 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: 
         worker.set_pace(orders.pace_percent(worker.usual_pace()));
         let began = Instant::now();
         let step = AssertUnwindSafe(worker.work()).catch_unwind().await;
-        let step = step.unwrap_or_else(|panic| Err(WorkError::Panicked(said(&*panic))));
+        let step = step.unwrap_or_else(|panic| Err(WorkError::Panicked(panic_message(&*panic))));
         let (doing, usual_pace) = (worker.doing(), worker.usual_pace());
         let advance = worker.advance();
-        let eta = advance.and_then(|advance| forecast.after(advance));
+        let eta = advance.and_then(|advance| forecast.estimate(advance));
         match step {
             Ok(progress) => {
                 failures = 0;
@@ -230,17 +234,17 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: 
                     Progress::Idle => {
                         tokio::select! {
                             () = stop.cancelled() => {}
-                            () = nudge.notified() => {}
+                            () = wake_up.notified() => {}
                             () = queues::wait_for_work(&mut *worker, pending) => {}
-                            () = lease_guard::lost(tenure.as_ref()) => {}
+                            () = lease_guard::lost(lease_guard.as_ref()) => {}
                         }
                     }
                 }
             }
             // This is not a failure. The next lease check reports the new holder.
-            Err(WorkError::Metadata(MetadataError::LeaseLost(_))) if tenure.is_some() => {
-                if let Some(tenure) = &mut tenure {
-                    tenure.give_up(&mut *worker);
+            Err(WorkError::Metadata(MetadataError::LeaseLost(_))) if lease_guard.is_some() => {
+                if let Some(lease_guard) = &mut lease_guard {
+                    lease_guard.give_up(&mut *worker);
                 }
             }
             Err(error) => {
@@ -249,24 +253,24 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<LeaseGuard>, seat: 
                     status.doing = doing;
                     status.advance = advance;
                 });
-                fail(&error, name, failures, seat);
-                rest(stop, Some(nudge), RETRY.pause(failures)).await;
+                record_failure(&error, name, failures, context);
+                rest(stop, Some(wake_up), RETRY.pause(failures)).await;
             }
         }
     }
 }
 
 /// Returns a panic's message.
-fn said(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
     text.or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "no panic message".to_owned())
 }
 
 /// Logs a failure and records it in the worker's status. `failures` counts consecutive failures.
-fn fail(error: &WorkError, name: &'static str, failures: u32, seat: &Seat<'_>) {
-    report(name, error, failures, RETRY.pause(failures));
-    seat.table.change(seat.row, |status| {
+fn record_failure(error: &WorkError, name: &'static str, failures: u32, context: &RunContext<'_>) {
+    log_failure(name, error, failures, RETRY.pause(failures));
+    context.table.change(context.row, |status| {
         status.state = WorkerState::Failing;
         status.eta = None;
         status.errors += 1;
@@ -275,7 +279,7 @@ fn fail(error: &WorkError, name: &'static str, failures: u32, seat: &Seat<'_>) {
 }
 
 /// Logs the first of a series of failures, and then every tenth.
-fn report(name: &'static str, error: &WorkError, failures: u32, pause: Duration) {
+fn log_failure(name: &'static str, error: &WorkError, failures: u32, pause: Duration) {
     if failures == 1 || failures.is_multiple_of(10) {
         tracing::warn!(
             worker = name,
@@ -286,18 +290,18 @@ fn report(name: &'static str, error: &WorkError, failures: u32, pause: Duration)
     }
 }
 
-/// Sleeps for `pause`, or until shutdown. With `nudge`, an operator's request for work also ends
+/// Sleeps for `pause`, or until shutdown. With `wake_up`, an operator's request for work also ends
 /// the sleep. That applies to the backoff after a failure, but not to throttling.
-async fn rest(stop: &CancellationToken, nudge: Option<&Notify>, pause: Duration) {
-    let asked = async {
-        match nudge {
-            Some(nudge) => nudge.notified().await,
+async fn rest(stop: &CancellationToken, wake_up: Option<&Notify>, pause: Duration) {
+    let woken = async {
+        match wake_up {
+            Some(wake_up) => wake_up.notified().await,
             None => std::future::pending().await,
         }
     };
     tokio::select! {
         () = stop.cancelled() => {}
-        () = asked => {}
+        () = woken => {}
         () = tokio::time::sleep(pause) => {}
     }
 }

@@ -233,7 +233,7 @@ impl Run<'_> {
             for version in &page {
                 self.report.looked.versions += 1;
                 let now_ms = self.verifier.clock.now_ms();
-                for (invariant, message) in versions::judge(version, now_ms) {
+                for (invariant, message) in versions::find_problems(version, now_ms) {
                     self.rows_finding(invariant, message, Some(name(version)));
                 }
                 let attributes: Option<Attributes> = match serde_json::from_str(&version.attributes)

@@ -70,7 +70,7 @@ pub type DrainHandle = StatusHandle<BTreeMap<DriveId, Draining>>;
 pub async fn told_draining(
     metadata: &Metadata,
 ) -> Result<BTreeMap<DriveId, Draining>, MetadataError> {
-    draining_in(metadata, metadata.region()).await
+    saved_progress(metadata, metadata.region()).await
 }
 
 /// The draining drives among `records`, of any region, that were empty at their last count.
@@ -92,23 +92,23 @@ pub async fn drained_drives(
     }
     let mut drained = BTreeSet::new();
     for (region, mut drives) in by_region {
-        let counts = draining_in(metadata, region).await?;
+        let counts = saved_progress(metadata, region).await?;
         drives.retain(|id| counts.get(id).is_some_and(Draining::is_drained));
         drained.extend(drives);
     }
     Ok(drained)
 }
 
-async fn draining_in(
+async fn saved_progress(
     metadata: &Metadata,
     region: &Region,
 ) -> Result<BTreeMap<DriveId, Draining>, MetadataError> {
-    let Some(text) = metadata.setting(&told_in(region)).await? else {
+    let Some(text) = metadata.setting(&progress_setting(region)).await? else {
         return Ok(BTreeMap::new());
     };
-    let told: Vec<(DriveId, Draining)> =
+    let saved: Vec<(DriveId, Draining)> =
         serde_json::from_str(&text).map_err(|error| MetadataError::Corrupt(error.to_string()))?;
-    Ok(told.into_iter().collect())
+    Ok(saved.into_iter().collect())
 }
 
 /// The worker that empties drives.
@@ -124,9 +124,9 @@ pub struct DrainPlanner {
     /// `None` before a count.
     pass: Option<Pass>,
     /// The drives as they were when the last count began.
-    seen: Vec<Drive>,
+    drives_at_count: Vec<Drive>,
     /// The progress that was last saved in the metadata, and when.
-    told: Option<(String, Instant)>,
+    last_saved: Option<(String, Instant)>,
     count_began: Instant,
     /// When a count last had a new result.
     progressed_ms: u64,
@@ -149,7 +149,7 @@ struct DrainPlan<'a> {
 }
 
 impl MovePlan for DrainPlan<'_> {
-    fn concerns(&mut self, set: &PlacementSet, _: &mut Chunks) -> bool {
+    fn needs_blobs_of(&mut self, set: &PlacementSet, _: &mut Chunks) -> bool {
         let is_under_repair = |drive: &DriveId| {
             self.offline.contains(drive) && set.intact_drives().all(|it| it != *drive)
         };
@@ -203,8 +203,8 @@ impl Drainer {
             repair: RepairHandle::default(),
             drives: BTreeSet::new(),
             pass: None,
-            seen: Vec::new(),
-            told: None,
+            drives_at_count: Vec::new(),
+            last_saved: None,
             count_began: Instant::now(),
             progressed_ms: 0,
             awaits_repair: false,
@@ -225,7 +225,7 @@ impl Drainer {
 impl DrainPlanner {
     /// Returns the draining drives of this region. The contents of other regions' drives are not
     /// known here.
-    async fn wanted(metadata: &Metadata) -> Result<BTreeSet<DriveId>, WorkError> {
+    async fn draining_drives(metadata: &Metadata) -> Result<BTreeSet<DriveId>, WorkError> {
         let records = metadata.drive_records().await?;
         let is_here = |record: &DriveRecord| {
             let drive = record.drive.as_ref();
@@ -239,19 +239,27 @@ impl DrainPlanner {
 
     /// Saves the progress in the metadata if it has changed. While there is work, saves at most
     /// every `REPORT_INTERVAL`.
-    async fn tell(&mut self, metadata: &Metadata, progress: Progress) -> Result<(), WorkError> {
+    async fn save_progress(
+        &mut self,
+        metadata: &Metadata,
+        progress: Progress,
+    ) -> Result<(), WorkError> {
         let is_recent = |(_, at): &(String, Instant)| at.elapsed() < REPORT_INTERVAL;
-        if progress == Progress::Busy && self.told.as_ref().is_some_and(is_recent) {
+        if progress == Progress::Busy && self.last_saved.as_ref().is_some_and(is_recent) {
             return Ok(());
         }
         let all: Vec<(DriveId, Draining)> = self.handle.status().into_iter().collect();
         let text = serde_json::to_string(&all)
             .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
-        if self.told.as_ref().is_none_or(|(told, _)| *told != text) {
+        if self
+            .last_saved
+            .as_ref()
+            .is_none_or(|(saved, _)| *saved != text)
+        {
             metadata
-                .put_setting(&told_in(metadata.region()), &text)
+                .put_setting(&progress_setting(metadata.region()), &text)
                 .await?;
-            self.told = Some((text, Instant::now()));
+            self.last_saved = Some((text, Instant::now()));
         }
         Ok(())
     }
@@ -269,9 +277,9 @@ impl DrainPlanner {
         for set in metadata.next_sets(&mut walk).await? {
             let drives = set.sample.placement.drives.iter().flatten();
             for drive in drives.filter(|it| self.drives.contains(it)) {
-                let here = found.entry(*drive).or_default();
-                here.fragments += set.blobs;
-                here.bytes += set.bytes;
+                let placed = found.entry(*drive).or_default();
+                placed.fragments += set.blobs;
+                placed.bytes += set.bytes;
             }
         }
         if !walk.is_at_end() {
@@ -279,11 +287,12 @@ impl DrainPlanner {
             return Ok(Progress::Busy);
         }
         for drive in &self.drives {
-            if !walk.is_complete() && walk.unreadable() == 0 && !found.contains_key(drive) {
+            if !walk.is_complete() && walk.unreadable_obstacle() == 0 && !found.contains_key(drive)
+            {
                 found.insert(*drive, metadata.placed_on(*drive).await?);
             }
         }
-        self.show_count(&found, walk.unreadable());
+        self.publish_count(&found, walk.unreadable_obstacle());
         if found.values().all(|left| left.fragments == 0) {
             return Ok(Progress::Idle);
         }
@@ -291,23 +300,23 @@ impl DrainPlanner {
         Ok(Progress::Busy)
     }
 
-    fn show_count(&mut self, found: &BTreeMap<DriveId, PlacedOn>, unreadable_placements: u64) {
+    fn publish_count(&mut self, found: &BTreeMap<DriveId, PlacedOn>, unreadable_placements: u64) {
         let now_ms = self.clock.now_ms();
         self.handle.change(|all| {
             for drive in &self.drives {
                 let left = found.get(drive).copied().unwrap_or_default();
-                let one = all.entry(*drive).or_default();
-                if one.counted_ms == 0 {
-                    one.first = left;
+                let progress = all.entry(*drive).or_default();
+                if progress.counted_ms == 0 {
+                    progress.first = left;
                 }
-                if one.left != left {
+                if progress.left != left {
                     self.progressed_ms = now_ms;
                 }
-                one.left = left;
-                one.counted_ms = now_ms;
-                one.unreadable = unreadable_placements;
+                progress.left = left;
+                progress.counted_ms = now_ms;
+                progress.unreadable = unreadable_placements;
                 if left.fragments == 0 {
-                    one.obstacle = unreadable(one.unreadable);
+                    progress.obstacle = unreadable_obstacle(progress.unreadable);
                 }
             }
         });
@@ -330,7 +339,7 @@ impl DrainPlanner {
         };
         for outcome in pass.step(task_queue, &mut plan).await? {
             pass.chunks.avoid(&outcome.refused);
-            self.note(&outcome);
+            self.subtract_moved(&outcome);
             self.count_rebuilt(&outcome, &plan.offline);
         }
         if pass.obstacle.is_empty() {
@@ -352,8 +361,8 @@ impl DrainPlanner {
             }
         }
         self.handle.change(|all| {
-            for one in all.values_mut() {
-                one.obstacle.clone_from(&pass.obstacle);
+            for progress in all.values_mut() {
+                progress.obstacle.clone_from(&pass.obstacle);
             }
         });
         Ok(match has_moved {
@@ -371,13 +380,14 @@ impl DrainPlanner {
         });
     }
 
-    fn note(&self, outcome: &Outcome) {
+    fn subtract_moved(&self, outcome: &Outcome) {
         self.handle.change(|all| {
             for from in outcome.written_from.iter().flatten() {
                 // Never subtract the last fragment: only a count may declare the drive drained.
-                if let Some(one) = all.get_mut(from).filter(|it| it.left.fragments > 1) {
-                    one.left.fragments -= 1;
-                    one.left.bytes = one.left.bytes.saturating_sub(outcome.fragment_bytes);
+                if let Some(progress) = all.get_mut(from).filter(|it| it.left.fragments > 1) {
+                    progress.left.fragments -= 1;
+                    progress.left.bytes =
+                        progress.left.bytes.saturating_sub(outcome.fragment_bytes);
                 }
             }
         });
@@ -386,7 +396,7 @@ impl DrainPlanner {
 
 /// Describes the obstacle that unreadable placements pose to draining a drive. Empty if there are
 /// none.
-fn unreadable(placements: u64) -> String {
+fn unreadable_obstacle(placements: u64) -> String {
     match placements {
         0 => String::new(),
         _ => format!(
@@ -402,14 +412,14 @@ impl Planner for DrainPlanner {
 
     async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError> {
         let metadata = &task_queue.mover.metadata.clone();
-        let wanted = Self::wanted(metadata).await?;
-        if wanted != self.drives {
+        let draining_now = Self::draining_drives(metadata).await?;
+        if draining_now != self.drives {
             self.handle
-                .change(|all| all.retain(|drive, _| wanted.contains(drive)));
-            self.drives = wanted;
+                .change(|all| all.retain(|drive, _| draining_now.contains(drive)));
+            self.drives = draining_now;
             self.pass = None;
             task_queue.drop_queued();
-            self.tell(metadata, Progress::Idle).await?;
+            self.save_progress(metadata, Progress::Idle).await?;
         }
         if self.drives.is_empty() {
             return Ok(Progress::Idle);
@@ -419,12 +429,12 @@ impl Planner for DrainPlanner {
             Some(Pass::Moving(pass)) => self.move_some(task_queue, pass).await?,
             None => {
                 (self.count_began, self.awaits_repair) = (Instant::now(), false);
-                self.seen = task_queue.mover.store.drives();
+                self.drives_at_count = task_queue.mover.store.drives();
                 self.count(metadata, SetWalk::new(self.filter()), BTreeMap::new())
                     .await?
             }
         };
-        self.tell(metadata, progress).await?;
+        self.save_progress(metadata, progress).await?;
         Ok(progress)
     }
 
@@ -432,7 +442,7 @@ impl Planner for DrainPlanner {
     fn lease_lost(&mut self) {
         self.handle.change(BTreeMap::clear);
         self.drives.clear();
-        self.told = None;
+        self.last_saved = None;
     }
 
     fn idle_until(&self) -> Option<Queue> {
@@ -447,20 +457,21 @@ impl Planner for DrainPlanner {
         }
         // Only a count shows the repair's progress. Counting may take a tenth of the time.
         let pause = match self.awaits_repair {
-            true => (self.count_began.elapsed() * 10).clamp(POLL_INTERVAL, AGAIN),
-            false => AGAIN,
+            true => (self.count_began.elapsed() * 10).clamp(POLL_INTERVAL, IDLE_PAUSE),
+            false => IDLE_PAUSE,
         };
         let until = tokio::time::Instant::now() + pause;
-        let known = |drives: &[Drive]| -> Vec<_> {
+        let states = |drives: &[Drive]| -> Vec<_> {
             drives.iter().map(|drive| (drive.id, drive.state)).collect()
         };
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let others = Self::wanted(&mover.metadata)
+            let has_other_drives = Self::draining_drives(&mover.metadata)
                 .await
                 .is_ok_and(|now| now != self.drives);
-            let is_stuck = known(&mover.store.drives()) != known(&self.seen);
-            if others || is_stuck {
+            let have_states_changed =
+                states(&mover.store.drives()) != states(&self.drives_at_count);
+            if has_other_drives || have_states_changed {
                 return;
             }
         }
@@ -471,9 +482,15 @@ impl Planner for DrainPlanner {
         if all.is_empty() {
             return "no drive is draining".to_owned();
         }
-        let left: u64 = all.values().map(|one| one.left.fragments).sum();
-        let drained = all.values().filter(|one| one.is_drained()).count();
-        let obstacle = all.values().map(|one| one.obstacle.as_str()).max();
+        let left: u64 = all.values().map(|progress| progress.left.fragments).sum();
+        let drained = all
+            .values()
+            .filter(|progress| progress.is_drained())
+            .count();
+        let obstacle = all
+            .values()
+            .map(|progress| progress.obstacle.as_str())
+            .max();
         let obstacle = obstacle.filter(|text| !text.is_empty());
         format!(
             "{} drives to drain, {drained} drained; {left} fragments left{}",
@@ -484,8 +501,8 @@ impl Planner for DrainPlanner {
 
     fn advance(&self) -> Option<Advance> {
         let all = self.handle.status();
-        let total: u64 = all.values().map(|one| one.first.bytes).sum();
-        let left: u64 = all.values().map(|one| one.left.bytes).sum();
+        let total: u64 = all.values().map(|progress| progress.first.bytes).sum();
+        let left: u64 = all.values().map(|progress| progress.left.bytes).sum();
         (total > 0).then(|| Advance {
             done: total.saturating_sub(left),
             total,
@@ -495,7 +512,7 @@ impl Planner for DrainPlanner {
 }
 
 /// Returns the name of the setting that holds a region's drain progress.
-fn told_in(region: &Region) -> String {
+fn progress_setting(region: &Region) -> String {
     format!("draining@{region}")
 }
 
@@ -504,7 +521,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between checks for new draining drives and new target drives.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a pass that had nothing to do.
-const AGAIN: Duration = Duration::from_secs(30);
+const IDLE_PAUSE: Duration = Duration::from_secs(30);
 /// Time without progress after which the repair is reported as stalled. It exceeds the duration of
 /// a repair task with large blobs.
 const STALLED_AFTER_MS: u64 = 10 * 60 * 1000;

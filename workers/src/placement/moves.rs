@@ -50,21 +50,21 @@ const WINDOW_BYTES_PER_DRIVE: usize = 24 << 20;
 const MAX_WINDOW_BYTES: usize = 512 << 20;
 /// The most that one blob counts towards the window. A larger blob is read in runs of at most this
 /// size.
-const MOST_BLOB_BYTES: u64 = 8 << 20;
+const MAX_BLOB_BYTES: u64 = 8 << 20;
 /// The least that one blob counts towards the window, which bounds the number of requests in
 /// flight.
-const LEAST_BLOB_BYTES: u64 = 2 << 20;
+const MIN_BLOB_BYTES: u64 = 2 << 20;
 
 /// A batch of jobs, which any process of the region can run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Task {
-    pub(crate) style: Style,
+    pub(crate) style: TaskOptions,
     pub(crate) jobs: Vec<Job>,
 }
 
 /// How the jobs of a task are done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Style {
+pub(crate) struct TaskOptions {
     pub(crate) kind: Kind,
     /// The percentage of the time that a process works on such tasks. It rests for the remainder.
     pub(crate) pace_percent: u8,
@@ -165,7 +165,7 @@ struct Run<'a> {
 }
 
 /// A job in progress.
-struct Work {
+struct JobState {
     placed: OwedBlob,
     steps: Vec<Step>,
     /// Fragments that were to be copied and turned out to be missing or corrupt.
@@ -201,7 +201,7 @@ impl Mover {
         }
     }
 
-    fn window_bytes(&self, style: Style, drives: usize) -> usize {
+    fn window_bytes(&self, style: TaskOptions, drives: usize) -> usize {
         let least = match self.store.is_remote() {
             true => REMOTE_WINDOW_BYTES,
             false => LOCAL_WINDOW_BYTES,
@@ -232,8 +232,8 @@ impl Mover {
             let placed = placed.remove(&(job.blob, job.generation));
             run.in_window(job.len, run.plan(task.style.kind, job, placed))
         });
-        let mut all: Vec<Option<Work>> = join_all(plans).await;
-        let mut works: Vec<&mut Work> = all.iter_mut().flatten().collect();
+        let mut all: Vec<Option<JobState>> = join_all(plans).await;
+        let mut works: Vec<&mut JobState> = all.iter_mut().flatten().collect();
         run.reserve(&mut works).await?;
         let writes = works.iter_mut().map(|work| {
             let len = work.placed.blob.len;
@@ -245,37 +245,37 @@ impl Mover {
             is_stale: true,
             ..Outcome::default()
         };
-        let outcome = |work: Option<Work>| work.map_or_else(stale, |it| it.outcome);
+        let outcome = |work: Option<JobState>| work.map_or_else(stale, |it| it.outcome);
         Ok(all.into_iter().map(outcome).collect())
     }
 }
 
 impl Run<'_> {
     async fn in_window<T>(&self, blob_len: u64, work: impl Future<Output = T>) -> T {
-        let bytes = blob_len.clamp(LEAST_BLOB_BYTES, MOST_BLOB_BYTES) as u32;
+        let bytes = blob_len.clamp(MIN_BLOB_BYTES, MAX_BLOB_BYTES) as u32;
         let _permit = self.window.acquire_many(bytes).await;
         work.await
     }
 
     /// Records the new drives before anything is written there, and drops the steps that are refused.
-    async fn reserve(&self, works: &mut [&mut Work]) -> Result<(), MetadataError> {
-        let mut works: Vec<&mut Work> = works.iter_mut().map(|it| &mut **it).collect();
+    async fn reserve(&self, works: &mut [&mut JobState]) -> Result<(), MetadataError> {
+        let mut works: Vec<&mut JobState> = works.iter_mut().map(|it| &mut **it).collect();
         works.retain(|work| work.steps.iter().any(Step::changes_drive));
         if works.is_empty() {
             return Ok(());
         }
         let requests = works.iter().map(|work| work.reservation()).collect();
-        let answers = self.metadata.reserve_all(requests).await?;
-        for (work, answer) in works.into_iter().zip(answers) {
-            let Reservation::Made(made) = answer else {
+        let results = self.metadata.reserve_all(requests).await?;
+        for (work, result) in works.into_iter().zip(results) {
+            let Reservation::Made(accepted) = result else {
                 work.steps.clear();
                 work.outcome = Outcome::default();
                 work.outcome.is_stale = true;
                 continue;
             };
-            let (blob, mut made) = (work.placed.blob.blob, made.into_iter());
+            let (blob, mut accepted) = (work.placed.blob.blob, accepted.into_iter());
             for step in std::mem::take(&mut work.steps) {
-                if !step.changes_drive() || made.next() == Some(true) {
+                if !step.changes_drive() || accepted.next() == Some(true) {
                     work.steps.push(step);
                 } else {
                     let error = format!(
@@ -290,15 +290,15 @@ impl Run<'_> {
     }
 
     /// Puts the durable fragments into their placements, and reports the damage that was found.
-    async fn settle(&self, works: &mut [&mut Work]) -> Result<(), MetadataError> {
+    async fn settle(&self, works: &mut [&mut JobState]) -> Result<(), MetadataError> {
         let debts: Vec<Debt> = works.iter().flat_map(|it| it.debts.clone()).collect();
-        let mut works: Vec<&mut Work> = works.iter_mut().map(|it| &mut **it).collect();
+        let mut works: Vec<&mut JobState> = works.iter_mut().map(|it| &mut **it).collect();
         works.retain(|work| !work.steps.is_empty());
         if !works.is_empty() {
             let requests = works.iter().map(|work| work.settlement()).collect();
-            let answers = self.metadata.settle_all(requests).await?;
-            for (work, answer) in works.into_iter().zip(answers) {
-                work.count(answer);
+            let results = self.metadata.settle_all(requests).await?;
+            for (work, result) in works.into_iter().zip(results) {
+                work.count(result);
             }
         }
         if !debts.is_empty() {
@@ -314,7 +314,7 @@ impl Step {
     }
 }
 
-impl Work {
+impl JobState {
     fn reservation(&self) -> ReserveTargets {
         let location = &self.placed.blob;
         let steps = self.steps.iter().filter(|step| step.changes_drive());
@@ -342,12 +342,12 @@ impl Work {
     }
 
     fn count(&mut self, settlement: Settlement) {
-        let Settlement::Made(made) = settlement else {
+        let Settlement::Made(accepted) = settlement else {
             self.outcome.is_stale = true;
             return;
         };
-        for (step, is_made) in self.steps.iter().zip(made) {
-            match (is_made, step.action) {
+        for (step, is_accepted) in self.steps.iter().zip(accepted) {
+            match (is_accepted, step.action) {
                 (false, _) => self.outcome.is_stale = true,
                 (true, Action::Keep) => self.outcome.found_intact += 1,
                 (true, _) => self.outcome.written_from.push(step.from),

@@ -51,7 +51,7 @@ pub struct RebalancePlanner {
     /// Minimum deviation in bytes that is worth moving fragments for.
     least_bytes: u64,
     handle: RebalanceHandle,
-    drives: Known,
+    drives: DriveList,
     pass: Pass,
     /// The pause before the next count if nothing changes.
     rest: Duration,
@@ -59,12 +59,12 @@ pub struct RebalancePlanner {
 
 /// The drives at the last check.
 #[derive(Default)]
-struct Known {
+struct DriveList {
     list: Arc<Vec<Drive>>,
     ids: BTreeSet<(DriveId, DriveClass)>,
     /// Whether every drive is readable and not draining. An offline or draining drive would change
     /// all shares.
-    all_stay: bool,
+    all_have_shares: bool,
 }
 
 enum Pass {
@@ -91,7 +91,7 @@ struct Decisions {
 
 impl MovePlan for Decisions {
     /// A set that fits into a chunk is decided here.
-    fn concerns(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool {
+    fn needs_blobs_of(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool {
         if set.bytes > self.chunk_bytes {
             return true;
         }
@@ -116,22 +116,22 @@ fn plan_moves(plan: &mut BalancePlan, location: &BlobLocation, bytes: u64) -> Ta
     moves.map(|it| (it.index, it.to)).collect()
 }
 
-impl Known {
+impl DriveList {
     /// Refreshes the list. Returns whether drives were added, were removed or changed their class.
     /// Cheap if nothing has changed.
-    fn look(&mut self, store: &dyn FragmentStore) -> bool {
+    fn refresh(&mut self, store: &dyn FragmentStore) -> bool {
         let list = store.known_drives();
         if Arc::ptr_eq(&list, &self.list) {
             return false;
         }
         let ids = list.iter().map(|it| (it.id, it.class.clone())).collect();
-        self.all_stay = list.iter().all(|drive| has_share(drive.state));
+        self.all_have_shares = list.iter().all(|drive| has_share(drive.state));
         self.list = list;
         let before = std::mem::replace(&mut self.ids, ids);
         before != self.ids
     }
 
-    fn takes(&self, drive: DriveId) -> bool {
+    fn is_online(&self, drive: DriveId) -> bool {
         let is_online = |other: &Drive| other.id == drive && other.state == DriveState::Online;
         self.list.iter().any(is_online)
     }
@@ -152,7 +152,7 @@ impl Rebalancer {
             repair,
             least_bytes,
             handle: handle.clone(),
-            drives: Known::default(),
+            drives: DriveList::default(),
             pass: Pass::Begin,
             rest: REST,
         };
@@ -165,8 +165,8 @@ impl RebalancePlanner {
     /// Returns whether all drives are readable and not draining, and no repair is pending.
     fn is_settled(&self) -> bool {
         let status = self.repair.status();
-        let mut owed = status.by_spares.values();
-        self.drives.all_stay && owed.all(|owed| owed.fragments == 0)
+        let mut backlog = status.by_spares.values();
+        self.drives.all_have_shares && backlog.all(|backlog| backlog.fragments == 0)
     }
 
     async fn count(
@@ -224,7 +224,9 @@ impl RebalancePlanner {
                 status.moved_bytes += outcome.bytes();
                 status.total_moved_bytes += outcome.bytes();
             });
-            outcome.refused.retain(|drive| !self.drives.takes(*drive));
+            outcome
+                .refused
+                .retain(|drive| !self.drives.is_online(*drive));
             pass.chunks.avoid(&outcome.refused);
             for drive in outcome.refused {
                 decisions.plan.close(drive);
@@ -236,7 +238,7 @@ impl RebalancePlanner {
         }
         // Count again at once to find what is left, unless the pass moved too little to change the
         // result.
-        if pass.moved_bytes >= (self.handle.status().wanted_bytes / HELPS).max(1) {
+        if pass.moved_bytes >= (self.handle.status().wanted_bytes / MIN_PROGRESS_DIVISOR).max(1) {
             return Ok(Progress::Busy);
         }
         self.handle.change(|status| status.wanted_bytes = 0);
@@ -253,18 +255,22 @@ impl Planner for RebalancePlanner {
     const NAME: &'static str = "rebalance";
 
     async fn work(&mut self, task_queue: &mut TaskQueue) -> Result<Progress, WorkError> {
-        let are_others = self.drives.look(&*task_queue.mover.store);
+        let have_drives_changed = self.drives.refresh(&*task_queue.mover.store);
         let pass = std::mem::replace(&mut self.pass, Pass::Begin);
         if !self.is_settled() {
             // Keep the position, because a large store often has pending repairs for a while.
-            if !are_others {
+            if !have_drives_changed {
                 self.pass = pass;
             }
             return Ok(Progress::Idle);
         }
         match pass {
-            Pass::Counting(counting) if !are_others => self.count(task_queue, counting).await,
-            Pass::Moving(pass, plan) if !are_others => self.move_some(task_queue, pass, plan).await,
+            Pass::Counting(counting) if !have_drives_changed => {
+                self.count(task_queue, counting).await
+            }
+            Pass::Moving(pass, plan) if !have_drives_changed => {
+                self.move_some(task_queue, pass, plan).await
+            }
             _ => {
                 task_queue.drop_queued();
                 let counting = Counting {
@@ -289,7 +295,7 @@ impl Planner for RebalancePlanner {
         let was_settled = self.is_settled();
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if self.drives.look(&*mover.store) || (!was_settled && self.is_settled()) {
+            if self.drives.refresh(&*mover.store) || (!was_settled && self.is_settled()) {
                 return;
             }
         }
@@ -325,7 +331,7 @@ const CHUNKS_PER_DRIVE: u64 = 50;
 /// `spread`.
 const FEW_BLOBS: u64 = 500;
 /// A pass is repeated at once only if it moved at least a tenth of the wanted bytes.
-const HELPS: u64 = 10;
+const MIN_PROGRESS_DIVISOR: u64 = 10;
 /// Interval between checks for new drives and finished repairs.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between two counts if nothing changes.

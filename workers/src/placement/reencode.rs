@@ -54,14 +54,14 @@ pub struct Reencoder {
     /// The id under which this worker holds job leases. It differs between processes, and after a
     /// restart.
     holder: Uuid,
-    active: Option<Active>,
+    active: Option<ActiveJob>,
     /// Why a layout check was last postponed, while some are pending.
     check_failure: Option<String>,
     is_scan_done: bool,
 }
 
 /// The job in progress.
-struct Active {
+struct ActiveJob {
     job: ReencodeJob,
     /// When the last step ended. Used to measure the job's duration, including pauses.
     since: Instant,
@@ -72,7 +72,7 @@ struct Active {
 /// The result of a step.
 enum Step {
     /// There is more work.
-    On,
+    Continue,
     /// The job is complete.
     Done,
     /// The job can't continue now, for this reason.
@@ -100,7 +100,7 @@ impl Reencoder {
     /// Takes a job, unless one is active. Returns whether one is active now.
     async fn activate(&mut self) -> Result<bool, WorkError> {
         if self.active.is_none() {
-            let jobs = self.metadata.reencodes(JOBS).await?;
+            let jobs = self.metadata.reencodes(MAX_JOBS).await?;
             if !jobs.iter().any(|job| job.state == JobState::Running) {
                 return Ok(false);
             }
@@ -108,7 +108,7 @@ impl Reencoder {
             let Some(job) = taken else {
                 return Ok(false);
             };
-            self.active = Some(Active {
+            self.active = Some(ActiveJob {
                 job,
                 since: Instant::now(),
                 attempts: 0,
@@ -117,9 +117,9 @@ impl Reencoder {
         Ok(true)
     }
 
-    async fn work_at_job(&mut self) -> Result<Progress, WorkError> {
+    async fn advance_job(&mut self) -> Result<Progress, WorkError> {
         if !self.activate().await? {
-            self.handle.at(None);
+            self.handle.set_progress(None);
             return Ok(Progress::Idle);
         }
         let Some(mut active) = self.active.take() else {
@@ -136,14 +136,14 @@ impl Reencoder {
         }
         progress.waiting_for = match &step {
             Step::Blocked(reason) => reason.clone(),
-            Step::On | Step::Done => String::new(),
+            Step::Continue | Step::Done => String::new(),
         };
         let done = matches!(step, Step::Done);
         let state = self
             .metadata
             .save_reencode(self.save(&active.job, done))
             .await?;
-        self.handle.at(Some(&active.job.progress));
+        self.handle.set_progress(Some(&active.job.progress));
         match state {
             Some(JobState::Running) => self.active = Some(active),
             Some(state) => {
@@ -158,11 +158,11 @@ impl Reencoder {
         }
         match step {
             Step::Blocked(reason) => Err(WorkError::Waiting(reason)),
-            Step::On | Step::Done => Ok(Progress::Busy),
+            Step::Continue | Step::Done => Ok(Progress::Busy),
         }
     }
 
-    async fn step(&self, active: &mut Active) -> Result<Step, WorkError> {
+    async fn step(&self, active: &mut ActiveJob) -> Result<Step, WorkError> {
         let bucket = match self.metadata.bucket(&active.job.bucket_name).await {
             Ok(bucket) if bucket.id == active.job.bucket => bucket,
             Ok(_) | Err(MetadataError::NoSuchBucket) => return Ok(Step::Done),
@@ -183,7 +183,7 @@ impl Reencoder {
                 (Stage::Counting, JobKind::Reencode) => {
                     progress.stage = Stage::Moving;
                     progress.cursor = None;
-                    Step::On
+                    Step::Continue
                 }
                 (Stage::Counting, JobKind::DryRun) | (Stage::Moving, _) => Step::Done,
             });
@@ -199,7 +199,7 @@ impl Reencoder {
         match progress.stage {
             Stage::Counting => {
                 count(progress, &targets, page);
-                Ok(Step::On)
+                Ok(Step::Continue)
             }
             Stage::Moving => self.move_some(active, &targets, page).await,
         }
@@ -208,33 +208,33 @@ impl Reencoder {
     /// Moves the first blobs of a page that need it, a few at once, and skips the others.
     async fn move_some(
         &self,
-        active: &mut Active,
+        active: &mut ActiveJob,
         targets: &JobTargets,
         page: Vec<VisitedBlob>,
     ) -> Result<Step, WorkError> {
-        let Active { job, attempts, .. } = active;
+        let ActiveJob { job, attempts, .. } = active;
         let batch = Batch::of(page, targets, job.number);
         let moving = self.run(job.number, batch.moves);
-        let outcomes = self.keeping_the_lease(job, moving).await;
+        let outcomes = self.with_lease_renewal(job, moving).await;
         let mut blocked = None;
         let progress = &mut job.progress;
         let mut failed = Vec::new();
-        for (met, outcome) in outcomes {
+        for (visited, outcome) in outcomes {
             match outcome? {
                 Outcome::Moved { stored_bytes } => {
-                    progress.moved.add(met.blob.len);
-                    self.handle.moved(met.blob.len, stored_bytes);
+                    progress.moved.add(visited.blob.len);
+                    self.handle.moved(visited.blob.len, stored_bytes);
                 }
-                Outcome::Passed => {}
+                Outcome::Skipped => {}
                 Outcome::Blocked(_) if *attempts >= ATTEMPTS => {
-                    failed.push((met, "too many attempts failed".to_owned()));
+                    failed.push((visited, "too many attempts failed".to_owned()));
                 }
                 Outcome::Blocked(reason) => blocked = Some(reason),
                 Outcome::Unreadable(reason) if *attempts < UNREADABLE_ATTEMPTS => {
                     blocked = Some(reason);
                 }
                 Outcome::Unreadable(reason) | Outcome::Refused(reason) => {
-                    failed.push((met, reason));
+                    failed.push((visited, reason));
                 }
             }
         }
@@ -245,8 +245,8 @@ impl Reencoder {
             return Ok(Step::Blocked(reason));
         }
         *attempts = 0;
-        for (met, reason) in failed {
-            fail(progress, &met, reason);
+        for (visited, reason) in failed {
+            record_failure(progress, &visited, reason);
             self.handle.failed();
         }
         for bytes in batch.met {
@@ -256,30 +256,30 @@ impl Reencoder {
             progress.settled.add(bytes);
         }
         progress.cursor = batch.cursor;
-        Ok(Step::On)
+        Ok(Step::Continue)
     }
 
-    async fn run(&self, job: u64, moves: Vec<Wanted>) -> Vec<Done> {
-        let one = Move {
+    async fn run(&self, job: u64, moves: Vec<PlannedMove>) -> Vec<Done> {
+        let mover = Move {
             metadata: &self.metadata,
             blobs: &self.blobs,
             region: &self.region,
             job,
         };
-        let one = &one;
+        let mover = &mover;
         stream::iter(moves)
-            .map(|wanted| async move {
-                let outcome = one.run(&wanted.met.blob, &wanted.target).await;
-                (wanted.met, outcome)
+            .map(|planned| async move {
+                let outcome = mover.run(&planned.met.blob, &planned.target).await;
+                (planned.met, outcome)
             })
-            .buffer_unordered(AT_ONCE)
+            .buffer_unordered(CONCURRENT_MOVES)
             .collect()
             .await
     }
 
     /// Runs `work` while renewing the job's lease, because a big blob takes longer than a lease
     /// lasts.
-    async fn keeping_the_lease<T>(&self, job: &ReencodeJob, work: impl Future<Output = T>) -> T {
+    async fn with_lease_renewal<T>(&self, job: &ReencodeJob, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -322,7 +322,7 @@ impl Worker for Reencoder {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let (checks, scan) = (self.check_layouts().await?, self.scan().await?);
-        Ok(match (self.work_at_job().await?, checks, scan) {
+        Ok(match (self.advance_job().await?, checks, scan) {
             (Progress::Idle, Progress::Idle, Progress::Idle) => Progress::Idle,
             _ => Progress::Busy,
         })
@@ -392,14 +392,14 @@ impl Worker for Reencoder {
 type Done = (VisitedBlob, Result<Outcome, MetadataError>);
 
 /// A blob that is to be moved.
-struct Wanted {
+struct PlannedMove {
     met: VisitedBlob,
     target: Scheme,
 }
 
 /// The part of a page that one step handles.
 struct Batch {
-    moves: Vec<Wanted>,
+    moves: Vec<PlannedMove>,
     /// The length of each blob that the step's cursor passes.
     met: Vec<u64>,
     /// The lengths of those passed blobs that are in the job's plan.
@@ -417,24 +417,27 @@ impl Batch {
         };
         let mut taken = HashSet::new();
         let mut bytes = 0;
-        for met in page {
-            let wanted = targets.of(&met);
-            let is_new = wanted.is_some() && !taken.contains(&met.blob.blob);
+        for visited in page {
+            let planned = targets.of(&visited);
+            let is_new = planned.is_some() && !taken.contains(&visited.blob.blob);
             let is_full = batch.moves.len() >= STEP_BLOBS || bytes >= STEP_BYTES;
             if is_new && is_full {
                 break;
             }
-            batch.cursor = Some(met.cursor.clone());
-            batch.met.push(met.blob.len);
-            if wanted.is_some() || met.made_by == job {
-                batch.settled.push(met.blob.len);
+            batch.cursor = Some(visited.cursor.clone());
+            batch.met.push(visited.blob.len);
+            if planned.is_some() || visited.made_by == job {
+                batch.settled.push(visited.blob.len);
             }
-            if let Some(target) = wanted
+            if let Some(target) = planned
                 && is_new
             {
-                taken.insert(met.blob.blob);
-                bytes += met.blob.len;
-                batch.moves.push(Wanted { met, target });
+                taken.insert(visited.blob.blob);
+                bytes += visited.blob.len;
+                batch.moves.push(PlannedMove {
+                    met: visited,
+                    target,
+                });
             }
         }
         batch
@@ -442,33 +445,33 @@ impl Batch {
 }
 
 fn count(progress: &mut JobProgress, targets: &JobTargets, page: Vec<VisitedBlob>) {
-    for met in page {
-        if let Some(change) = targets.change_of(&met) {
+    for visited in page {
+        if let Some(change) = targets.change_of(&visited) {
             progress
                 .planned
                 .entry(change)
                 .or_default()
-                .add(met.blob.len);
+                .add(visited.blob.len);
         }
-        progress.cursor = Some(met.cursor);
+        progress.cursor = Some(visited.cursor);
     }
 }
 
-fn fail(progress: &mut JobProgress, met: &VisitedBlob, reason: String) {
-    let key = String::from_utf8_lossy(&met.key).into_owned();
-    tracing::warn!(blob = %met.blob.blob, key, reason, "a blob could not be re-encoded");
-    progress.failed.add(met.blob.len);
+fn record_failure(progress: &mut JobProgress, visited: &VisitedBlob, reason: String) {
+    let key = String::from_utf8_lossy(&visited.key).into_owned();
+    tracing::warn!(blob = %visited.blob.blob, key, reason, "a blob could not be re-encoded");
+    progress.failed.add(visited.blob.len);
     progress.errors.push(JobError {
         key,
-        blob: met.blob.blob,
+        blob: visited.blob.blob,
         reason,
     });
-    let too_many = progress.errors.len().saturating_sub(ERRORS);
+    let too_many = progress.errors.len().saturating_sub(MAX_ERRORS);
     progress.errors.drain(..too_many);
 }
 
 /// Maximum number of jobs that are scanned for a running one.
-const JOBS: usize = 1000;
+const MAX_JOBS: usize = 1000;
 /// Number of blobs per query.
 const PAGE: usize = 256;
 /// Maximum number of blobs in a step, and the bytes after which it takes no more.
@@ -476,9 +479,9 @@ const STEP_BLOBS: usize = 32;
 const STEP_BYTES: u64 = 32 << 20;
 /// Number of blobs that are moved at once: enough to keep drives and processors busy while one
 /// commits.
-const AT_ONCE: usize = 4;
+const CONCURRENT_MOVES: usize = 4;
 /// Maximum number of errors that a job keeps. A few are enough to show the cause.
-const ERRORS: usize = 20;
+const MAX_ERRORS: usize = 20;
 /// Number of steps that wait for drives before a blob is skipped. Each is followed by a pause of up
 /// to a minute.
 const ATTEMPTS: u32 = 60;

@@ -104,7 +104,7 @@ impl<P: Planner> Worker for Relocator<P> {
 /// Chooses the moves of a pass.
 pub(crate) trait MovePlan: Send {
     /// Returns whether the blobs of a placement set must be read.
-    fn concerns(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool;
+    fn needs_blobs_of(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool;
     /// Returns the moves for a blob's fragments, which are empty if the blob stays in place.
     fn targets(&mut self, location: &BlobLocation, chunks: &mut Chunks) -> Targets;
 }
@@ -142,7 +142,7 @@ impl MovePass {
             if self.selection.is_at_end() || !task_queue.wants_jobs() {
                 break;
             }
-            let rank = |set: &PlacementSet| plan.concerns(set, &mut self.chunks).then_some(0);
+            let rank = |set: &PlacementSet| plan.needs_blobs_of(set, &mut self.chunks).then_some(0);
             let page = self
                 .selection
                 .next(&task_queue.mover.metadata, rank)

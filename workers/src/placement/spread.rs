@@ -49,7 +49,7 @@ pub struct SpreadPlanner {
     /// The time of the census count on which the last pass was based.
     counted_ms: u64,
     /// Number of movable blobs in that count.
-    counted: u64,
+    movable_blobs: u64,
     /// The last pass's error, or empty if it had none.
     obstacle: String,
     /// Doubles with each pass that moves nothing, so a short outage causes only a short delay.
@@ -62,7 +62,7 @@ struct SpreadPlan<'a> {
 }
 
 impl MovePlan for SpreadPlan<'_> {
-    fn concerns(&mut self, set: &PlacementSet, _: &mut Chunks) -> bool {
+    fn needs_blobs_of(&mut self, set: &PlacementSet, _: &mut Chunks) -> bool {
         !self.spread.moves(&set.sample).is_empty()
     }
 
@@ -94,7 +94,7 @@ impl Spreader {
             handle: handle.clone(),
             pass: None,
             counted_ms: 0,
-            counted: 0,
+            movable_blobs: 0,
             obstacle: String::new(),
             backoff: Duration::ZERO,
         };
@@ -111,7 +111,7 @@ impl SpreadPlanner {
             return None;
         }
         self.counted_ms = risk.as_of_ms;
-        self.counted = risk.misplaced.movable;
+        self.movable_blobs = risk.misplaced.movable;
         Some(MovePass::new(SetFilter::All))
     }
 
@@ -120,7 +120,7 @@ impl SpreadPlanner {
             self.repair.debts_changed();
         }
         self.backoff = match pass.moved_bytes {
-            0 => (self.backoff * 2).clamp(SETTLE, MAX_BACKOFF),
+            0 => (self.backoff * 2).clamp(SETTLE_DELAY, MAX_BACKOFF),
             _ => Duration::ZERO,
         };
         self.obstacle = pass.obstacle;
@@ -178,7 +178,7 @@ impl Planner for SpreadPlanner {
             // The census has stopped.
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(SETTLE_DELAY).await;
     }
 
     fn doing(&self) -> String {
@@ -199,7 +199,7 @@ impl Planner for SpreadPlanner {
     fn advance(&self) -> Option<Advance> {
         self.pass.as_ref().map(|pass| Advance {
             done: pass.finished_jobs,
-            total: self.counted.max(pass.finished_jobs),
+            total: self.movable_blobs.max(pass.finished_jobs),
             unit: "blobs",
         })
     }
@@ -207,7 +207,7 @@ impl Planner for SpreadPlanner {
 
 /// Delay between a count and the first move. A zone's drives come back one by one, and fragments
 /// moved to the first would have to move again.
-const SETTLE: Duration = Duration::from_secs(10);
+const SETTLE_DELAY: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 #[cfg(test)]

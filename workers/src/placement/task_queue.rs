@@ -16,28 +16,28 @@ use holdfast_types::BlobId;
 
 pub use self::helper::MoveWorker;
 pub(crate) use self::helper::keep_claim;
-use crate::placement::moves::{Job, Kind, Mover, Outcome, Role, Style, Task};
+use crate::placement::moves::{Job, Kind, Mover, Outcome, Role, Task, TaskOptions};
 
 /// Bounds on the number of jobs in a task. Tasks begin small, so that slow work shows progress
 /// early, and grow while they are quick.
-const FEWEST_JOBS: usize = 4;
-const MOST_JOBS: usize = 256;
+const MIN_JOBS: usize = 4;
+const MAX_JOBS: usize = 256;
 const QUICK_TASK: Duration = Duration::from_secs(2);
 const SLOW_TASK: Duration = Duration::from_secs(6);
 /// Maximum bytes in a task. Large blobs end a task early, so that no result waits long to be
 /// committed.
-const MOST_TASK_BYTES: u64 = 4 << 30;
+const MAX_TASK_BYTES: u64 = 4 << 30;
 /// Maximum number of pages of blobs that a worker reads in one step to fill its queue.
 pub(crate) const PAGES_PER_STEP: usize = 32;
 /// Maximum number of tasks that wait for a helper.
-const MOST_WAITING: usize = 256;
+const MAX_WAITING: usize = 256;
 /// Interval between checks of the posted tasks while there is nothing else to do.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The jobs of one worker, from when they are planned until their outcome is known.
 pub(crate) struct TaskQueue {
     pub(crate) mover: Mover,
-    pub(crate) style: Style,
+    pub(crate) style: TaskOptions,
     worker: &'static str,
     /// Whether other processes can see posted tasks.
     is_shared: bool,
@@ -49,7 +49,7 @@ pub(crate) struct TaskQueue {
     blobs: HashSet<BlobId>,
     task_len: usize,
     /// Number of tasks that helpers were working on at the last check.
-    helping: usize,
+    claimed_tasks: usize,
 }
 
 impl TaskQueue {
@@ -57,7 +57,7 @@ impl TaskQueue {
         Self {
             is_shared: !mover.metadata.is_embedded(),
             mover,
-            style: Style {
+            style: TaskOptions {
                 kind,
                 pace_percent: 100,
                 rest_factor: 0,
@@ -67,8 +67,8 @@ impl TaskQueue {
             returned: VecDeque::new(),
             posted: BTreeMap::new(),
             blobs: HashSet::new(),
-            task_len: FEWEST_JOBS,
-            helping: 0,
+            task_len: MIN_JOBS,
+            claimed_tasks: 0,
         }
     }
 
@@ -102,7 +102,7 @@ impl TaskQueue {
         self.drop_queued();
         self.posted.clear();
         self.blobs.clear();
-        (self.task_len, self.helping) = (FEWEST_JOBS, 0);
+        (self.task_len, self.claimed_tasks) = (MIN_JOBS, 0);
     }
 
     /// Runs one task, and returns the outcomes that have become known. After an error the jobs of that task are dropped.
@@ -123,7 +123,7 @@ impl TaskQueue {
             tokio::time::sleep(POLL).await;
         }
         if self.is_idle() {
-            self.helping = 0;
+            self.claimed_tasks = 0;
         }
         Ok(outcomes)
     }
@@ -135,9 +135,9 @@ impl TaskQueue {
         // With a low pace, a long pause follows each task, so tasks must be shorter.
         let took = began.elapsed() * 100 / u32::from(style.pace_percent.clamp(1, 100));
         if took > SLOW_TASK {
-            self.task_len = (self.task_len / 2).max(FEWEST_JOBS);
+            self.task_len = (self.task_len / 2).max(MIN_JOBS);
         } else if took < QUICK_TASK && is_full {
-            self.task_len = (self.task_len * 2).min(MOST_JOBS);
+            self.task_len = (self.task_len * 2).min(MAX_JOBS);
         }
         Ok(outcomes)
     }
@@ -147,7 +147,7 @@ impl TaskQueue {
     fn wanted_waiting(&self) -> usize {
         let is_leased = matches!(self.mover.metadata.term(), Ok(Some(_)));
         match self.is_shared && is_leased {
-            true => (2 * self.helping + 1).min(MOST_WAITING),
+            true => (2 * self.claimed_tasks + 1).min(MAX_WAITING),
             false => 0,
         }
     }
@@ -159,7 +159,7 @@ impl TaskQueue {
             return Ok(0);
         }
         let tasks = self.mover.metadata.collect_tasks(self.worker).await?;
-        self.helping = tasks.running.len() + tasks.finished.len();
+        self.claimed_tasks = tasks.running.len() + tasks.finished.len();
         for (number, text) in &tasks.finished {
             let results: Vec<Outcome> = serde_json::from_str(text).unwrap_or_default();
             let mut results = results.into_iter();
@@ -173,11 +173,11 @@ impl TaskQueue {
                 outcomes.extend(result.map(without_failures));
             }
         }
-        let is_gone = |number: &u64, _: &mut Vec<Job>| {
+        let is_withdrawn = |number: &u64, _: &mut Vec<Job>| {
             !tasks.running.contains(number) && !tasks.waiting.contains(number)
         };
-        let gone = self.posted.extract_if(.., is_gone);
-        self.returned.extend(gone.flat_map(|(_, jobs)| jobs));
+        let withdrawn = self.posted.extract_if(.., is_withdrawn);
+        self.returned.extend(withdrawn.flat_map(|(_, jobs)| jobs));
         Ok(tasks.waiting.len())
     }
 
@@ -216,10 +216,10 @@ fn without_failures(outcome: Outcome) -> Outcome {
     }
 }
 
-fn next_task(jobs: &mut VecDeque<Job>, most: usize) -> Vec<Job> {
+fn next_task(jobs: &mut VecDeque<Job>, max_jobs: usize) -> Vec<Job> {
     let (mut task, mut bytes) = (Vec::new(), 0);
-    while task.len() < most
-        && (bytes < MOST_TASK_BYTES || task.len() < FEWEST_JOBS)
+    while task.len() < max_jobs
+        && (bytes < MAX_TASK_BYTES || task.len() < MIN_JOBS)
         && let Some(job) = jobs.pop_front()
     {
         bytes += job.len;

@@ -11,33 +11,36 @@ use crate::worker::WorkError;
 
 /// The state of the backfill.
 #[derive(Debug)]
-pub(super) struct Search {
-    looked: Option<Instant>,
+pub(super) struct Backfill {
+    checked_at: Option<Instant>,
     bucket: Option<BucketId>,
     /// Number of versions per transaction. Each may have thousands of parts.
-    at_once: usize,
+    batch_size: usize,
 }
 
-impl Default for Search {
+impl Default for Backfill {
     fn default() -> Self {
         Self {
-            looked: None,
+            checked_at: None,
             bucket: None,
-            at_once: FIRST,
+            batch_size: MIN_BATCH,
         }
     }
 }
 
-impl Search {
+impl Backfill {
     /// Returns whether the backfill may have more work now.
-    pub(super) const fn goes_on(&self) -> bool {
+    pub(super) const fn has_more(&self) -> bool {
         self.bucket.is_some()
     }
 
     /// Runs one step of the backfill, if any is pending.
     pub(super) async fn step(&mut self, metadata: &Metadata) -> Result<(), WorkError> {
-        if self.looked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
-            self.looked = Some(Instant::now());
+        if self
+            .checked_at
+            .is_none_or(|at| at.elapsed() >= POLL_INTERVAL)
+        {
+            self.checked_at = Some(Instant::now());
             if metadata.is_destination().await? {
                 metadata.note_searches().await?;
             }
@@ -48,19 +51,21 @@ impl Search {
         loop {
             self.bucket = None;
             let sent = Instant::now();
-            match metadata.search_on(self.at_once).await {
+            match metadata.search_on(self.batch_size).await {
                 Ok(bucket) => self.bucket = bucket,
                 Err(error) => {
                     // The transaction may have timed out, so use smaller batches.
-                    self.at_once = (self.at_once / 4).max(1);
+                    self.batch_size = (self.batch_size / 4).max(1);
                     return Err(error.into());
                 }
             }
-            self.at_once = match self.bucket.is_some() && sent.elapsed() < SLOW {
-                true => (self.at_once * 2).min(MOST),
-                false => (self.at_once / 2).max(FIRST).min(self.at_once * 2),
+            self.batch_size = match self.bucket.is_some() && sent.elapsed() < SLOW_TRANSACTION {
+                true => (self.batch_size * 2).min(MAX_BATCH),
+                false => (self.batch_size / 2)
+                    .max(MIN_BATCH)
+                    .min(self.batch_size * 2),
             };
-            if self.bucket.is_none() || began.elapsed() >= STEP {
+            if self.bucket.is_none() || began.elapsed() >= STEP_TIME {
                 return Ok(());
             }
         }
@@ -70,9 +75,9 @@ impl Search {
 /// Interval between checks for changed policies.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Initial batch size. A transaction takes a second if the database is 100 ms away, so batches grow
-/// until one takes [`SLOW`].
-const FIRST: usize = 100;
-const MOST: usize = 1600;
-const SLOW: Duration = Duration::from_secs(3);
+/// until one takes [`SLOW_TRANSACTION`].
+const MIN_BATCH: usize = 100;
+const MAX_BATCH: usize = 1600;
+const SLOW_TRANSACTION: Duration = Duration::from_secs(3);
 /// Duration of a step. Copies continue concurrently.
-const STEP: Duration = Duration::from_millis(200);
+const STEP_TIME: Duration = Duration::from_millis(200);

@@ -72,10 +72,10 @@ pub(super) type SmallReads = Batcher<BlobLocation, Option<Bytes>>;
 
 impl SmallReads {
     /// See [`Blobs::get_small`].
-    pub(super) async fn read(&self, blobs: &Blobs, place: BlobLocation) -> Option<Bytes> {
-        let read = self.submit(place, |places| async move {
-            let places: Vec<&BlobLocation> = places.iter().collect();
-            let reads: Vec<_> = places
+    pub(super) async fn read(&self, blobs: &Blobs, location: BlobLocation) -> Option<Bytes> {
+        let read = self.submit(location, |locations| async move {
+            let locations: Vec<&BlobLocation> = locations.iter().collect();
+            let reads: Vec<_> = locations
                 .chunks(MAX_READ)
                 .map(|it| blobs.get_small(it))
                 .collect();

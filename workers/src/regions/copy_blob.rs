@@ -28,7 +28,7 @@ use tokio::time::sleep;
 use super::batch::Batches;
 use super::lane::{Lane, LaneId, Slot};
 use super::pause::Pause;
-use super::source::{Source, out_of_reach};
+use super::source::{Source, unreachable_message};
 use super::throttle::Throttles;
 use crate::placement::moves::{Role, Targets};
 use crate::placement::reencode::target::{Policies, scheme_of};
@@ -38,18 +38,21 @@ use crate::placement::rewrite::{Debts, Drives, End, Result, Rewrite};
 const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// The outcome of one attempt to copy a blob.
+/// The outcome of one attempt to copy a blob. Workers of different releases exchange it as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Copied {
     /// The blob is now stored in this region.
-    Whole {
+    #[serde(rename = "Whole")]
+    Complete {
         /// The blob's size.
         bytes: u64,
     },
     /// The blob was already here, was deleted, or is no longer wanted in this region.
-    Needless,
+    #[serde(rename = "Needless")]
+    NotNeeded,
     /// The attempt failed for this reason and will be retried.
-    Not(String),
+    #[serde(rename = "Not")]
+    Failed(String),
     /// Like `Failed`, but bytes had already crossed the link.
     Discarded(String),
     /// The worker lost its lease or was paused for too long. This does not count as a failure of
@@ -59,7 +62,7 @@ pub(super) enum Copied {
 
 impl Copied {
     pub(super) const fn has_failed(&self) -> bool {
-        matches!(self, Self::Not(_) | Self::Discarded(_))
+        matches!(self, Self::Failed(_) | Self::Discarded(_))
     }
 }
 
@@ -133,37 +136,37 @@ pub(super) struct Copying {
 }
 
 impl Copying {
-    pub(super) async fn run(&self, owed: &OwedCopy) -> Result<Copied> {
-        if !owed.is_needed {
-            return self.forget(owed).await;
+    pub(super) async fn run(&self, pending_copy: &OwedCopy) -> Result<Copied> {
+        if !pending_copy.is_needed {
+            return self.forget(pending_copy).await;
         }
         let region = self.metadata.region();
-        let policy = self.policies.named(&owed.policy);
-        let names_region = |policy: &&Policy| match owed.bucket {
+        let policy = self.policies.named(&pending_copy.policy);
+        let names_region = |policy: &&Policy| match pending_copy.bucket {
             DEMAND_QUEUE => policy.demand_in(region).is_some(),
-            _ => policy.names(region) || owed.is_named_by_bucket,
+            _ => policy.names(region) || pending_copy.is_named_by_bucket,
         };
         let Some(policy) = policy.filter(names_region) else {
-            return self.forget(owed).await;
+            return self.forget(pending_copy).await;
         };
-        let places = &owed.places;
-        if places.is_empty() || places.iter().any(|it| it.placement.region == *region) {
-            return self.forget(owed).await;
+        let locations = &pending_copy.places;
+        if locations.is_empty() || locations.iter().any(|it| it.placement.region == *region) {
+            return self.forget(pending_copy).await;
         }
         if *self.slot.lane() == LaneId::NoSource
-            || LaneId::of(owed, &self.blobs) == LaneId::NoSource
+            || LaneId::of(pending_copy, &self.blobs) == LaneId::NoSource
         {
-            return Ok(Copied::Not(out_of_reach(owed)));
+            return Ok(Copied::Failed(unreachable_message(pending_copy)));
         }
-        match self.plan(owed, policy) {
+        match self.plan(pending_copy, policy) {
             Ok((spec, drives)) => {
                 let attempt = Attempt {
                     copying: self,
-                    source: Mutex::new(Some(Source::new(self, owed))),
+                    source: Mutex::new(Some(Source::new(self, pending_copy))),
                 };
-                attempt.rewrite(owed, spec, &drives).await
+                attempt.rewrite(pending_copy, spec, &drives).await
             }
-            Err(why) => Ok(Copied::Not(why)),
+            Err(why) => Ok(Copied::Failed(why)),
         }
     }
 
@@ -177,11 +180,11 @@ impl Copying {
             .clone()
     }
 
-    async fn forget(&self, owed: &OwedCopy) -> Result<Copied> {
+    async fn forget(&self, pending_copy: &OwedCopy) -> Result<Copied> {
         self.batches
-            .single(self.fenced().forget_owed(owed.blob))
+            .single(self.fenced().forget_owed(pending_copy.blob))
             .await?;
-        Ok(Copied::Needless)
+        Ok(Copied::NotNeeded)
     }
 
     /// Chooses the blob's layout and drives in this region, or returns why that is impossible.
@@ -189,32 +192,37 @@ impl Copying {
     /// only to overwritten versions.
     fn plan(
         &self,
-        owed: &OwedCopy,
+        pending_copy: &OwedCopy,
         policy: &Policy,
     ) -> Result<(PutSpec, Vec<Option<DriveId>>), String> {
         let region = self.metadata.region();
-        let of_debt = || scheme_of(policy, &owed.key, region, owed.len);
-        let of_owners = |owners: &BlobOwners| self.policies.of_new(region, owed.len, owners);
+        let queued_scheme = || scheme_of(policy, &pending_copy.key, region, pending_copy.len);
+        let owners_scheme = |owners: &BlobOwners| {
+            self.policies
+                .scheme_for_new_copy(region, pending_copy.len, owners)
+        };
         let place = |scheme: Scheme| {
-            let spec = PutSpec::new(owed.blob, owed.len, scheme);
-            let drives = self.blobs.choose(&spec).map_err(|few| few.to_string());
+            let spec = PutSpec::new(pending_copy.blob, pending_copy.len, scheme);
+            let drives = self.blobs.choose(&spec).map_err(|error| error.to_string());
             drives.map(|drives| (spec, drives))
         };
-        place(of_owners(&owed.owners).unwrap_or_else(of_debt)).or_else(|_| {
+        place(owners_scheme(&pending_copy.owners).unwrap_or_else(queued_scheme)).or_else(|_| {
             // An owner that is not replicated here must not block the copy with a layout that is
             // too wide for this region.
-            let mut sent = owed.owners.clone();
-            sent.known
-                .retain(|owner| self.policies.sends(owner, region));
-            let (of_debt, of_sent) = (of_debt(), of_owners(&sent));
-            let stronger = of_sent.filter(|it| it.layout.m() >= of_debt.layout.m());
-            place(stronger.unwrap_or(of_debt))
+            let mut replicated_owners = pending_copy.owners.clone();
+            replicated_owners
+                .known
+                .retain(|owner| self.policies.replicates_to(owner, region));
+            let (queued_scheme, replicated_scheme) =
+                (queued_scheme(), owners_scheme(&replicated_owners));
+            let stronger = replicated_scheme.filter(|it| it.layout.m() >= queued_scheme.layout.m());
+            place(stronger.unwrap_or(queued_scheme))
         })
     }
 
     async fn transfer(
         &self,
-        owed: &OwedCopy,
+        pending_copy: &OwedCopy,
         mut source: Source<'_>,
         spec: PutSpec,
         drives: &Drives,
@@ -226,7 +234,7 @@ impl Copying {
         tokio::select! {
             biased;
             () = source.await_permit() => {}
-            () = self.lane_changes(owed) => return Err(Copied::Not("its nearest source has changed".to_owned())),
+            () = self.lane_changes(pending_copy) => return Err(Copied::Failed("its nearest source has changed".to_owned())),
         }
         // Boxed, so that the thousands of waiting copies stay small.
         let why = match Box::pin(self.blobs.put_on(spec, drives, source.stream())).await {
@@ -237,14 +245,14 @@ impl Copying {
         };
         Err(match source.has_begun() {
             true => Copied::Discarded(why),
-            false => Copied::Not(why),
+            false => Copied::Failed(why),
         })
     }
 
     /// Returns once the blob belongs in another lane, so that it does not stay queued behind copies
     /// from an offline region.
-    async fn lane_changes(&self, owed: &OwedCopy) {
-        while LaneId::of(owed, &self.blobs) == *self.slot.lane() {
+    async fn lane_changes(&self, pending_copy: &OwedCopy) {
+        while LaneId::of(pending_copy, &self.blobs) == *self.slot.lane() {
             sleep(CHECK_EVERY).await;
         }
     }
@@ -328,8 +336,8 @@ impl Rewrite<OwedCopy, Copied> for Attempt<'_> {
 
     async fn outcome(&self, copy: &OwedCopy, end: End) -> Result<Copied> {
         Ok(match end {
-            End::Committed { .. } => Copied::Whole { bytes: copy.len },
-            End::NotReserved => Copied::Needless,
+            End::Committed { .. } => Copied::Complete { bytes: copy.len },
+            End::NotReserved => Copied::NotNeeded,
             End::NotCommitted => Copied::Discarded(
                 "the blob was deleted, a target drive was removed, or the new fragments were \
                  discarded meanwhile"

@@ -25,8 +25,8 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Region};
 use tokio::time::{Instant, timeout_at};
 
-use self::heat::Heat;
-use self::plan::{Evictable, Plan, Space, Victim, Wanted};
+use self::heat::ReadCounts;
+use self::plan::{Evictable, Plan, Space, Victim, WantedBlob};
 
 /// Maximum copies that one transaction queues or drops.
 const BATCH_LEN: usize = 256;
@@ -48,7 +48,7 @@ pub(super) struct Demand {
     /// Replaces [`REPORT_INTERVAL`] as the time between steps without known work.
     pub(super) interval: Option<Duration>,
     has_more: bool,
-    heat: Heat,
+    read_counts: ReadCounts,
     /// Per policy, the blobs that were read often enough, each with the time of its first counted
     /// read.
     waiting: BTreeMap<String, VecDeque<(BlobId, u64)>>,
@@ -79,20 +79,20 @@ impl Demand {
         }
         self.ran_at = Some(Instant::now());
         let (budgets, jobs) = tokio::try_join!(own_budgets(metadata), metadata.pin_jobs())?;
-        let has_more = self.follow_reads(metadata, blobs, budgets).await?;
+        let has_more = self.apply_read_reports(metadata, blobs, budgets).await?;
         self.has_more = self.advance_pins(metadata, blobs, jobs).await? || has_more;
         Ok(())
     }
 
     /// Applies the read reports. Returns whether another step should follow immediately.
-    async fn follow_reads(
+    async fn apply_read_reports(
         &mut self,
         metadata: &Metadata,
         blobs: &Blobs,
         mut budgets: Vec<DemandUsage>,
     ) -> Result<bool, MetadataError> {
         if budgets.is_empty() {
-            (self.heat, self.waiting) = Default::default();
+            (self.read_counts, self.waiting) = Default::default();
             return Ok(false);
         }
         let ended = metadata.release_ended_copies(ENDED_AT_ONCE).await?;
@@ -119,7 +119,7 @@ impl Demand {
         };
         let waiting = self.waiting.entry(report.policy).or_default();
         for (blob, count) in report.reads {
-            let reads = self.heat.record(blob, count, report.made_ms);
+            let reads = self.read_counts.record(blob, count, report.made_ms);
             if rule.reads != DemandRule::NEVER
                 && reads.count >= ReadCount::whole(rule.reads)
                 && waiting.len() < MAX_WAITING
@@ -143,31 +143,31 @@ impl Demand {
             true => waiting.len().min(BATCH_LEN),
             false => 0,
         };
-        let wanted = absent(metadata, waiting.drain(..batch_len).collect()).await?;
-        let placed = place(metadata, blobs, &self.heat, usage, &wanted).await?;
-        if placed.has_dropped {
-            waiting.extend(placed.retry.iter().map(|it| (it.blob, it.first_ms)));
+        let wanted = absent_blobs(metadata, waiting.drain(..batch_len).collect()).await?;
+        let admission = evict_and_queue(metadata, blobs, &self.read_counts, usage, &wanted).await?;
+        if admission.has_dropped {
+            waiting.extend(admission.retry.iter().map(|it| (it.blob, it.first_ms)));
         }
-        Ok(placed.has_dropped || batch_len > 0 && !waiting.is_empty())
+        Ok(admission.has_dropped || batch_len > 0 && !waiting.is_empty())
     }
 }
 
-/// The result of [`place`].
-struct Placed {
+/// The result of [`evict_and_queue`].
+struct Admission {
     has_dropped: bool,
     queued: usize,
     /// Blobs that may fit once more copies are dropped.
-    retry: Vec<Wanted>,
+    retry: Vec<WantedBlob>,
 }
 
 /// Drops a batch of copies to make space, and queues the wanted blobs that fit.
-async fn place(
+async fn evict_and_queue(
     metadata: &Metadata,
     blobs: &Blobs,
-    heat: &Heat,
+    read_counts: &ReadCounts,
     usage: &DemandUsage,
-    wanted: &[Wanted],
-) -> Result<Placed, MetadataError> {
+    wanted: &[WantedBlob],
+) -> Result<Admission, MetadataError> {
     let (policy, budget_bytes) = (&usage.policy, usage.budget_bytes());
     let space = Space {
         used_bytes: usage.bytes,
@@ -176,16 +176,16 @@ async fn place(
     let evictable = match (space.holds_all(wanted) && !usage.has_released) || usage.awaits_backfill
     {
         true => Evictable::default(),
-        false => evictable(metadata, blobs, heat, policy).await?,
+        false => evictable(metadata, blobs, read_counts, policy).await?,
     };
     let plan = Plan::new(space, wanted, evictable);
-    let holders = confirmed(metadata, blobs, plan.drop).await?;
+    let holders = confirm_full_copies(metadata, blobs, plan.drop).await?;
     let has_dropped = metadata.drop_demand_copies(policy, holders).await? > 0;
     let queued = plan.queue.len();
     metadata
         .queue_demand_copies(policy, budget_bytes, plan.queue)
         .await?;
-    Ok(Placed {
+    Ok(Admission {
         has_dropped,
         queued,
         retry: plan.retry,
@@ -200,10 +200,10 @@ async fn own_budgets(metadata: &Metadata) -> Result<Vec<DemandUsage>, MetadataEr
 
 /// Returns the blobs of a batch that still need a copy. Reads continue to be counted while a copy
 /// is pending.
-async fn absent(
+async fn absent_blobs(
     metadata: &Metadata,
     batch: BTreeMap<BlobId, u64>,
-) -> Result<Vec<Wanted>, MetadataError> {
+) -> Result<Vec<WantedBlob>, MetadataError> {
     if batch.is_empty() {
         return Ok(Vec::new());
     }
@@ -212,7 +212,7 @@ async fn absent(
     let wanted = batch.into_iter().zip(lens);
     Ok(wanted
         .filter_map(|((blob, first_ms), len)| {
-            Some(Wanted {
+            Some(WantedBlob {
                 blob,
                 len: len?,
                 first_ms,
@@ -226,21 +226,21 @@ async fn absent(
 /// and the victim is then the last copy.
 ///
 /// The other victims are marked as just read, so that the next plan chooses different ones.
-async fn confirmed(
+async fn confirm_full_copies(
     metadata: &Metadata,
     blobs: &Blobs,
     victims: Vec<Victim>,
 ) -> Result<BTreeMap<BlobId, Region>, MetadataError> {
     let deadline = Instant::now() + CONFIRM_DEADLINE;
-    let ask = |victim: Victim| async move {
-        let answer = timeout_at(deadline, blobs.has_all_fragments(&victim.full_copy)).await;
-        (victim, answer.unwrap_or(false))
+    let check = |victim: Victim| async move {
+        let result = timeout_at(deadline, blobs.has_all_fragments(&victim.full_copy)).await;
+        (victim, result.unwrap_or(false))
     };
-    let mut answers = stream::iter(victims)
-        .map(ask)
+    let mut results = stream::iter(victims)
+        .map(check)
         .buffer_unordered(CONFIRMED_AT_ONCE);
     let (mut holders, mut kept) = (BTreeMap::new(), BTreeMap::new());
-    while let Some((victim, is_complete)) = answers.next().await {
+    while let Some((victim, is_complete)) = results.next().await {
         let blob = victim.full_copy.blob;
         if is_complete {
             holders.insert(blob, victim.full_copy.placement.region);
@@ -259,7 +259,7 @@ async fn confirmed(
 async fn evictable(
     metadata: &Metadata,
     blobs: &Blobs,
-    heat: &Heat,
+    read_counts: &ReadCounts,
     policy: &str,
 ) -> Result<Evictable, MetadataError> {
     let page = metadata.coldest_copies(policy, BATCH_LEN).await?;
@@ -272,7 +272,7 @@ async fn evictable(
             // Copies that can't be evicted would otherwise fill every page.
             None if page_end_ms.is_some() || copy.read_ms == RELEASED_MS => metadata.now_ms(),
             _ if copy.read_ms == RELEASED_MS => RELEASED_MS,
-            _ => copy.read_ms.max(heat.last_read_ms(copy.blob)),
+            _ => copy.read_ms.max(read_counts.last_read_ms(copy.blob)),
         };
         if read_ms > copy.read_ms {
             later_reads.insert(copy.blob, read_ms);

@@ -25,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::copy_blob::{Copied, Copying, Shared};
 use super::lane::{Lane, LaneId};
 use super::offers::{Jobs, POLL};
-use super::{Done, PAUSE};
+use super::{CopyStats, PAUSE};
 use crate::placement::moves::Role;
 use crate::placement::task_queue::keep_claim;
 use crate::runner::{WorkerTable, Workers};
@@ -44,7 +44,7 @@ pub struct CopyHelper {
     lanes: BTreeMap<LaneId, Arc<Lane>>,
     tasks: JoinSet<Vec<Copied>>,
     rests_until: Instant,
-    done: Done,
+    stats: CopyStats,
 }
 
 impl CopyHelper {
@@ -59,7 +59,7 @@ impl CopyHelper {
             lanes: BTreeMap::new(),
             tasks: JoinSet::new(),
             rests_until: Instant::now(),
-            done: Done::default(),
+            stats: CopyStats::default(),
         }
     }
 
@@ -80,15 +80,17 @@ impl CopyHelper {
         // holder runs it.
         let jobs: Jobs = serde_json::from_str(&task.jobs).unwrap_or_default();
         let mut copies = Vec::new();
-        for (turn, owed) in jobs {
-            let lane = self.lanes.entry(LaneId::of(&owed, &self.blobs));
+        for (turn, pending_copy) in jobs {
+            let lane = self.lanes.entry(LaneId::of(&pending_copy, &self.blobs));
             let lane = lane.or_insert_with_key(|id| Lane::new(id.clone()));
             let copying = Copying {
                 role: Role::Helper,
-                ..self.shared.admit(&term, &self.blobs, lane, turn, owed.len)
+                ..self
+                    .shared
+                    .admit(&term, &self.blobs, lane, turn, pending_copy.len)
             };
             copies.push(AbortOnDropHandle::new(tokio::spawn(async move {
-                copying.run(&owed).await
+                copying.run(&pending_copy).await
             })));
         }
         self.tasks.spawn(finish(claim, copies));
@@ -100,7 +102,7 @@ impl CopyHelper {
             if outcomes.iter().all(Copied::has_failed) {
                 self.rests_until = Instant::now() + REST_AFTER_FAILURE;
             }
-            outcomes.into_iter().for_each(|it| self.done.count(it));
+            outcomes.into_iter().for_each(|it| self.stats.count(it));
         }
     }
 }
@@ -112,12 +114,12 @@ async fn finish(
 ) -> Vec<Copied> {
     let ended = tokio::select! {
         ended = join_all(copies) => ended,
-        lost = keep_claim(&claim) => return vec![Copied::Not(lost.to_string())],
+        lost = keep_claim(&claim) => return vec![Copied::Failed(lost.to_string())],
     };
     let outcomes = Vec::from_iter(ended.into_iter().map(|ended| match ended {
         Ok(Ok(copied)) => copied,
-        Ok(Err(error)) => Copied::Not(error.to_string()),
-        Err(panic) => Copied::Not(panic.to_string()),
+        Ok(Err(error)) => Copied::Failed(error.to_string()),
+        Err(panic) => Copied::Failed(panic.to_string()),
     }));
     if let Err(error) = claim
         .report_task(serde_json::to_string(&outcomes).ok())
@@ -177,7 +179,7 @@ impl Worker for CopyHelper {
     }
 
     fn doing(&self) -> String {
-        self.done.describe(&format!(
+        self.stats.describe(&format!(
             "for another process, {} tasks in progress",
             self.tasks.len()
         ))

@@ -70,16 +70,18 @@ pub(super) enum LaneId {
 
 impl LaneId {
     /// Returns the lane of the nearest reachable region that stores the blob.
-    pub(super) fn of(owed: &OwedCopy, blobs: &Blobs) -> Self {
-        let mut places = owed.places.clone();
-        blobs.sort_nearest_first(&mut places);
-        match places
+    pub(super) fn of(pending_copy: &OwedCopy, blobs: &Blobs) -> Self {
+        let mut locations = pending_copy.places.clone();
+        blobs.sort_nearest_first(&mut locations);
+        match locations
             .first()
-            .filter(|it| owed.is_needed && blobs.is_in_reach(it))
+            .filter(|it| pending_copy.is_needed && blobs.is_in_reach(it))
         {
             None => Self::NoSource,
-            Some(place) if owed.len <= SMALL_BYTES => Self::Small(place.placement.region.clone()),
-            Some(place) => Self::Large(place.placement.region.clone()),
+            Some(location) if pending_copy.len <= SMALL_BYTES => {
+                Self::Small(location.placement.region.clone())
+            }
+            Some(location) => Self::Large(location.placement.region.clone()),
         }
     }
 }
@@ -125,13 +127,13 @@ impl Load {
     }
 
     fn bytes_in(&self, time: Duration) -> u64 {
-        let of_link = match self.route_rate {
+        let link_bytes = match self.route_rate {
             0 => self.link_rate.bytes_in(time),
             rate => (rate as f64 * time.as_secs_f64()) as u64,
         };
-        let of_spool = self.spool_rate.bytes_in(time).min(MAX_SPOOLED_WINDOW_BYTES);
-        of_link
-            .max(of_spool)
+        let spool_bytes = self.spool_rate.bytes_in(time).min(MAX_SPOOLED_WINDOW_BYTES);
+        link_bytes
+            .max(spool_bytes)
             .clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
     }
 }
@@ -178,9 +180,9 @@ impl Lane {
         load.count() < MAX_ADMITTED && load.unread_bytes < bytes
     }
 
-    /// An additional check to [`Lane::has_room`], for a copy that must leave capacity for the blobs
+    /// An additional check to [`Lane::has_capacity`], for a copy that must leave capacity for the blobs
     /// that a safe point (a fully replicated snapshot) is waiting for.
-    pub(super) fn has_spare_room(&self, turn: Turn) -> bool {
+    pub(super) fn has_spare_capacity(&self, turn: Turn) -> bool {
         let load = self.load.lock();
         let is_guaranteed = load.admitted[turn as usize] == 0 || load.count() < MIN_ADMITTED;
         drop(load);
@@ -199,7 +201,7 @@ impl Lane {
     }
 
     /// Returns whether another copy may be admitted. `limit` is in bytes per second.
-    pub(super) fn has_room(&self, turn: Turn, limit: Option<u64>, sharing: Sharing) -> bool {
+    pub(super) fn has_capacity(&self, turn: Turn, limit: Option<u64>, sharing: Sharing) -> bool {
         let load = self.load.lock();
         let window = load.window();
         let fits = match (limit, sharing) {
@@ -315,7 +317,7 @@ mod tests {
     }
 
     fn admit(lane: &Arc<Lane>, turn: Turn, len: u64) -> Option<Slot> {
-        lane.has_room(turn, None, Sharing::Alone)
+        lane.has_capacity(turn, None, Sharing::Alone)
             .then(|| lane.admit(turn, len, ROUND_TRIP))
     }
 
@@ -355,7 +357,7 @@ mod tests {
         for (rate, spare, all) in [(2_500_000, 2, 4), (100_000_000, 64, 144)] {
             let (lane, len) = (lane(), 3 << 20);
             lane.set_route_rate(rate);
-            let if_spare = || lane.has_spare_room(Turn::Written).then_some(());
+            let if_spare = || lane.has_spare_capacity(Turn::Written).then_some(());
             let first =
                 std::iter::from_fn(|| if_spare().and_then(|()| admit(&lane, Turn::Written, len)));
             let mut slots = Vec::from_iter(first);

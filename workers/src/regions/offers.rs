@@ -25,7 +25,7 @@ use super::lane::{Lane, Sharing};
 /// How long a task may stay unclaimed. An idle helper finds a task within two seconds.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 /// Nothing is offered for this long after a task expired while no helper was active.
-const ALONE_FOR: Duration = Duration::from_secs(15);
+const OFFER_BACKOFF: Duration = Duration::from_secs(15);
 const COUNT_WORKERS_EVERY: Duration = Duration::from_secs(10);
 const MAX_WAITING: usize = 64;
 /// Interval between two exchanges with the database.
@@ -40,7 +40,7 @@ pub(super) struct Offer {
 }
 
 /// A finished offer and the helper's outcomes, or `None` if the offer was withdrawn.
-pub(super) type Ended = (Offer, Option<Vec<Copied>>);
+pub(super) type FinishedOffer = (Offer, Option<Vec<Copied>>);
 
 /// The results of collecting finished tasks and of posting new ones.
 type Exchange = (
@@ -60,8 +60,8 @@ pub(super) struct Offers {
     claimed: usize,
     /// The lease term in which the task table was last seen empty. Earlier terms and lost responses
     /// can leave tasks behind.
-    clean_in: Option<u64>,
-    alone_until: Option<Instant>,
+    empty_in_term: Option<u64>,
+    no_offers_until: Option<Instant>,
     is_only_worker: bool,
     workers_counted_at: Option<Instant>,
     /// The next exchange withdraws the unclaimed tasks up to this number.
@@ -71,7 +71,7 @@ pub(super) struct Offers {
 impl Offers {
     pub(super) fn sharing(&self, metadata: &Metadata) -> Sharing {
         let is_alone =
-            self.is_only_worker || self.alone_until.is_some_and(|it| Instant::now() < it);
+            self.is_only_worker || self.no_offers_until.is_some_and(|it| Instant::now() < it);
         match metadata.term() {
             Ok(Some(_)) if !is_alone => Sharing::WithHelpers,
             _ => Sharing::Alone,
@@ -125,15 +125,15 @@ impl Offers {
     /// Starts posting `offers` and collecting earlier tasks.
     pub(super) fn exchange(&mut self, metadata: &Metadata, offers: Vec<Offer>) {
         let term = metadata.term().ok().flatten();
-        if offers.is_empty() && self.posted.is_empty() && self.clean_in == term {
+        if offers.is_empty() && self.posted.is_empty() && self.empty_in_term == term {
             return;
         }
         let texts = offers
             .iter()
             .map(|it| serde_json::to_string(&it.jobs).unwrap_or_default());
         let (texts, metadata) = (Vec::from_iter(texts), metadata.clone());
-        let take_back = self.last_to_take_back();
-        (self.posting, self.clean_in) = (offers, term);
+        let withdraw_up_to = self.last_to_withdraw();
+        (self.posting, self.empty_in_term) = (offers, term);
         self.exchange.spawn(async move {
             let post = async {
                 match texts.is_empty() {
@@ -141,15 +141,18 @@ impl Offers {
                     false => metadata.post_tasks(COPY_WORKER, texts).await,
                 }
             };
-            let (collected, posted, ()) =
-                tokio::join!(metadata.collect_copy_tasks(take_back), post, sleep(POLL));
+            let (collected, posted, ()) = tokio::join!(
+                metadata.collect_copy_tasks(withdraw_up_to),
+                post,
+                sleep(POLL)
+            );
             (collected, posted)
         });
     }
 
     /// Returns the highest task number to withdraw. The candidates are the expired and recalled
     /// tasks, and the first task that the holder's own lane could run now.
-    fn last_to_take_back(&mut self) -> u64 {
+    fn last_to_withdraw(&mut self) -> u64 {
         let mut waiting = self
             .waiting
             .iter()
@@ -158,7 +161,7 @@ impl Offers {
             .clone()
             .rfind(|(_, task)| task.is_none_or(|it| it.1.elapsed() >= MAX_WAIT));
         if expired.is_some() && self.claimed == 0 {
-            self.alone_until = Some(Instant::now() + ALONE_FOR);
+            self.no_offers_until = Some(Instant::now() + OFFER_BACKOFF);
         }
         let needed = waiting.find(|(_, task)| task.is_some_and(|it| it.0.lane.is_running_out()));
         expired
@@ -171,7 +174,7 @@ impl Offers {
     }
 
     /// Returns the finished offers, if an exchange has completed.
-    pub(super) fn take_ended(&mut self) -> Vec<Ended> {
+    pub(super) fn take_ended(&mut self) -> Vec<FinishedOffer> {
         let Some(exchange) = self.exchange.try_join_next() else {
             return Vec::new();
         };
@@ -181,7 +184,7 @@ impl Offers {
         });
         if let Some(error) = collected.as_ref().err().or(posted.as_ref().err()) {
             tracing::debug!("can't share copies with other workers: {error}");
-            self.clean_in = None;
+            self.empty_in_term = None;
         }
         let mut ended = collected.map_or_else(|_| Vec::new(), |tasks| self.remove_ended(tasks));
         let mut numbers = posted.unwrap_or_default().into_iter();
@@ -199,14 +202,15 @@ impl Offers {
         ended
     }
 
-    fn remove_ended(&mut self, tasks: CollectedTasks) -> Vec<Ended> {
+    fn remove_ended(&mut self, tasks: CollectedTasks) -> Vec<FinishedOffer> {
         let CollectedTasks {
             finished,
             running,
             waiting,
         } = tasks;
         self.claimed = running.len() + finished.len();
-        self.clean_in.take_if(|_| running.len() + waiting.len() > 0);
+        self.empty_in_term
+            .take_if(|_| running.len() + waiting.len() > 0);
         self.waiting = waiting;
         let outcomes = BTreeMap::from_iter(finished);
         let parse = |text: &String| serde_json::from_str(text).unwrap_or_default();

@@ -39,8 +39,8 @@ impl PointQueries {
             self.started_at.insert(bucket, Instant::now());
             let metadata = metadata.clone();
             self.running.spawn(async move {
-                let owed = metadata.owed_for_next_point(bucket, MAX_BLOBS).await;
-                owed.unwrap_or_else(|error| {
+                let pending_copies = metadata.owed_for_next_point(bucket, MAX_BLOBS).await;
+                pending_copies.unwrap_or_else(|error| {
                     tracing::debug!("can't read the blobs of a next safe point: {error}");
                     Vec::new()
                 })

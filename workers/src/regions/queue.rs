@@ -105,9 +105,9 @@ impl Queue {
         is_due: impl Fn(BlobId) -> bool,
     ) {
         let mut by_reader = BTreeMap::<_, Vec<_>>::new();
-        for owed in copies {
-            let key = (LaneId::of(&owed, blobs), owed.bucket);
-            by_reader.entry(key).or_default().push(owed);
+        for pending_copy in copies {
+            let key = (LaneId::of(&pending_copy, blobs), pending_copy.bucket);
+            by_reader.entry(key).or_default().push(pending_copy);
         }
         for ((lane, bucket), copies) in by_reader {
             if lane != LaneId::NoSource
@@ -136,8 +136,8 @@ impl Queue {
         if pages.is_empty() {
             return Ok(false);
         }
-        let answers = metadata.owed_copies(&pages, page_len).await?;
-        for (page, rows) in pages.iter().zip(answers) {
+        let results = metadata.owed_copies(&pages, page_len).await?;
+        for (page, rows) in pages.iter().zip(results) {
             let lanes: Vec<LaneId> = rows.iter().map(|it| LaneId::of(it, blobs)).collect();
             lanes.iter().for_each(|lane| self.open_lane(lane));
             for (id, (_, backlog)) in &mut self.lanes {
@@ -198,24 +198,24 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Takes the most urgent blob of the next bucket, considering only the turns that `has_room`
+    /// Takes the most urgent blob of the next bucket, considering only the turns that `has_capacity`
     /// accepts. Parts of open uploads come after all buckets.
     ///
     /// Once a safe point has waited for this lane, its bucket's other writes and all older objects
-    /// also require `has_spare_room`.
+    /// also require `has_spare_capacity`.
     pub(super) fn take(
         &mut self,
-        has_room: impl Fn(Turn) -> bool,
-        has_spare_room: impl Fn(Turn) -> bool,
+        has_capacity: impl Fn(Turn) -> bool,
+        has_spare_capacity: impl Fn(Turn) -> bool,
     ) -> Option<(Turn, OwedCopy)> {
         let has_points = self.readers.values().any(|it| !it.point.is_empty());
-        self.take_by(has_room, |turn, reader| {
+        self.take_by(has_capacity, |turn, reader| {
             let yields = !reader.point.is_empty() || has_points && turn == Turn::Older;
             let point = reader.for_point.pop_front();
             point.or_else(|| {
                 reader
                     .queued
-                    .pop_front_if(|_| !yields || has_spare_room(turn))
+                    .pop_front_if(|_| !yields || has_spare_capacity(turn))
             })
         })
     }
@@ -224,16 +224,16 @@ impl Backlog {
     /// its list has no other.
     pub(super) fn take_least_urgent(
         &mut self,
-        has_room: impl Fn(Turn) -> bool,
+        has_capacity: impl Fn(Turn) -> bool,
     ) -> Option<(Turn, OwedCopy)> {
-        self.take_by(has_room, |_, it| {
+        self.take_by(has_capacity, |_, it| {
             it.queued.pop_front().or_else(|| it.for_point.pop_front())
         })
     }
 
     fn take_by(
         &mut self,
-        has_room: impl Fn(Turn) -> bool,
+        has_capacity: impl Fn(Turn) -> bool,
         pop: impl Fn(Turn, &mut ListReader) -> Option<OwedCopy>,
     ) -> Option<(Turn, OwedCopy)> {
         let after = self
@@ -245,22 +245,22 @@ impl Backlog {
             (after, true),
             (Bound::Unbounded, true),
         ];
-        let (turn, owed) = passes.into_iter().find_map(|(from, takes_early)| {
+        let (turn, pending_copy) = passes.into_iter().find_map(|(from, takes_early)| {
             let readers = self.readers.range_mut((from, Bound::Unbounded));
             readers
-                .filter(|(list, _)| has_room(list.1) && is_early_queue(list.0) == takes_early)
+                .filter(|(list, _)| has_capacity(list.1) && is_early_queue(list.0) == takes_early)
                 .find_map(|(list, reader)| Some((list.1, pop(list.1, reader)?)))
         })?;
-        self.last = Some(owed.bucket);
-        Some((turn, owed))
+        self.last = Some(pending_copy.bucket);
+        Some((turn, pending_copy))
     }
 
     /// Undoes [`Backlog::take`].
-    pub(super) fn put_back(&mut self, turn: Turn, owed: OwedCopy) {
-        if let Some(reader) = self.readers.get_mut(&(owed.bucket, turn)) {
-            match reader.point.contains(&owed.blob) {
-                true => reader.for_point.push_front(owed),
-                false => reader.queued.push_front(owed),
+    pub(super) fn put_back(&mut self, turn: Turn, pending_copy: OwedCopy) {
+        if let Some(reader) = self.readers.get_mut(&(pending_copy.bucket, turn)) {
+            match reader.point.contains(&pending_copy.blob) {
+                true => reader.for_point.push_front(pending_copy),
+                false => reader.queued.push_front(pending_copy),
             }
         }
     }
@@ -338,10 +338,10 @@ impl ListReader {
 
     /// Returns the cursor positions after which this reader needs a page now.
     fn wanted(&self, max_queued: usize) -> impl Iterator<Item = Option<OwedCursor>> + use<> {
-        let has_room = self.queued.len() < max_queued;
-        let head = (has_room && !self.is_at_end).then_some(self.head);
+        let has_capacity = self.queued.len() < max_queued;
+        let head = (has_capacity && !self.is_at_end).then_some(self.head);
         let retry = match self.retry {
-            Retry::Running { after, .. } if has_room => Some(after),
+            Retry::Running { after, .. } if has_capacity => Some(after),
             _ => None,
         };
         head.into_iter().chain(retry)

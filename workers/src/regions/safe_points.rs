@@ -79,7 +79,7 @@ impl SafePoints {
     }
 
     /// Derives the regions and their state from the drives, ignoring the operator's declarations.
-    fn seen(&self) -> Reach {
+    fn observed_regions(&self) -> Reach {
         let mut balances = BTreeMap::<_, i64>::new();
         for drive in self.blobs.known_drives().iter() {
             *balances.entry(drive.region.clone()).or_default() +=
@@ -92,8 +92,8 @@ impl SafePoints {
         }
     }
 
-    async fn with_declared(&self, seen: &Reach) -> Result<Reach, MetadataError> {
-        let mut reach = seen.clone();
+    async fn with_declared(&self, observed: &Reach) -> Result<Reach, MetadataError> {
+        let mut reach = observed.clone();
         reach.offline.extend(
             self.metadata
                 .regions_down()
@@ -106,28 +106,28 @@ impl SafePoints {
 
     /// Adjusts the buckets' points to the current settings and regions. Returns whether more
     /// buckets may need adjusting.
-    async fn align(&mut self, token: &str, seen: &Reach) -> Result<bool, MetadataError> {
-        let state = (token.to_owned(), seen.clone());
+    async fn align(&mut self, token: &str, observed: &Reach) -> Result<bool, MetadataError> {
+        let state = (token.to_owned(), observed.clone());
         // A process that has not seen the drives yet would consider every point unwanted.
-        if self.aligned.as_ref() == Some(&state) || seen.regions.is_empty() {
+        if self.aligned.as_ref() == Some(&state) || observed.regions.is_empty() {
             return Ok(false);
         }
-        let reach = self.with_declared(seen).await?;
-        let was_right = self.metadata.align_safe_points(&reach).await?;
+        let reach = self.with_declared(observed).await?;
+        let was_aligned = self.metadata.align_safe_points(&reach).await?;
         // Don't cache the result while a region is declared down, because lifting the declaration
         // changes neither the token nor the drives.
-        self.aligned = (was_right && reach == *seen).then_some(state);
-        Ok(!was_right)
+        self.aligned = (was_aligned && reach == *observed).then_some(state);
+        Ok(!was_aligned)
     }
 
     /// Checks the points that are due. Returns whether one of them has more keys to check.
-    async fn check(&mut self, due: &DuePoints, seen: &Reach) -> Result<bool, MetadataError> {
+    async fn check(&mut self, due: &DuePoints, observed: &Reach) -> Result<bool, MetadataError> {
         let now = Instant::now();
         let known = std::mem::take(&mut self.rechecks);
         let reachable = due
             .arriving
             .iter()
-            .filter(|it| !seen.offline.contains(&it.1));
+            .filter(|it| !observed.offline.contains(&it.1));
         self.rechecks = reachable
             .map(|it| (it.clone(), known.get(it).copied().unwrap_or(now)))
             .collect();
@@ -167,7 +167,11 @@ impl SafePoints {
 
     /// Drops old points whose data prevents a pool from accepting writes, and allows them to
     /// restart later.
-    async fn follow_space(&mut self, due: &DuePoints, seen: &Reach) -> Result<(), MetadataError> {
+    async fn drop_points_for_space(
+        &mut self,
+        due: &DuePoints,
+        observed: &Reach,
+    ) -> Result<(), MetadataError> {
         let drives = self.blobs.known_drives();
         let is_due = self
             .space_checked
@@ -177,7 +181,7 @@ impl SafePoints {
         }
         self.space_checked = Some(Instant::now());
         let (reach, policies) = (
-            self.with_declared(seen).await?,
+            self.with_declared(observed).await?,
             self.metadata.policies().await?,
         );
         let full = policies
@@ -275,16 +279,19 @@ impl Worker for SafePoints {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let (due, seen) = (self.metadata.due_safe_points().await?, self.seen());
+        let (due, observed) = (
+            self.metadata.due_safe_points().await?,
+            self.observed_regions(),
+        );
         self.arriving = due.arriving.len() + due.to_cut.len();
         // A bucket that is corrupt or stays locked must not block the other steps.
-        let aligned = self.align(&due.settings_token, &seen).await;
+        let aligned = self.align(&due.settings_token, &observed).await;
         let begun = match due.to_cut.is_empty() {
             true => Ok(()),
             false => self.metadata.begin_safe_points(due.to_cut.clone()).await,
         };
-        let checked = self.check(&due, &seen).await;
-        self.follow_space(&due, &seen).await?;
+        let checked = self.check(&due, &observed).await;
+        self.drop_points_for_space(&due, &observed).await?;
         begun?;
         Ok(match (aligned?, checked?) {
             (false, false) => Progress::Idle,

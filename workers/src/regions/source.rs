@@ -30,7 +30,7 @@ use crate::placement::moves::Role;
 
 /// How long a partly finished copy waits for a source. Storage nodes keep its fragments open for an
 /// hour.
-const PATIENCE: Duration = Duration::from_secs(30 * 60);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// A shorter timeout for a helper, which may be the only worker that can't reach the source.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of consecutive failures after which a reachable region's fragments are considered
@@ -49,7 +49,7 @@ pub(super) struct SourceError(String);
 /// A resumable, verified read of one blob from other regions.
 pub(super) struct Source<'c> {
     copying: &'c Copying,
-    owed: &'c OwedCopy,
+    pending_copy: &'c OwedCopy,
     /// Reads through the region's spool, unless this is a backfill or a retry.
     blobs: Blobs,
     places: Vec<BlobLocation>,
@@ -62,22 +62,22 @@ pub(super) struct Source<'c> {
     has_begun: bool,
     was_suspended: bool,
     offset: u64,
-    sum: Option<Hasher>,
+    hasher: Option<Hasher>,
 }
 
 impl<'c> Source<'c> {
-    pub(super) fn new(copying: &'c Copying, owed: &'c OwedCopy) -> Self {
+    pub(super) fn new(copying: &'c Copying, pending_copy: &'c OwedCopy) -> Self {
         // Bypass the spool: clients are unlikely to read a backfill's bytes soon, and a retry must
         // not get the same corrupt bytes again.
-        let is_backfill = copying.turn == Turn::Older && owed.bucket > DEMAND_QUEUE;
+        let is_backfill = copying.turn == Turn::Older && pending_copy.bucket > DEMAND_QUEUE;
         Self {
             copying,
-            owed,
+            pending_copy,
             blobs: match is_backfill || copying.failures > 0 {
                 true => copying.blobs.clone(),
                 false => copying.blobs.through_spool(),
             },
-            places: owed.places.clone(),
+            places: pending_copy.places.clone(),
             may_transfer: false,
             permit: None,
             reading: None,
@@ -86,7 +86,7 @@ impl<'c> Source<'c> {
             has_begun: false,
             was_suspended: false,
             offset: 0,
-            sum: owed
+            hasher: pending_copy
                 .checksum
                 .as_ref()
                 .and_then(|it| Hasher::by_name(&it.algorithm)),
@@ -109,7 +109,7 @@ impl<'c> Source<'c> {
         let now_ms = copying.metadata.now_ms();
         let mut sources = self.places.iter().map(|it| &it.placement.region);
         let is_limited = sources.any(|it| copying.throttles.rate(it, now_ms).is_some());
-        if self.owed.len <= SMALL_BYTES || copying.failures > 0 || is_limited {
+        if self.pending_copy.len <= SMALL_BYTES || copying.failures > 0 || is_limited {
             return;
         }
         self.await_permit().await;
@@ -126,15 +126,15 @@ impl<'c> Source<'c> {
     pub(super) async fn prefetch(&mut self) {
         let Copying { blobs, slot, .. } = self.copying;
         blobs.sort_nearest_first(&mut self.places);
-        if let Some(place) = self.places.first()
-            && place.len <= MAX_PREFETCH_BYTES
-            && Blobs::is_small(place)
+        if let Some(location) = self.places.first()
+            && location.len <= MAX_PREFETCH_BYTES
+            && Blobs::is_small(location)
             && self.copying.failures == 0
             && self.copying.leased.borrow().is_some()
         {
             self.has_begun = true;
-            let bytes = slot.small_reads().read(blobs, place.clone()).await;
-            self.prefetched = bytes.map(|it| (place.placement.region.clone(), it));
+            let bytes = slot.small_reads().read(blobs, location.clone()).await;
+            self.prefetched = bytes.map(|it| (location.placement.region.clone(), it));
         }
     }
 
@@ -155,7 +155,7 @@ impl<'c> Source<'c> {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
-        if self.offset >= self.owed.len {
+        if self.offset >= self.pending_copy.len {
             if self.reading.take().is_some()
                 && let Some(source) = self.places.first()
             {
@@ -173,7 +173,7 @@ impl<'c> Source<'c> {
         self.copying
             .slot
             .record(&mut self.start, len, len - crossed);
-        if let Some(sum) = &mut self.sum {
+        if let Some(sum) = &mut self.hasher {
             sum.update(&bytes);
         }
         let Copying {
@@ -187,7 +187,9 @@ impl<'c> Source<'c> {
                 "copies from {region} have a bandwidth limit, so one worker makes them"
             )));
         }
-        throttles.pay(&region, crossed, || metadata.now_ms()).await;
+        throttles
+            .acquire(&region, crossed, || metadata.now_ms())
+            .await;
         Ok(Some(bytes))
     }
 
@@ -200,7 +202,7 @@ impl<'c> Source<'c> {
         // Below this offset, starting over is cheap and frees the slot.
         let may_wait = self.offset >= SMALL_BYTES;
         let timeout = match self.copying.role {
-            Role::Holder => PATIENCE,
+            Role::Holder => SOURCE_TIMEOUT,
             Role::Helper => HELPER_TIMEOUT,
         };
         let max_failures = if may_wait { MAX_FAILURES } else { 1 };
@@ -219,7 +221,7 @@ impl<'c> Source<'c> {
                     Some(Err(error)) => error.to_string(),
                     None => "the blob ended early".to_owned(),
                 };
-                tracing::debug!(blob = %self.owed.blob, %region, offset = self.offset, "a copy was interrupted: {error}");
+                tracing::debug!(blob = %self.pending_copy.blob, %region, offset = self.offset, "a copy was interrupted: {error}");
                 reason = Some(format!("reading from {region}: {error}"));
                 failed.push(region.clone());
                 self.reading = None;
@@ -233,13 +235,18 @@ impl<'c> Source<'c> {
                 .any(|it| failures(&failed, it) < max_failures);
             if !may_wait || !may_return || began.elapsed() >= timeout {
                 return Err(SourceError(
-                    reason.unwrap_or_else(|| out_of_reach(self.owed)),
+                    reason.unwrap_or_else(|| unreachable_message(self.pending_copy)),
                 ));
             }
             sleep(RETRY_PAUSE).await;
             // The blob may have been moved, deleted, or copied to a third region. Ignore errors,
             // because the broken link may also cut off the database.
-            if let Ok(places) = self.copying.metadata.everywhere(self.owed.blob).await {
+            if let Ok(places) = self
+                .copying
+                .metadata
+                .everywhere(self.pending_copy.blob)
+                .await
+            {
                 let own = self.copying.metadata.region();
                 if places.iter().any(|it| it.placement.region == *own) {
                     return Err(SourceError("another worker has copied it".to_owned()));
@@ -262,18 +269,20 @@ impl<'c> Source<'c> {
             .places
             .iter()
             .filter(|it| failures(failed, it) < max_failures && blobs.is_in_reach(it));
-        self.reading = usable.min_by_key(|it| failures(failed, it)).map(|place| {
-            let rest = self.offset..self.owed.len;
-            let blocks = match self.offset {
-                0 => blobs.get(place.clone(), rest),
-                _ => blobs.get_on(place.clone(), rest),
-            };
-            (place.placement.region.clone(), blocks.peekable())
-        });
+        self.reading = usable
+            .min_by_key(|it| failures(failed, it))
+            .map(|location| {
+                let rest = self.offset..self.pending_copy.len;
+                let blocks = match self.offset {
+                    0 => blobs.get(location.clone(), rest),
+                    _ => blobs.get_on(location.clone(), rest),
+                };
+                (location.placement.region.clone(), blocks.peekable())
+            });
     }
 
     fn verify(&mut self) -> Result<(), SourceError> {
-        let (Some(sum), Some(stored)) = (self.sum.take(), &self.owed.checksum) else {
+        let (Some(sum), Some(stored)) = (self.hasher.take(), &self.pending_copy.checksum) else {
             return Ok(());
         };
         let found = base64(&sum.finish());
@@ -283,25 +292,25 @@ impl<'c> Source<'c> {
         let reason = format!(
             "the data of `{}` has the {} {found}, but was uploaded with {}: run `holdfast admin \
              verify --deep` in the regions that hold it",
-            String::from_utf8_lossy(&self.owed.key).escape_debug(),
+            String::from_utf8_lossy(&self.pending_copy.key).escape_debug(),
             stored.algorithm,
             stored.value
         );
-        tracing::error!(blob = %self.owed.blob, "a copy was discarded: {reason}");
+        tracing::error!(blob = %self.pending_copy.blob, "a copy was discarded: {reason}");
         Err(SourceError(reason))
     }
 }
 
-fn failures(failed: &[Region], place: &BlobLocation) -> usize {
+fn failures(failed: &[Region], location: &BlobLocation) -> usize {
     failed
         .iter()
-        .filter(|it| **it == place.placement.region)
+        .filter(|it| **it == location.placement.region)
         .count()
 }
 
 /// Returns the error message for a blob whose source regions are all unreachable.
-pub(super) fn out_of_reach(owed: &OwedCopy) -> String {
-    let regions: Vec<&str> = owed
+pub(super) fn unreachable_message(pending_copy: &OwedCopy) -> String {
+    let regions: Vec<&str> = pending_copy
         .places
         .iter()
         .map(|it| it.placement.region.as_str())

@@ -51,7 +51,7 @@ impl Throttles {
     }
 
     /// Waits until the limit allows `bytes` more.
-    pub(super) async fn pay(&self, from: &Region, mut bytes: u64, now_ms: impl Fn() -> u64) {
+    pub(super) async fn acquire(&self, from: &Region, mut bytes: u64, now_ms: impl Fn() -> u64) {
         let Some(bucket) = self.0.lock().get(from).map(|it| Arc::clone(&it.bucket)) else {
             return;
         };
@@ -59,12 +59,12 @@ impl Throttles {
         while bytes > 0
             && let Some(rate) = self.rate(from, now_ms())
         {
-            let paid = bytes.min((rate as f64 * RECHECK.as_secs_f64()).ceil() as u64);
-            bytes -= paid;
+            let granted = bytes.min((rate as f64 * RECHECK.as_secs_f64()).ceil() as u64);
+            bytes -= granted;
             let now = Instant::now();
             bucket.take_if(|it| it.per_second() != rate);
             let tokens = bucket.get_or_insert(TokenBucket::empty(rate, BURST, now));
-            let pause = tokens.reserve(paid, now);
+            let pause = tokens.reserve(granted, now);
             if !pause.is_zero() {
                 sleep(pause).await;
             }
@@ -93,14 +93,14 @@ mod tests {
         let began = Instant::now();
         let now_ms = || began.elapsed().as_millis() as u64;
 
-        throttles.pay(&north, 1 << 40, now_ms).await;
+        throttles.acquire(&north, 1 << 40, now_ms).await;
         assert_eq!(now_ms(), 0);
-        join_all((0..300).map(|_| throttles.pay(&east, 100_000, now_ms))).await;
+        join_all((0..300).map(|_| throttles.acquire(&east, 100_000, now_ms))).await;
         assert_eq!(now_ms() / 1000, 30);
         sleep(Duration::from_secs(30)).await;
-        throttles.pay(&east, 10_000_000, now_ms).await;
+        throttles.acquire(&east, 10_000_000, now_ms).await;
         assert_eq!(now_ms() / 1000, 69, "only a second is saved up");
-        throttles.pay(&east, 1 << 40, now_ms).await;
+        throttles.acquire(&east, 1 << 40, now_ms).await;
         assert_eq!(now_ms() / 1000, 120, "the window has ended");
     }
 }

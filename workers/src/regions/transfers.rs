@@ -19,7 +19,7 @@ use holdfast_types::BlobId;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
 
-use super::Done;
+use super::CopyStats;
 use super::copy_blob::{Copied, Copying, Shared};
 use super::offers::{Offer, Offers, POLL};
 use super::pause::Pause;
@@ -48,20 +48,20 @@ pub(super) struct Transfers {
     points: PointQueries,
     tasks: JoinSet<Ended>,
     /// The blobs of `tasks` and `offers`.
-    under_way: HashSet<BlobId>,
+    in_progress: HashSet<BlobId>,
     backoff: Cooldowns<BlobId>,
     /// Number of reachable drives as of the last step.
     drives_in_reach: usize,
 }
 
 impl Transfers {
-    pub(super) fn under_way(&self) -> usize {
-        self.under_way.len()
+    pub(super) fn in_progress(&self) -> usize {
+        self.in_progress.len()
     }
 
     /// Returns how many of the copies in progress are offered to other workers.
     pub(super) fn offered(&self) -> usize {
-        self.under_way.len() - self.tasks.len()
+        self.in_progress.len() - self.tasks.len()
     }
 
     #[cfg(test)]
@@ -92,7 +92,7 @@ impl Transfers {
         &mut self,
         metadata: &Metadata,
         blobs: &Blobs,
-        done: &mut Done,
+        stats: &mut CopyStats,
     ) -> Result<Progress, WorkError> {
         self.shared.leased.send_replace(Some(metadata.clone()));
         let before = std::mem::replace(&mut self.drives_in_reach, blobs.drives_in_reach());
@@ -106,16 +106,16 @@ impl Transfers {
         let mut progress = Progress::Idle;
         loop {
             let is_due =
-                |blob| !self.under_way.contains(&blob) && !self.backoff.is_blocked(blob, now());
+                |blob| !self.in_progress.contains(&blob) && !self.backoff.is_blocked(blob, now());
             let has_read = self
                 .queue
-                .read(metadata, blobs, self.under_way.len(), is_due)
+                .read(metadata, blobs, self.in_progress.len(), is_due)
                 .await?;
-            self.conclude_offers(done);
+            self.collect_offers(stats);
             self.prefer_points(blobs);
             self.start(metadata, blobs);
             self.offer(metadata);
-            if !self.under_way.is_empty() {
+            if !self.in_progress.is_empty() {
                 progress = Progress::Busy;
             } else if !has_read {
                 return Ok(progress);
@@ -128,7 +128,7 @@ impl Transfers {
                     () = sleep(POLL / 2) => None,
                 };
             }
-            self.conclude_all(ended, done)?;
+            self.collect_copies(ended, stats)?;
             if Instant::now() >= deadline {
                 return Ok(Progress::Busy);
             }
@@ -139,7 +139,7 @@ impl Transfers {
         self.backoff.expire(RETRY, now());
         let count_workers = self.offers.count_workers(metadata).map(Ok);
         let settings = try_join(self.shared.refresh(metadata), count_workers);
-        if !self.under_way.is_empty() {
+        if !self.in_progress.is_empty() {
             let (lists, _) = try_join(metadata.owed_lists(), settings).await?;
             self.queue.set_lists(lists);
             return Ok(());
@@ -161,7 +161,7 @@ impl Transfers {
         if !found.is_empty() {
             self.offers
                 .recall(&found.iter().map(|it| it.blob).collect());
-            let is_due = |blob| !self.under_way.contains(&blob);
+            let is_due = |blob| !self.in_progress.contains(&blob);
             self.queue.prefer(found, blobs, is_due);
         }
     }
@@ -171,21 +171,25 @@ impl Transfers {
         for (lane, backlog) in self.queue.lanes() {
             lane.set_route_rate(lane.source().map_or(0, |from| blobs.far_rate(from)));
             let limit = self.shared.limit(lane, metadata);
-            let has_room = |turn| lane.has_room(turn, limit, sharing);
-            while let Some((turn, owed)) = backlog
+            let has_capacity = |turn| lane.has_capacity(turn, limit, sharing);
+            while let Some((turn, pending_copy)) = backlog
                 .unshared
-                .pop_front_if(|it| has_room(it.0))
-                .or_else(|| backlog.take(has_room, |turn| lane.has_spare_room(turn)))
+                .pop_front_if(|it| has_capacity(it.0))
+                .or_else(|| backlog.take(has_capacity, |turn| lane.has_spare_capacity(turn)))
             {
-                if self.backoff.is_blocked(owed.blob, now()) || !self.under_way.insert(owed.blob) {
+                if self.backoff.is_blocked(pending_copy.blob, now())
+                    || !self.in_progress.insert(pending_copy.blob)
+                {
                     continue;
                 }
                 let copying = Copying {
-                    failures: self.backoff.failures(owed.blob),
-                    ..self.shared.admit(metadata, blobs, lane, turn, owed.len)
+                    failures: self.backoff.failures(pending_copy.blob),
+                    ..self
+                        .shared
+                        .admit(metadata, blobs, lane, turn, pending_copy.len)
                 };
                 self.tasks
-                    .spawn(async move { (owed.blob, copying.run(&owed).await) });
+                    .spawn(async move { (pending_copy.blob, copying.run(&pending_copy).await) });
             }
         }
     }
@@ -214,13 +218,13 @@ impl Transfers {
                 while jobs.len() < MAX_TASK_LEN
                     && bytes < lane.window_bytes() / TASKS_PER_WINDOW
                     && backlog.unshared.is_empty()
-                    && let Some((turn, owed)) = take(backlog)
+                    && let Some((turn, pending_copy)) = take(backlog)
                 {
-                    if self.backoff.failures(owed.blob) > 0 {
-                        backlog.unshared.push_back((turn, owed));
-                    } else if self.under_way.insert(owed.blob) {
-                        bytes += owed.len;
-                        jobs.push((turn, owed));
+                    if self.backoff.failures(pending_copy.blob) > 0 {
+                        backlog.unshared.push_back((turn, pending_copy));
+                    } else if self.in_progress.insert(pending_copy.blob) {
+                        bytes += pending_copy.len;
+                        jobs.push((turn, pending_copy));
                     }
                 }
                 if !jobs.is_empty() {
@@ -238,18 +242,18 @@ impl Transfers {
     }
 
     /// Counts the copies that helpers completed and requeues the others, oldest first.
-    fn conclude_offers(&mut self, done: &mut Done) {
+    fn collect_offers(&mut self, stats: &mut CopyStats) {
         for (Offer { lane, jobs }, outcomes) in self.offers.take_ended().into_iter().rev() {
             let backlog = self
                 .queue
                 .backlog(lane.id())
                 .expect("lanes are never closed");
-            for (at, (turn, owed)) in jobs.into_iter().enumerate().rev() {
-                self.under_way.remove(&owed.blob);
+            for (at, (turn, pending_copy)) in jobs.into_iter().enumerate().rev() {
+                self.in_progress.remove(&pending_copy.blob);
                 match outcomes.as_ref().map(|all| all.get(at)) {
-                    None => backlog.put_back(turn, owed),
-                    Some(Some(copied)) if !copied.has_failed() => done.count(copied.clone()),
-                    Some(_) => backlog.unshared.push_front((turn, owed)),
+                    None => backlog.put_back(turn, pending_copy),
+                    Some(Some(copied)) if !copied.has_failed() => stats.count(copied.clone()),
+                    Some(_) => backlog.unshared.push_front((turn, pending_copy)),
                 }
             }
         }
@@ -257,29 +261,29 @@ impl Transfers {
 
     /// Processes all finished copies together, so that a failed batch counts as one worker failure
     /// instead of one per copy.
-    fn conclude_all(
+    fn collect_copies(
         &mut self,
         mut ended: Option<Result<Ended, JoinError>>,
-        done: &mut Done,
+        stats: &mut CopyStats,
     ) -> Result<(), WorkError> {
         let mut outcome = Ok(());
         while let Some(next) = ended.take().or_else(|| self.tasks.try_join_next()) {
-            outcome = outcome.and(self.conclude(next, done));
+            outcome = outcome.and(self.collect_copy(next, stats));
         }
         outcome
     }
 
-    fn conclude(
+    fn collect_copy(
         &mut self,
         ended: Result<Ended, JoinError>,
-        done: &mut Done,
+        stats: &mut CopyStats,
     ) -> Result<(), WorkError> {
         let (blob, copied) = ended.map_err(|panic| {
             // The blob of a panicked task is unknown, so restart all copies.
             *self = Self::default();
             WorkError::Panicked(panic.to_string())
         })?;
-        self.under_way.remove(&blob);
+        self.in_progress.remove(&blob);
         if let Ok(Copied::Discarded(_)) = copied {
             self.backoff.record_failure(blob, RETRY, now());
         }
@@ -288,13 +292,13 @@ impl Transfers {
         }
         let copied = match copied {
             // The error may stem from an earlier term. If not, the next renewal detects the loss.
-            Err(error @ MetadataError::LeaseLost(_)) => Copied::Not(error.to_string()),
+            Err(error @ MetadataError::LeaseLost(_)) => Copied::Failed(error.to_string()),
             copied => copied?,
         };
-        if let Copied::Not(why) | Copied::Discarded(why) = &copied {
+        if let Copied::Failed(why) | Copied::Discarded(why) = &copied {
             tracing::debug!(%blob, "can't copy a blob to this region yet: {why}");
         }
-        done.count(copied);
+        stats.count(copied);
         Ok(())
     }
 }

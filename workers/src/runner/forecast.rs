@@ -16,11 +16,11 @@ pub(super) struct Forecast {
 impl Forecast {
     /// Records progress and returns the estimated remaining time, or `None` if there is no data
     /// yet.
-    pub(super) fn after(&mut self, advance: Advance) -> Option<Duration> {
-        self.at(Instant::now(), advance)
+    pub(super) fn estimate(&mut self, advance: Advance) -> Option<Duration> {
+        self.estimate_at(Instant::now(), advance)
     }
 
-    fn at(&mut self, now: Instant, advance: Advance) -> Option<Duration> {
+    fn estimate_at(&mut self, now: Instant, advance: Advance) -> Option<Duration> {
         let is_new = advance.done < self.last_done || advance.done >= advance.total;
         self.last_done = advance.done;
         if advance.done >= advance.total {
@@ -50,14 +50,26 @@ mod tests {
         let mut forecast = Forecast::default();
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
-        assert_eq!(forecast.at(at(0), advance(0)), None);
+        assert_eq!(forecast.estimate_at(estimate_at(0), advance(0)), None);
         let minutes = |count: u64| Some(Duration::from_secs(60 * count));
-        assert_eq!(forecast.at(at(60), advance(100)), minutes(2));
-        assert_eq!(forecast.at(at(120), advance(200)), minutes(1));
-        assert_eq!(forecast.at(at(130), advance(300)), minutes(0));
+        assert_eq!(
+            forecast.estimate_at(estimate_at(60), advance(100)),
+            minutes(2)
+        );
+        assert_eq!(
+            forecast.estimate_at(estimate_at(120), advance(200)),
+            minutes(1)
+        );
+        assert_eq!(
+            forecast.estimate_at(estimate_at(130), advance(300)),
+            minutes(0)
+        );
         // The next job starts with a fresh estimate. A resumed job does not count its earlier
         // progress.
-        assert_eq!(forecast.at(at(500), advance(150)), None);
-        assert_eq!(forecast.at(at(560), advance(200)), minutes(2));
+        assert_eq!(forecast.estimate_at(estimate_at(500), advance(150)), None);
+        assert_eq!(
+            forecast.estimate_at(estimate_at(560), advance(200)),
+            minutes(2)
+        );
     }
 }

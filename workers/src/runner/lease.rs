@@ -65,7 +65,7 @@ struct Inner {
     terms: Terms,
     /// Ensures that the leases of the embedded database's previous processes are ended once, before
     /// any lease is acquired.
-    dead_are_ended: OnceCell<()>,
+    stale_leases_ended: OnceCell<()>,
     /// The region whose drives this process's workers maintain. `None` for the first region.
     region: Option<Region>,
     all: Mutex<BTreeMap<String, Lease>>,
@@ -98,7 +98,7 @@ struct Term {
 
 /// Which process holds a lease.
 #[derive(Debug)]
-pub(crate) enum Standing {
+pub(crate) enum LeaseState {
     /// This process holds it, and must make its changes under this fence.
     Ours {
         fence: Fence,
@@ -109,7 +109,7 @@ pub(crate) enum Standing {
     Theirs {
         holder_name: String,
         since_ms: u64,
-        ask_again: Duration,
+        retry_after: Duration,
     },
 }
 
@@ -140,7 +140,7 @@ impl Leases {
         metadata: Metadata,
         holder_name: impl Into<String>,
         terms: Terms,
-        dead_are_ended: OnceCell<()>,
+        stale_leases_ended: OnceCell<()>,
         region: Option<Region>,
     ) -> Self {
         Self(Arc::new(Inner {
@@ -148,7 +148,7 @@ impl Leases {
             holder: Uuid::new_v4(),
             holder_name: holder_name.into(),
             terms,
-            dead_are_ended,
+            stale_leases_ended,
             region,
             all: Mutex::default(),
             listed: tokio::sync::Mutex::default(),
@@ -191,44 +191,44 @@ impl Leases {
     }
 
     /// Keeps a lease that this process holds, or acquires it if it is free.
-    pub(crate) async fn settle(&self, lease: &Lease) -> Result<Standing, MetadataError> {
+    pub(crate) async fn acquire(&self, lease: &Lease) -> Result<LeaseState, MetadataError> {
         let _settling = lease.state.settling.lock().await;
-        let had = lease.term().clone();
-        if let Some(term) = &had
+        let previous = lease.term().clone();
+        if let Some(term) = &previous
             && term.fence.is_good()
         {
             return Ok(term.ours());
         }
-        let dead_are_ended = &self.0.dead_are_ended;
-        dead_are_ended
+        let stale_leases_ended = &self.0.stale_leases_ended;
+        stale_leases_ended
             .get_or_try_init(|| self.0.metadata.end_leases_of_the_dead())
             .await?;
-        if had.is_none()
+        if previous.is_none()
             && let Some(theirs) = self.held_by_another(lease).await?
         {
             return Ok(theirs);
         }
         // Count the term from before the request, because the database starts it later.
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let take = TakeLease {
             name: lease.name.to_string(),
             holder: self.0.holder,
             holder_name: self.0.holder_name.clone(),
-            kept: had.as_ref().map(|term| term.generation),
+            kept: previous.as_ref().map(|term| term.generation),
             term_ms: self.0.terms.term_ms(),
         };
-        let good_until = asked + self.0.terms.term;
+        let good_until = requested_at + self.0.terms.term;
         match self.0.metadata.take_lease(take).await? {
             LeaseAnswer::Ours {
                 generation,
                 since_ms,
             } => {
-                if let Some(had) = had {
-                    if had.generation == generation {
-                        had.fence.prolong(good_until);
-                        return Ok(had.ours());
+                if let Some(previous) = previous {
+                    if previous.generation == generation {
+                        previous.fence.prolong(good_until);
+                        return Ok(previous.ours());
                     }
-                    had.fence.let_go();
+                    previous.fence.let_go();
                 }
                 tracing::debug!(
                     worker = &*lease.name,
@@ -250,10 +250,10 @@ impl Leases {
             } => {
                 lease.lose();
                 let left = Duration::from_millis(left_ms);
-                Ok(Standing::Theirs {
+                Ok(LeaseState::Theirs {
                     holder_name,
                     since_ms,
-                    ask_again: left.min(self.0.terms.renew_every).max(SOONEST),
+                    retry_after: left.min(self.0.terms.renew_every).max(MIN_RETRY_DELAY),
                 })
             }
         }
@@ -261,7 +261,7 @@ impl Leases {
 
     /// Returns the other holder of a lease, according to a recent read, unless its term has
     /// expired.
-    async fn held_by_another(&self, lease: &Lease) -> Result<Option<Standing>, MetadataError> {
+    async fn held_by_another(&self, lease: &Lease) -> Result<Option<LeaseState>, MetadataError> {
         let Terms { term, renew_every } = self.0.terms;
         let mut listed = self.0.listed.lock().await;
         let recent = listed
@@ -280,11 +280,14 @@ impl Leases {
         let (left, age) = (Duration::from_millis(row.left_ms), read.elapsed());
         // A lease with more than a term left was renewed before the clock went back.
         let is_theirs = row.holder != self.0.holder && age < left && left <= term;
-        Ok(is_theirs.then(|| Standing::Theirs {
+        Ok(is_theirs.then(|| LeaseState::Theirs {
             holder_name: row.holder_name.clone(),
             since_ms: row.since_ms,
             // Counted from the read, so that all workers retry together.
-            ask_again: left.min(renew_every).saturating_sub(age).max(SOONEST),
+            retry_after: left
+                .min(renew_every)
+                .saturating_sub(age)
+                .max(MIN_RETRY_DELAY),
         }))
     }
 
@@ -372,8 +375,8 @@ impl Lease {
 }
 
 impl Term {
-    fn ours(&self) -> Standing {
-        Standing::Ours {
+    fn ours(&self) -> LeaseState {
+        LeaseState::Ours {
             fence: self.fence.clone(),
             generation: self.generation,
             since_ms: self.since_ms,
@@ -384,7 +387,7 @@ impl Term {
 /// How long a shutdown waits for the release of its leases.
 const END_DEADLINE: Duration = Duration::from_secs(5);
 /// Minimum interval between attempts to acquire a lease.
-const SOONEST: Duration = Duration::from_millis(50);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests;

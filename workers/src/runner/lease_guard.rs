@@ -10,9 +10,9 @@ use holdfast_metadata::cluster::lease::Fence;
 use holdfast_metadata::recovery::journal::JournalState;
 use holdfast_metadata::{Metadata, MetadataError};
 
-use super::Seat;
+use super::RunContext;
 use super::table::{LeaseStatus, WorkerState, WorkerTable};
-use crate::runner::lease::{Lease, Leases, Standing};
+use crate::runner::lease::{Lease, LeaseState, Leases};
 use crate::worker::Worker;
 
 /// One worker's lease and the term that the worker currently runs under.
@@ -26,7 +26,7 @@ pub(super) struct LeaseGuard {
 }
 
 /// The result of trying to acquire the lease.
-pub(super) enum Turn {
+pub(super) enum LeaseAttempt {
     /// This process holds the lease, and the worker is fenced by it.
     Ours,
     /// Another process holds the lease. Retry after this time.
@@ -53,20 +53,24 @@ impl LeaseGuard {
     }
 
     /// Tries to acquire the lease, and updates the worker's fence and status accordingly.
-    pub(super) async fn turn(&mut self, worker: &mut dyn Worker, seat: &Seat<'_>) -> Turn {
+    pub(super) async fn try_acquire(
+        &mut self,
+        worker: &mut dyn Worker,
+        context: &RunContext<'_>,
+    ) -> LeaseAttempt {
         // No lease can be taken while the journal is stopped. The status reports that once for all
         // workers. They don't back off, because repair is urgent afterwards.
         if self.generation.is_none() && self.is_journal_stopped() {
-            show_standby(seat, None);
-            return Turn::Theirs(Duration::from_secs(1));
+            show_standby(context, None);
+            return LeaseAttempt::Theirs(Duration::from_secs(1));
         }
         match worker.declines_lease().await {
             Ok(false) => {}
-            Ok(true) => return self.stand_by(worker, seat).await,
-            Err(error) => return Turn::Unknown(error),
+            Ok(true) => return self.stand_by(worker, context).await,
+            Err(error) => return LeaseAttempt::Unknown(error),
         }
-        match self.leases.settle(&self.lease).await {
-            Ok(Standing::Ours {
+        match self.leases.acquire(&self.lease).await {
+            Ok(LeaseState::Ours {
                 fence,
                 generation,
                 since_ms,
@@ -82,15 +86,16 @@ impl LeaseGuard {
                         is_ours: true,
                         since_ms,
                     };
-                    seat.table
-                        .change(seat.row, |status| status.lease = Some(lease));
+                    context
+                        .table
+                        .change(context.row, |status| status.lease = Some(lease));
                 }
-                Turn::Ours
+                LeaseAttempt::Ours
             }
-            Ok(Standing::Theirs {
+            Ok(LeaseState::Theirs {
                 holder_name,
                 since_ms,
-                ask_again,
+                retry_after,
             }) => {
                 self.give_up_term(worker);
                 let lease = LeaseStatus {
@@ -98,10 +103,10 @@ impl LeaseGuard {
                     is_ours: false,
                     since_ms,
                 };
-                show_standby(seat, Some(lease));
-                Turn::Theirs(ask_again)
+                show_standby(context, Some(lease));
+                LeaseAttempt::Theirs(retry_after)
             }
-            Err(error) => Turn::Unknown(error),
+            Err(error) => LeaseAttempt::Unknown(error),
         }
     }
 
@@ -110,20 +115,26 @@ impl LeaseGuard {
         journal.is_some_and(|it| it.state == JournalState::Stopped)
     }
 
-    async fn stand_by(&mut self, worker: &mut dyn Worker, seat: &Seat<'_>) -> Turn {
+    async fn stand_by(
+        &mut self,
+        worker: &mut dyn Worker,
+        context: &RunContext<'_>,
+    ) -> LeaseAttempt {
         self.give_up_term(worker);
         if let Err(error) = self.leases.release(&self.lease).await {
-            return Turn::Unknown(error);
+            return LeaseAttempt::Unknown(error);
         }
-        show_standby(seat, None);
-        Turn::Theirs(self.leases.renew_every())
+        show_standby(context, None);
+        LeaseAttempt::Theirs(self.leases.renew_every())
     }
 
     /// Notifies the worker if its lease has been lost.
-    pub(super) fn notice(&mut self, worker: &mut dyn Worker, seat: &Seat<'_>) {
+    pub(super) fn check_lease(&mut self, worker: &mut dyn Worker, context: &RunContext<'_>) {
         if self.lease.generation() != self.generation {
             self.give_up_term(worker);
-            seat.table.change(seat.row, |status| status.lease = None);
+            context
+                .table
+                .change(context.row, |status| status.lease = None);
         }
     }
 
@@ -140,8 +151,8 @@ impl LeaseGuard {
     }
 }
 
-fn show_standby(seat: &Seat<'_>, lease: Option<LeaseStatus>) {
-    seat.table.change(seat.row, |status| {
+fn show_standby(context: &RunContext<'_>, lease: Option<LeaseStatus>) {
+    context.table.change(context.row, |status| {
         status.state = WorkerState::Standby;
         status.advance = None;
         status.eta = None;
@@ -151,16 +162,16 @@ fn show_standby(seat: &Seat<'_>, lease: Option<LeaseStatus>) {
 }
 
 /// Returns once the lease is lost. Never returns for a worker without a lease.
-pub(super) async fn lost(tenure: Option<&LeaseGuard>) {
-    match tenure {
-        Some(tenure) => tenure.lease.lost().await,
+pub(super) async fn lost(lease_guard: Option<&LeaseGuard>) {
+    match lease_guard {
+        Some(lease_guard) => lease_guard.lease.lost().await,
         None => std::future::pending().await,
     }
 }
 
 /// Renews the leases of this process until cancelled, and picks up the pace and pause settings that
 /// operators gave through other processes.
-pub(super) async fn keep(leases: Leases, table: WorkerTable) {
+pub(super) async fn renew_leases(leases: Leases, table: WorkerTable) {
     loop {
         tokio::time::sleep(leases.renew_every()).await;
         if let Err(error) = leases.renew().await {

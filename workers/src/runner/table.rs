@@ -124,7 +124,7 @@ impl Drop for Save<'_> {
 #[derive(Debug)]
 struct Row {
     status: WorkerStatus,
-    nudge: Arc<Notify>,
+    wake_up: Arc<Notify>,
 }
 
 impl WorkerTable {
@@ -154,7 +154,7 @@ impl WorkerTable {
         change(orders);
         let now = *orders;
         if now.paused != before.paused {
-            table.nudge(name);
+            table.wake_up(name);
         }
         Some(now)
     }
@@ -190,14 +190,14 @@ impl WorkerTable {
         if table.saves_begun != ended_before {
             return Ok(());
         }
-        for one in stored {
+        for row in stored {
             let orders = Orders {
-                pace: one.pace_percent,
-                paused: one.paused,
+                pace: row.pace_percent,
+                paused: row.paused,
             };
-            let before = table.orders.insert(one.name.clone(), orders);
+            let before = table.orders.insert(row.name.clone(), orders);
             if before.unwrap_or_default().paused != orders.paused {
-                table.nudge(&one.name);
+                table.wake_up(&row.name);
             }
         }
         Ok(())
@@ -205,7 +205,7 @@ impl WorkerTable {
 
     /// Makes all workers with this name check for work now. Returns whether there is such a worker.
     pub fn wake(&self, name: &str) -> bool {
-        self.0.lock().nudge(name)
+        self.0.lock().wake_up(name)
     }
 
     /// Returns the orders for workers with this name.
@@ -223,7 +223,7 @@ impl WorkerTable {
     }
 
     pub(super) fn add(&self, worker: &dyn Worker) -> (u64, Arc<Notify>) {
-        let nudge = Arc::new(Notify::new());
+        let wake_up = Arc::new(Notify::new());
         let status = WorkerStatus {
             name: worker.name(),
             subject: worker.subject(),
@@ -238,13 +238,13 @@ impl WorkerTable {
         };
         let row = Row {
             status,
-            nudge: Arc::clone(&nudge),
+            wake_up: Arc::clone(&wake_up),
         };
         let mut table = self.0.lock();
         let number = table.next;
         table.next += 1;
         table.rows.insert(number, row);
-        (number, nudge)
+        (number, wake_up)
     }
 
     pub(super) fn change(&self, row: u64, change: impl FnOnce(&mut WorkerStatus)) {
@@ -259,8 +259,8 @@ impl WorkerTable {
 }
 
 impl Rows {
-    fn nudge(&self, name: &str) -> bool {
+    fn wake_up(&self, name: &str) -> bool {
         let named = self.rows.values().filter(|row| row.status.name == name);
-        named.map(|row| row.nudge.notify_one()).count() > 0
+        named.map(|row| row.wake_up.notify_one()).count() > 0
     }
 }

@@ -14,7 +14,7 @@ use holdfast_types::{BlobId, BlobLocation, Clock, Drive, DriveState, Generation}
 
 use super::*;
 use crate::healing::repair::Repairer;
-use crate::placement::moves::{Job, Kind, Mover, Role, Style, Task};
+use crate::placement::moves::{Job, Kind, Mover, Role, TaskOptions, Task};
 use crate::testing::{HOUR_MS, World, rounds};
 
 fn lost_drives(world: &World) -> LostDrives {
@@ -232,7 +232,7 @@ async fn a_move_to_a_drive_that_was_removed_changes_nothing() {
         store: Arc::new(world.store.clone()),
     };
     let task = Task {
-        style: Style {
+        style: TaskOptions {
             kind: Kind::Move,
             pace_percent: 100,
             rest_factor: 0,

@@ -21,7 +21,7 @@ use holdfast_types::{
     Placement, StoreError,
 };
 
-use super::judge::{self, Held, Judgement, Seen, Severity};
+use super::judge::{self, FragmentState, ObservedFragment, Problem, Severity};
 use super::progress::Phase;
 use super::{OWNERS, Run, VerifyError, affected, record};
 use crate::healing::file_check::FileCheck;
@@ -57,9 +57,9 @@ impl Run<'_> {
             let listings = self.list(&mut cursors, &page, after).await?;
             self.report.looked.blobs += page.blobs.len() as u64;
             for blob in &page.blobs {
-                let held = self.fragment_states(blob, &listings).await;
-                self.report.looked.fragments += held.len() as u64;
-                let problems = judge::judge(blob, &held);
+                let observed = self.fragment_states(blob, &listings).await;
+                self.report.looked.fragments += observed.len() as u64;
+                let problems = judge::find_problems(blob, &observed);
                 if !problems.is_empty() {
                     self.recheck_and_report(blob.blob, problems).await?;
                 }
@@ -136,7 +136,11 @@ impl Run<'_> {
     }
 
     /// Returns the state of each fragment of a blob's current placement.
-    async fn fragment_states(&self, blob: &BlobAudit, listings: &Listings) -> Vec<Held> {
+    async fn fragment_states(
+        &self,
+        blob: &BlobAudit,
+        listings: &Listings,
+    ) -> Vec<ObservedFragment> {
         let Some((placement, layout)) = judge::current(blob).filter(|_| blob.len > 0) else {
             return Vec::new();
         };
@@ -157,16 +161,16 @@ impl Run<'_> {
                 let location = &location;
                 async move {
                     let index = id.index;
-                    let seen = match listings.of(drive, &id) {
+                    let state = match listings.of(drive, &id) {
                         Listed::Yes
                             if self.report.depth == Depth::Quick
                                 && listings.individual_drives.is_none() =>
                         {
-                            Seen::Good
+                            FragmentState::Good
                         }
                         Listed::Yes => self.check_fragment(location, drive, &id).await,
-                        Listed::No => Seen::Missing,
-                        Listed::Unknown(why) => Seen::Unreadable(why),
+                        Listed::No => FragmentState::Missing,
+                        Listed::Unknown(why) => FragmentState::Unreadable(why),
                     };
                     // A fragment that is recorded as damaged appears intact unless its blocks are
                     // read.
@@ -174,13 +178,19 @@ impl Run<'_> {
                         .debts
                         .iter()
                         .any(|debt| debt.generation == placement.generation && debt.index == index);
-                    let seen = match seen {
-                        Seen::Good if has_debt && self.report.depth != Depth::Deep => {
-                            Seen::Bad("recorded as damaged and waiting for repair".to_owned())
+                    let state = match state {
+                        FragmentState::Good if has_debt && self.report.depth != Depth::Deep => {
+                            FragmentState::Bad(
+                                "recorded as damaged and waiting for repair".to_owned(),
+                            )
                         }
-                        seen => seen,
+                        state => state,
                     };
-                    Held { index, drive, seen }
+                    ObservedFragment {
+                        index,
+                        drive,
+                        state,
+                    }
                 }
             })
             .buffered(CONCURRENT_OPENS)
@@ -194,7 +204,7 @@ impl Run<'_> {
         location: &BlobLocation,
         drive: DriveId,
         id: &FragmentId,
-    ) -> Seen {
+    ) -> FragmentState {
         let header = FragmentHeader {
             id: id.clone(),
             layout: location.placement.layout,
@@ -202,13 +212,13 @@ impl Run<'_> {
         };
         match self.verifier.store.stat(drive, id).await {
             Ok(found) if found != header => {
-                return Seen::Bad("it has a different layout or length".to_owned());
+                return FragmentState::Bad("it has a different layout or length".to_owned());
             }
             Ok(_) => {}
             Err(error) => return state_from_error(error),
         }
         if self.report.depth != Depth::Deep {
-            return Seen::Good;
+            return FragmentState::Good;
         }
         match self
             .verifier
@@ -216,10 +226,10 @@ impl Run<'_> {
             .check_fragment(location, id.index, drive)
             .await
         {
-            FragmentCheck::Good => Seen::Good,
-            FragmentCheck::Missing => Seen::Missing,
-            FragmentCheck::Corrupt(message) => Seen::Bad(message),
-            FragmentCheck::Unreadable(why) => Seen::Unreadable(why),
+            FragmentCheck::Good => FragmentState::Good,
+            FragmentCheck::Missing => FragmentState::Missing,
+            FragmentCheck::Corrupt(message) => FragmentState::Bad(message),
+            FragmentCheck::Unreadable(why) => FragmentState::Unreadable(why),
         }
     }
 
@@ -228,7 +238,7 @@ impl Run<'_> {
     async fn recheck_and_report(
         &mut self,
         blob: BlobId,
-        mut problems: Vec<Judgement>,
+        mut problems: Vec<Problem>,
     ) -> Result<(), VerifyError> {
         if self.verifier.is_live {
             let mut debts = Vec::new();
@@ -236,11 +246,11 @@ impl Run<'_> {
                 let Some(now) = self.verifier.metadata.audit_blob(blob).await? else {
                     return Ok(());
                 };
-                let held = self
+                let observed = self
                     .fragment_states(&now, &Listings::individual(&self.verifier.store.drives()))
                     .await;
-                problems = judge::judge(&now, &held);
-                debts = record::new_debts(&now, &held, &self.verifier.region);
+                problems = judge::find_problems(&now, &observed);
+                debts = record::new_debts(&now, &observed, &self.verifier.region);
                 let is_broken = problems
                     .iter()
                     .any(|problem| problem.severity == Severity::Broken);
@@ -256,7 +266,7 @@ impl Run<'_> {
             Some(_) => self.affected(blob).await?,
             None => Vec::new(),
         };
-        let is_lost = |problem: &Judgement| {
+        let is_lost = |problem: &Problem| {
             (problem.invariant, problem.severity) == (Invariant::I1, Severity::Broken)
         };
         if problems.iter().any(is_lost) {
@@ -297,7 +307,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn has_room(&self, problem: &Judgement) -> bool {
+    fn has_room(&self, problem: &Problem) -> bool {
         let findings = match problem.severity {
             Severity::Broken => &self.report.broken,
             Severity::Degraded => &self.report.degraded,
@@ -415,14 +425,14 @@ fn expected_fragments(page: &BlobPage, region: &holdfast_types::Region) -> Expec
     expected
 }
 
-fn state_from_error(error: StoreError) -> Seen {
+fn state_from_error(error: StoreError) -> FragmentState {
     match error {
-        StoreError::NotFound { .. } => Seen::Missing,
+        StoreError::NotFound { .. } => FragmentState::Missing,
         StoreError::Corrupt {
             found: Some(other), ..
-        } => Seen::Another(*other),
-        StoreError::Corrupt { what: message, .. } => Seen::Bad(message),
-        other => Seen::Unreadable(other.to_string()),
+        } => FragmentState::Another(*other),
+        StoreError::Corrupt { what: message, .. } => FragmentState::Bad(message),
+        other => FragmentState::Unreadable(other.to_string()),
     }
 }
 

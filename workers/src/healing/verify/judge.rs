@@ -14,7 +14,7 @@ use holdfast_types::{DriveId, FragmentId, FragmentIndex, Generation, Layout};
 
 /// The observed state of a fragment on the drive that its placement names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum FragmentState {
     /// The fragment is present and passed the checks of this depth.
     Good,
     /// The fragment is absent.
@@ -29,10 +29,10 @@ pub(super) enum Seen {
 
 /// A fragment of the newest placement, and its observed state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct ObservedFragment {
     pub(super) index: FragmentIndex,
     pub(super) drive: DriveId,
-    pub(super) seen: Seen,
+    pub(super) state: FragmentState,
 }
 
 /// The severity of a problem.
@@ -45,7 +45,7 @@ pub(super) enum Severity {
 
 /// One problem of a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Judgement {
+pub(super) struct Problem {
     pub(super) invariant: Invariant,
     pub(super) severity: Severity,
     pub(super) what: String,
@@ -53,11 +53,11 @@ pub(super) struct Judgement {
     pub(super) generation_index: Option<(Generation, FragmentIndex)>,
 }
 
-fn broken(invariant: Invariant, what: impl Into<String>) -> Judgement {
-    Judgement {
+fn broken(invariant: Invariant, message: impl Into<String>) -> Problem {
+    Problem {
         invariant,
         severity: Severity::Broken,
-        what: what.into(),
+        what: message.into(),
         drive: None,
         generation_index: None,
     }
@@ -73,96 +73,100 @@ pub(super) fn current(blob: &BlobAudit) -> Option<(&PlacementAudit, Layout)> {
     fits.then_some((newest, layout))
 }
 
-/// Returns all problems of a blob. `held` is the observed state of its current placement.
-pub(super) fn judge(blob: &BlobAudit, held: &[Held]) -> Vec<Judgement> {
-    let mut found = Vec::new();
+/// Returns all problems of a blob. `observed` is the observed state of its current placement.
+pub(super) fn find_problems(blob: &BlobAudit, observed: &[ObservedFragment]) -> Vec<Problem> {
+    let mut problems = Vec::new();
     match blob.state.as_deref() {
-        Some("live") => live(blob, held, &mut found),
-        Some("dead") => dead(blob, &mut found),
+        Some("live") => check_live_blob(blob, observed, &mut problems),
+        Some("dead") => check_dead_blob(blob, &mut problems),
         Some(state @ ("condemned" | "aborted"))
             if blob.is_referenced || !blob.placements.is_empty() =>
         {
-            let how = if blob.is_referenced {
+            let contradiction = if blob.is_referenced {
                 "is referenced"
             } else {
                 "has a placement"
             };
-            let what = format!("the blob is {state}, so it was never published, but it {how}");
-            found.push(broken(Invariant::Rows, what));
+            let message =
+                format!("the blob is {state}, so it was never published, but it {contradiction}");
+            problems.push(broken(Invariant::Rows, message));
         }
         Some("condemned" | "aborted") => {}
-        Some(other) => found.push(broken(
+        Some(other) => problems.push(broken(
             Invariant::Rows,
             format!("the blob's state is `{other}`"),
         )),
         None if !blob.placements.is_empty() => {
-            found.push(broken(
+            problems.push(broken(
                 Invariant::Rows,
                 "a placement refers to a blob that does not exist",
             ));
         }
         None => {}
     }
-    debts(blob, &mut found);
-    found
+    check_debts(blob, &mut problems);
+    problems
 }
 
-fn live(blob: &BlobAudit, held: &[Held], found: &mut Vec<Judgement>) {
+fn check_live_blob(blob: &BlobAudit, observed: &[ObservedFragment], problems: &mut Vec<Problem>) {
     if blob.is_denied {
-        found.push(broken(
+        problems.push(broken(
             Invariant::I5,
             "the write was recorded as aborted, but its blob exists",
         ));
     }
     if !blob.is_referenced && !blob.is_garbage {
-        found.push(broken(
+        problems.push(broken(
             Invariant::Rows,
             "the blob is unreferenced and not scheduled for removal",
         ));
     }
     if blob.is_lost {
-        found.push(broken(
+        problems.push(broken(
             Invariant::I1,
             "it was lost with a region: see `holdfast admin replication lost`",
         ));
     }
     if blob.placements.is_empty() && blob.len > 0 && !blob.is_elsewhere {
-        found.push(broken(
+        problems.push(broken(
             Invariant::I6,
             "the blob is live but has no placement",
         ));
     }
     for placement in &blob.placements {
-        rows_of(placement, found);
+        check_placement_rows(placement, problems);
     }
     if blob.len > 0
         && let Some((placement, layout)) = current(blob)
     {
         // Restored metadata can still list deleted data that was due for sweeping when the backup
         // was taken.
-        let missing = held.iter().filter(|it| it.seen == Seen::Missing).count();
+        let missing = observed
+            .iter()
+            .filter(|it| it.state == FragmentState::Missing)
+            .count();
         let is_swept = !blob.is_referenced && blob.is_garbage && missing > usize::from(layout.m());
         if !is_swept {
-            redundancy(blob, placement, layout, held, found);
+            check_redundancy(blob, placement, layout, observed, problems);
         }
     }
 }
 
-fn rows_of(placement: &PlacementAudit, found: &mut Vec<Judgement>) {
+fn check_placement_rows(placement: &PlacementAudit, problems: &mut Vec<Problem>) {
     let generation = placement.generation.0;
     match &placement.layout {
-        Err(what) => {
-            let what = format!("the placement of generation {generation}: {what}");
-            found.push(broken(Invariant::Rows, what));
+        Err(message) => {
+            let message = format!("the placement of generation {generation}: {message}");
+            problems.push(broken(Invariant::Rows, message));
         }
         Ok(layout) if placement.drives.len() != usize::from(layout.width()) => {
-            let what = format!(
+            let message = format!(
                 "the placement of generation {generation} names {} drives for the {} fragments of \
                  {layout}",
                 placement.drives.len(),
                 layout.width()
             );
-            found.push(broken(Invariant::Rows, what));
+            problems.push(broken(Invariant::Rows, message));
         }
         Ok(_) => {}
     }
@@ -171,14 +175,14 @@ fn rows_of(placement: &PlacementAudit, found: &mut Vec<Judgement>) {
         match named {
             NamedDrive::None => {}
             NamedDrive::Unknown(number) => {
-                let what = format!(
+                let message = format!(
                     "the placement of generation {generation} names the unknown drive number \
                      {number}"
                 );
-                found.push(broken(Invariant::Rows, what));
+                problems.push(broken(Invariant::Rows, message));
             }
             NamedDrive::Drive(drive) if drives.insert(*drive) => {}
-            NamedDrive::Drive(drive) => found.push(Judgement {
+            NamedDrive::Drive(drive) => problems.push(Problem {
                 drive: Some(*drive),
                 ..broken(
                     Invariant::I7,
@@ -189,19 +193,22 @@ fn rows_of(placement: &PlacementAudit, found: &mut Vec<Judgement>) {
     }
 }
 
-fn redundancy(
+fn check_redundancy(
     blob: &BlobAudit,
     placement: &PlacementAudit,
     layout: Layout,
-    held: &[Held],
-    found: &mut Vec<Judgement>,
+    observed: &[ObservedFragment],
+    problems: &mut Vec<Problem>,
 ) {
-    let good = held.iter().filter(|held| held.seen == Seen::Good).count();
-    for held in held {
-        if let Seen::Another(other) = &held.seen {
-            found.push(Judgement {
-                drive: Some(held.drive),
-                generation_index: Some((placement.generation, held.index)),
+    let good = observed
+        .iter()
+        .filter(|observed| observed.state == FragmentState::Good)
+        .count();
+    for observed in observed {
+        if let FragmentState::Another(other) = &observed.state {
+            problems.push(Problem {
+                drive: Some(observed.drive),
+                generation_index: Some((placement.generation, observed.index)),
                 ..broken(
                     Invariant::I8,
                     format!("fragment {other} is stored in its place"),
@@ -212,7 +219,7 @@ fn redundancy(
     if good >= usize::from(layout.width()) {
         return;
     }
-    let mut what = format!(
+    let mut message = format!(
         "{good} of {} fragments are intact, {} are needed",
         layout.width(),
         layout.k()
@@ -223,48 +230,51 @@ fn redundancy(
         .filter(|drive| drive.drive().is_none())
         .count();
     if unplaced > 0 {
-        let _ = write!(what, "; {unplaced} were not written");
+        let _ = write!(message, "; {unplaced} were not written");
     }
-    for held in held {
-        let why = match &held.seen {
-            Seen::Good => continue,
-            Seen::Missing => "is missing".to_owned(),
-            Seen::Bad(why) => format!("is bad ({why})"),
-            Seen::Another(_) => "was replaced by another fragment".to_owned(),
-            Seen::Unreadable(why) => format!("can't be read now ({why})"),
+    for observed in observed {
+        let why = match &observed.state {
+            FragmentState::Good => continue,
+            FragmentState::Missing => "is missing".to_owned(),
+            FragmentState::Bad(why) => format!("is bad ({why})"),
+            FragmentState::Another(_) => "was replaced by another fragment".to_owned(),
+            FragmentState::Unreadable(why) => format!("can't be read now ({why})"),
         };
-        let noted = blob
+        let repair_note = blob
             .debts
             .iter()
-            .any(|debt| debt.generation == placement.generation && debt.index == held.index);
-        let noted = if noted {
+            .any(|debt| debt.generation == placement.generation && debt.index == observed.index);
+        let repair_note = if repair_note {
             ""
         } else {
             ", and no repair was queued before"
         };
-        let (index, drive) = (held.index.0, held.drive);
-        let _ = write!(what, "; fragment {index} on drive {drive} {why}{noted}");
+        let (index, drive) = (observed.index.0, observed.drive);
+        let _ = write!(
+            message,
+            "; fragment {index} on drive {drive} {why}{repair_note}"
+        );
     }
     let severity = if good < usize::from(layout.k()) {
         Severity::Broken
     } else {
         Severity::Degraded
     };
-    found.push(Judgement {
+    problems.push(Problem {
         severity,
-        ..broken(Invariant::I1, what)
+        ..broken(Invariant::I1, message)
     });
 }
 
-fn dead(blob: &BlobAudit, found: &mut Vec<Judgement>) {
+fn check_dead_blob(blob: &BlobAudit, problems: &mut Vec<Problem>) {
     if blob.is_referenced {
-        found.push(broken(
+        problems.push(broken(
             Invariant::Rows,
             "the blob is marked for deletion, but is still referenced",
         ));
     }
     if !blob.placements.is_empty() && !blob.is_garbage {
-        found.push(broken(
+        problems.push(broken(
             Invariant::Rows,
             "the blob is marked for deletion, but its remaining fragments are not scheduled for \
              removal",
@@ -272,21 +282,21 @@ fn dead(blob: &BlobAudit, found: &mut Vec<Judgement>) {
     }
 }
 
-fn debts(blob: &BlobAudit, found: &mut Vec<Judgement>) {
+fn check_debts(blob: &BlobAudit, problems: &mut Vec<Problem>) {
     for debt in &blob.debts {
         let placement = blob
             .placements
             .iter()
             .find(|placement| placement.generation == debt.generation);
-        let is_of_something =
+        let is_in_placement =
             placement.is_some_and(|placement| usize::from(debt.index.0) < placement.drives.len());
-        if !is_of_something {
+        if !is_in_placement {
             let kind = match debt.kind {
                 DebtKind::Unwritten => "an unwritten",
                 DebtKind::Missing => "a missing",
                 DebtKind::Corrupt => "a corrupt",
             };
-            found.push(Judgement {
+            problems.push(Problem {
                 drive: debt.drive.drive(),
                 generation_index: Some((debt.generation, debt.index)),
                 ..broken(

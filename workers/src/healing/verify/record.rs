@@ -8,7 +8,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{FragmentId, Region};
 use serde::{Deserialize, Serialize};
 
-use super::judge::{self, Held, Seen};
+use super::judge::{self, FragmentState, ObservedFragment};
 use super::{Depth, Invariant, Run};
 
 /// Broken items that a verification found in this region, and that rebuilding fragments does not fix.
@@ -70,9 +70,9 @@ impl Run<'_> {
 
     pub(super) async fn record_result(&mut self) {
         let counts = &self.report.broken.count;
-        let of_rows: u64 = OF_ROWS.iter().filter_map(|it| counts.get(it)).sum();
+        let row_findings: u64 = ROW_INVARIANTS.iter().filter_map(|it| counts.get(it)).sum();
         let result = Inconsistencies {
-            count: of_rows + self.wrong_hashes,
+            count: row_findings + self.wrong_hashes,
             depth: self.report.depth,
         };
         let saved = result.save(&self.verifier.metadata).await;
@@ -88,36 +88,40 @@ impl Run<'_> {
 
 /// Returns debts (pending repairs) for the blob's missing and damaged fragments that have none yet.
 /// `lost-drives` handles offline drives.
-pub(super) fn new_debts(blob: &BlobAudit, held: &[Held], region: &Region) -> Vec<Debt> {
+pub(super) fn new_debts(
+    blob: &BlobAudit,
+    observed: &[ObservedFragment],
+    region: &Region,
+) -> Vec<Debt> {
     let Some((placement, _)) = judge::current(blob) else {
         return Vec::new();
     };
     let generation = placement.generation;
-    let debt = |held: &Held| {
-        let kind = match held.seen {
-            Seen::Missing => DebtKind::Missing,
-            Seen::Bad(_) | Seen::Another(_) => DebtKind::Corrupt,
-            Seen::Good | Seen::Unreadable(_) => return None,
+    let debt = |observed: &ObservedFragment| {
+        let kind = match observed.state {
+            FragmentState::Missing => DebtKind::Missing,
+            FragmentState::Bad(_) | FragmentState::Another(_) => DebtKind::Corrupt,
+            FragmentState::Good | FragmentState::Unreadable(_) => return None,
         };
         let mut known = blob.debts.iter();
-        let is_known = known.any(|it| it.generation == generation && it.index == held.index);
+        let is_known = known.any(|it| it.generation == generation && it.index == observed.index);
         (!is_known).then(|| Debt {
             fragment: FragmentId {
                 blob: blob.blob,
                 region: region.clone(),
                 generation,
-                index: held.index,
+                index: observed.index,
             },
-            drive: Some(held.drive),
+            drive: Some(observed.drive),
             kind,
         })
     };
-    held.iter().filter_map(debt).collect()
+    observed.iter().filter_map(debt).collect()
 }
 
 /// The invariants on rows. Bad fragments and a damaged journal have their own findings, which clear
 /// once they are repaired.
-const OF_ROWS: [Invariant; 5] = [
+const ROW_INVARIANTS: [Invariant; 5] = [
     Invariant::I5,
     Invariant::I6,
     Invariant::I7,

@@ -31,8 +31,8 @@ impl Run<'_> {
             let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_ownerless_slices(after, PAGE).await?;
             for (owner, blob) in found {
-                let what = format!("a reference to blob {blob} has the missing owner {owner}");
-                self.rows_finding(Invariant::Rows, what, None);
+                let message = format!("a reference to blob {blob} has the missing owner {owner}");
+                self.rows_finding(Invariant::Rows, message, None);
             }
             match next {
                 Some(_) => after = next,
@@ -48,8 +48,8 @@ impl Run<'_> {
             let metadata = &self.verifier.metadata;
             let (found, next) = metadata.audit_ownerless_parts(after, PAGE).await?;
             for owner in found {
-                let what = format!("parts belong to the missing version {owner}");
-                self.rows_finding(Invariant::Rows, what, None);
+                let message = format!("parts belong to the missing version {owner}");
+                self.rows_finding(Invariant::Rows, message, None);
             }
             match next {
                 Some(_) => after = next,
@@ -66,7 +66,7 @@ impl Run<'_> {
             let (found, next) = metadata.audit_bad_parts(after, PAGE).await?;
             for part in found {
                 let state = part.state.as_deref().unwrap_or("missing");
-                let what = format!(
+                let message = format!(
                     "part {} of upload {}, which is {state}, has {} bytes, but its slices have \
                      {} bytes and {} gaps",
                     part.part_number,
@@ -75,7 +75,7 @@ impl Run<'_> {
                     part.slices.bytes,
                     part.slices.gaps
                 );
-                self.rows_finding(Invariant::Rows, what, None);
+                self.rows_finding(Invariant::Rows, message, None);
             }
             match next {
                 Some(_) => after = next,
@@ -102,13 +102,13 @@ impl Run<'_> {
                 );
                 self.report.skip(Invariant::Rows, &why);
             } else if usage.told != usage.counted {
-                let what = format!(
+                let message = format!(
                     "the usage counters of bucket {} show {}, but it has {}",
                     usage.name,
-                    words(usage.told),
-                    words(usage.counted)
+                    describe_totals(usage.told),
+                    describe_totals(usage.counted)
                 );
-                self.rows_finding(Invariant::Rows, what, None);
+                self.rows_finding(Invariant::Rows, message, None);
             }
         }
     }
@@ -156,7 +156,7 @@ impl Run<'_> {
             let page = self.verifier.metadata.audit_changes(after, PAGE).await?;
             self.report.looked.changes += page.rows;
             for change in page.bad {
-                self.change(&change);
+                self.report_bad_change(&change);
             }
             match page.next {
                 Some(next) => after = next,
@@ -165,12 +165,12 @@ impl Run<'_> {
         }
     }
 
-    fn change(&mut self, change: &ChangeAudit) {
+    fn report_bad_change(&mut self, change: &ChangeAudit) {
         let row = format!(
             "change log row {} records `{}` of version {} at sequence {}",
             change.number, change.kind, change.version_id, change.sequence
         );
-        let whom = whom(change);
+        let object = object(change);
         if change.is_contradicted() {
             let now = match (change.version_sequence, change.head_sequence) {
                 (_, Some(head)) if head < change.sequence => {
@@ -181,20 +181,20 @@ impl Run<'_> {
                     format!("the version is still at sequence {version}")
                 }
             };
-            let what = format!("{row}, and {now}");
-            self.rows_finding(Invariant::I12, what, Some(whom.clone()));
+            let message = format!("{row}, and {now}");
+            self.rows_finding(Invariant::I12, message, Some(object.clone()));
         }
         if change.is_vanished {
-            let what = format!("{row}, but the version is missing and no removal was logged");
+            let message = format!("{row}, but the version is missing and no removal was logged");
             let invariant = match change.in_locked_bucket {
                 true => Invariant::I17,
                 false => Invariant::I12,
             };
-            self.rows_finding(invariant, what, Some(whom.clone()));
+            self.rows_finding(invariant, message, Some(object.clone()));
         }
         if let Some(lock) = change.forbidden {
-            let what = format!("{row}, but the removed version had {lock}");
-            self.rows_finding(Invariant::I17, what, Some(whom));
+            let message = format!("{row}, but the removed version had {lock}");
+            self.rows_finding(Invariant::I17, message, Some(object));
         }
     }
 
@@ -203,11 +203,11 @@ impl Run<'_> {
     pub(super) async fn limits(&mut self) -> Result<(), VerifyError> {
         let queues = self.verifier.metadata.audit_limits(CHANGE_LOG_BOUNDS, PAGE);
         for queue in queues.await? {
-            let what = format!(
+            let message = format!(
                 "{}: {} rows, above the limit of {}",
                 queue.what, queue.found, queue.limit
             );
-            self.rows_finding(Invariant::I21, what, None);
+            self.rows_finding(Invariant::I21, message, None);
         }
         if !self.verifier.is_live {
             self.report.skip(
@@ -217,14 +217,14 @@ impl Run<'_> {
             );
             return Ok(());
         }
-        for what in too_much_memory(self.verifier.blobs.memory_use()) {
-            self.rows_finding(Invariant::I21, what, None);
+        for message in exceeded_budgets(self.verifier.blobs.memory_use()) {
+            self.rows_finding(Invariant::I21, message, None);
         }
         Ok(())
     }
 }
 
-fn whom(change: &ChangeAudit) -> AffectedObject {
+fn affected_by_change(change: &ChangeAudit) -> AffectedObject {
     affected(&OwnerName {
         bucket: None,
         key: change.key.clone(),
@@ -232,7 +232,7 @@ fn whom(change: &ChangeAudit) -> AffectedObject {
     })
 }
 
-fn words(totals: Totals) -> String {
+fn describe_totals(totals: Totals) -> String {
     format!(
         "{} versions of {} bytes and {} bytes of parts",
         totals.versions, totals.bytes, totals.part_bytes
@@ -240,16 +240,16 @@ fn words(totals: Totals) -> String {
 }
 
 /// Returns a message for each memory budget that is exceeded.
-fn too_much_memory(memory: MemoryUse) -> Vec<String> {
+fn exceeded_budgets(memory: MemoryUse) -> Vec<String> {
     [
         ("writes", memory.writes_bytes),
         ("reads", memory.reads_bytes),
     ]
     .into_iter()
     .filter(|(_, used)| *used > memory.limit_bytes)
-    .map(|(what, used)| {
+    .map(|(message, used)| {
         format!(
-            "{what} use {used} bytes of memory, above their limit of {}",
+            "{message} use {used} bytes of memory, above their limit of {}",
             memory.limit_bytes
         )
     })
@@ -271,13 +271,13 @@ mod tests {
             reads_bytes,
             limit_bytes: 100,
         };
-        assert!(too_much_memory(memory(100, 100)).is_empty());
-        let told = too_much_memory(memory(101, 0));
+        assert!(exceeded_budgets(memory(100, 100)).is_empty());
+        let told = exceeded_budgets(memory(101, 0));
         assert_eq!(
             told,
             ["writes use 101 bytes of memory, above their limit of 100"]
         );
-        let told = too_much_memory(memory(3, 102));
+        let told = exceeded_budgets(memory(3, 102));
         assert_eq!(
             told,
             ["reads use 102 bytes of memory, above their limit of 100"]

@@ -191,7 +191,12 @@ async fn drain_and_repair_rebuild_each_fragment_of_a_lost_drive_once() {
         let left = on(&world, old).await;
         assert!(left > 0);
         let store = Arc::new(world.store.clone());
-        rounds(&mut LostDrives::new(world.metadata.clone(), store, AGAIN)).await;
+        rounds(&mut LostDrives::new(
+            world.metadata.clone(),
+            store,
+            IDLE_PAUSE,
+        ))
+        .await;
         world.store.take_reads();
         rounds(&mut drain).await;
         assert!(world.store.take_reads().is_empty());

@@ -20,7 +20,7 @@ const FEW_DRIVES: usize = 16;
 const CHUNKS_PER_TARGET: u64 = 64;
 /// Maximum number of chunks that are remembered. Forgetting one only splits a set that is being
 /// moved.
-const MOST_CHUNKS: usize = 20_000;
+const MAX_CHUNKS: usize = 20_000;
 
 /// Whether blobs must move in chunks among these drives.
 pub(crate) const fn is_large_cluster(drives: &[Drive]) -> bool {
@@ -66,7 +66,7 @@ impl Chunks {
         choose: impl FnOnce() -> (Targets, u64),
     ) -> Targets {
         let bytes = location.placement.layout.fragment_len(location.len);
-        let (key, indices) = sorted(location, marked);
+        let (key, indices) = chunk_key(location, marked);
         if let Some(chunk) = self.0.get_mut(&key).filter(|it| it.bytes_left >= bytes) {
             chunk.bytes_left -= bytes;
             return chunk
@@ -94,14 +94,14 @@ impl Chunks {
         targets: &Targets,
         bytes: u64,
     ) {
-        let (key, indices) = sorted(location, marked);
+        let (key, indices) = chunk_key(location, marked);
         if bytes == 0 {
             self.0.remove(&key);
             return;
         }
-        if self.0.len() >= MOST_CHUNKS {
+        if self.0.len() >= MAX_CHUNKS {
             self.0.retain(|_, chunk| chunk.bytes_left > 0);
-            if self.0.len() >= MOST_CHUNKS / 2 {
+            if self.0.len() >= MAX_CHUNKS / 2 {
                 self.0.clear();
             }
         }
@@ -126,7 +126,7 @@ impl Chunks {
 }
 
 /// A placement's key, and the fragment at each position of it.
-fn sorted(location: &BlobLocation, marked: &[FragmentIndex]) -> (Key, Vec<FragmentIndex>) {
+fn chunk_key(location: &BlobLocation, marked: &[FragmentIndex]) -> (Key, Vec<FragmentIndex>) {
     let indices = (0..=u8::MAX).map(FragmentIndex);
     let drives = location.placement.drives.iter().zip(indices);
     let mut all: Vec<_> = drives

@@ -9,17 +9,17 @@ use holdfast_erasure::FragmentCheck;
 use holdfast_metadata::repair::{OwedBlob, OwedFragment};
 use holdfast_types::{BlobLocation, DriveId, DriveState, FragmentIndex};
 
-use super::{Action, Job, Kind, Outcome, Run, Step, Work};
+use super::{Action, Job, JobState, Kind, Outcome, Run, Step};
 
 /// The state of a fragment with a debt.
-enum Finding {
+enum DebtState {
     /// The fragment is intact on this drive.
     Intact(DriveId),
     /// The fragment is missing from this drive, which can store it again.
     Missing(DriveId),
     /// The fragment needs another drive. If there is none, the corrupt copy on this drive can be
     /// replaced.
-    Elsewhere(Option<DriveId>),
+    NeedsOtherDrive(Option<DriveId>),
 }
 
 impl Run<'_> {
@@ -30,7 +30,7 @@ impl Run<'_> {
         kind: Kind,
         job: &Job,
         placed: Option<OwedBlob>,
-    ) -> Option<Work> {
+    ) -> Option<JobState> {
         let placed = placed?;
         let placement = &placed.blob.placement;
         let is_unchanged = placement.drives == job.drives;
@@ -55,7 +55,7 @@ impl Run<'_> {
             }
             Kind::Move => return None,
         };
-        Some(Work {
+        Some(JobState {
             placed,
             steps,
             debts: Vec::new(),
@@ -70,25 +70,29 @@ impl Run<'_> {
         outcome: &mut Outcome,
     ) -> Vec<Step> {
         let location = &placed.blob;
-        let (mut steps, mut homeless) = (Vec::new(), Vec::new());
+        let (mut steps, mut needs_drive) = (Vec::new(), Vec::new());
         for debt in &placed.owed {
             match self.check(location, debt).await {
-                Finding::Intact(to) => steps.push(step(location, debt.index, to, Action::Keep)),
-                Finding::Missing(to) => steps.push(step(location, debt.index, to, Action::Rebuild)),
-                Finding::Elsewhere(corrupt) => homeless.push((debt.index, corrupt)),
+                DebtState::Intact(to) => steps.push(step(location, debt.index, to, Action::Keep)),
+                DebtState::Missing(to) => {
+                    steps.push(step(location, debt.index, to, Action::Rebuild))
+                }
+                DebtState::NeedsOtherDrive(corrupt) => needs_drive.push((debt.index, corrupt)),
             }
         }
-        let mut not: Vec<DriveId> = placed.owed.iter().filter_map(|debt| debt.meant).collect();
-        not.extend(steps.iter().map(|step| step.to));
-        let indices: Vec<FragmentIndex> = homeless.iter().map(|it| it.0).collect();
+        let mut excluded: Vec<DriveId> = placed.owed.iter().filter_map(|debt| debt.meant).collect();
+        excluded.extend(steps.iter().map(|step| step.to));
+        let indices: Vec<FragmentIndex> = needs_drive.iter().map(|it| it.0).collect();
         let is_usable = |(index, to): &(FragmentIndex, DriveId)| {
-            indices.contains(index) && !not.contains(to) && self.state(*to) == DriveState::Online
+            indices.contains(index)
+                && !excluded.contains(to)
+                && self.state(*to) == DriveState::Online
         };
         let targets = match suggested.len() == indices.len() && suggested.iter().all(is_usable) {
             true => suggested.to_vec(),
-            false => self.blobs.choose_targets(location, &indices, &not),
+            false => self.blobs.choose_targets(location, &indices, &excluded),
         };
-        for (index, corrupt) in homeless {
+        for (index, corrupt) in needs_drive {
             match (targets.iter().find(|target| target.0 == index), corrupt) {
                 (Some(&(_, to)), _) => steps.push(step(location, index, to, Action::Rebuild)),
                 (None, Some(to)) => steps.push(step(location, index, to, Action::Replace)),
@@ -103,18 +107,18 @@ impl Run<'_> {
         state.unwrap_or(DriveState::Missing)
     }
 
-    async fn check(&self, location: &BlobLocation, debt: &OwedFragment) -> Finding {
+    async fn check(&self, location: &BlobLocation, debt: &OwedFragment) -> DebtState {
         let drive = location.placement.drives[usize::from(debt.index.0)].or(debt.meant);
         let Some(drive) = drive.filter(|it| self.state(*it).readable()) else {
-            return Finding::Elsewhere(None);
+            return DebtState::NeedsOtherDrive(None);
         };
         let is_online = self.state(drive) == DriveState::Online;
         match self.blobs.check_fragment(location, debt.index, drive).await {
-            FragmentCheck::Good => Finding::Intact(drive),
-            FragmentCheck::Missing if is_online => Finding::Missing(drive),
-            FragmentCheck::Corrupt(_) if is_online => Finding::Elsewhere(Some(drive)),
+            FragmentCheck::Good => DebtState::Intact(drive),
+            FragmentCheck::Missing if is_online => DebtState::Missing(drive),
+            FragmentCheck::Corrupt(_) if is_online => DebtState::NeedsOtherDrive(Some(drive)),
             FragmentCheck::Missing | FragmentCheck::Corrupt(_) | FragmentCheck::Unreadable(_) => {
-                Finding::Elsewhere(None)
+                DebtState::NeedsOtherDrive(None)
             }
         }
     }

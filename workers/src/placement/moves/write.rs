@@ -11,11 +11,11 @@ use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobLocation, DriveId, FragmentId, FragmentIndex};
 
 use super::plan::no_drive;
-use super::{Action, Role, Run, Step, Work};
+use super::{Action, JobState, Role, Run, Step};
 
 impl Run<'_> {
     /// Does the steps of a job, and keeps only those whose fragment is durable.
-    pub(super) async fn write(&self, work: &mut Work) {
+    pub(super) async fn write(&self, work: &mut JobState) {
         let mut to_rebuild = Vec::new();
         for step in std::mem::take(&mut work.steps) {
             match step.action {
@@ -51,7 +51,7 @@ impl Run<'_> {
     }
 
     /// Copies a fragment. Returns the step if its drive can't be read, so that it must be rebuilt from the others.
-    async fn copy(&self, work: &mut Work, step: Step) -> Option<Step> {
+    async fn copy(&self, work: &mut JobState, step: Step) -> Option<Step> {
         let Some(from) = step.from else {
             return Some(step);
         };
@@ -94,11 +94,11 @@ impl Run<'_> {
             Err(error @ RebuildError::Unavailable { .. }) => error.to_string(),
             result => return result.map_err(|error| error.to_string()),
         };
-        let places = self.metadata.everywhere(location.blob).await;
-        let mut places = places.map_err(|error| error.to_string())?;
-        places.retain(|it| it.placement.region != location.placement.region);
-        self.blobs.sort_nearest_first(&mut places);
-        for from in places {
+        let locations = self.metadata.everywhere(location.blob).await;
+        let mut locations = locations.map_err(|error| error.to_string())?;
+        locations.retain(|it| it.placement.region != location.placement.region);
+        self.blobs.sort_nearest_first(&mut locations);
+        for from in locations {
             match self.blobs.rebuild_from(location, targets, from).await {
                 Ok(results) => return Ok(results),
                 Err(error) => why = format!("{why}; {error}"),
@@ -121,7 +121,7 @@ impl Run<'_> {
         }
         let id = placed.blob.fragment_id(step.index);
         let deletion = self.blobs.delete([(step.to, id)]).await;
-        deletion.gone.iter().any(|gone| gone.0 == step.to)
+        deletion.gone.iter().any(|deleted| deleted.0 == step.to)
     }
 
     async fn others_are_intact(&self, placed: &OwedBlob) -> bool {
@@ -143,7 +143,7 @@ impl Run<'_> {
     }
 
     /// Keeps a step if its fragment is durable and reads back intact.
-    async fn accept(&self, work: &mut Work, step: Step, result: Rebuilt) {
+    async fn accept(&self, work: &mut JobState, step: Step, result: Rebuilt) {
         let result = match result {
             Rebuilt::Failed(_) if mutant::active(Mutant::SettleUnwritten) => Ok(()),
             Rebuilt::Failed(reason) => Err(reason),

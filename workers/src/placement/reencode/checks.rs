@@ -15,16 +15,16 @@ use holdfast_types::{BlobId, BlobLocation, Drive, Scheme};
 
 use super::reencode_blob::{Move, Outcome};
 use super::target::Policies;
-use super::{AT_ONCE, Reencoder, STEP_BLOBS, STEP_BYTES};
+use super::{CONCURRENT_MOVES, Reencoder, STEP_BLOBS, STEP_BYTES};
 use crate::worker::Progress;
 
 /// The due checks of one blob.
-struct Checked {
+struct BlobChecks {
     placed: BlobLocation,
     checks: Vec<LayoutCheck>,
 }
 
-impl Checked {
+impl BlobChecks {
     /// Returns the scheme that the blob should move to next. Sufficient redundancy takes priority.
     fn target(&self, policies: &Policies, owners: &BlobOwners, drives: &[Drive]) -> Option<Scheme> {
         // A stored owner may have been deleted since, or got another key or policy.
@@ -34,12 +34,13 @@ impl Checked {
                 false => check.owner.as_slice(),
             }
         });
-        let needs = named.filter_map(|owner| policies.to_protect(&self.placed, owner, drives));
-        let is_open = self.checks.iter().any(|it| it.owner.is_none());
-        let preferred = || policies.of_owners(&self.placed, owners, drives);
+        let needs =
+            named.filter_map(|owner| policies.scheme_to_protect(&self.placed, owner, drives));
+        let has_general_check = self.checks.iter().any(|it| it.owner.is_none());
+        let preferred = || policies.scheme_for_owners(&self.placed, owners, drives);
         needs
             .max_by_key(|it| it.layout.m())
-            .or_else(|| preferred().filter(|_| is_open))
+            .or_else(|| preferred().filter(|_| has_general_check))
     }
 }
 
@@ -79,13 +80,13 @@ impl Reencoder {
         &self,
         due: Vec<LayoutCheck>,
         settle: &mut SettleLayoutChecks,
-    ) -> Result<Vec<(Checked, Scheme)>, MetadataError> {
+    ) -> Result<Vec<(BlobChecks, Scheme)>, MetadataError> {
         let mut blobs = BTreeMap::new();
         for mut check in due {
             match check.placed.take() {
                 Some(placed) => {
                     let (id, checks) = (placed.blob, Vec::new());
-                    let blob = blobs.entry(id).or_insert(Checked { placed, checks });
+                    let blob = blobs.entry(id).or_insert(BlobChecks { placed, checks });
                     blob.checks.push(check);
                 }
                 // The pending copy to this region may be written in the layout of the former class.
@@ -113,9 +114,9 @@ impl Reencoder {
 
     async fn move_all(
         &self,
-        moves: Vec<(Checked, Scheme)>,
-    ) -> Vec<(Checked, Result<Outcome, MetadataError>)> {
-        let one = &Move {
+        moves: Vec<(BlobChecks, Scheme)>,
+    ) -> Vec<(BlobChecks, Result<Outcome, MetadataError>)> {
+        let mover = &Move {
             metadata: &self.metadata,
             blobs: &self.blobs,
             region: &self.region,
@@ -123,23 +124,27 @@ impl Reencoder {
         };
         stream::iter(moves)
             .map(|(blob, target)| async move {
-                let outcome = one.run(&blob.placed, &target).await;
+                let outcome = mover.run(&blob.placed, &target).await;
                 (blob, outcome)
             })
-            .buffer_unordered(AT_ONCE)
+            .buffer_unordered(CONCURRENT_MOVES)
             .collect()
             .await
     }
 
     /// Counts an outcome, and returns why the blob must be tried again, if it must.
-    fn failure(&self, blob: &Checked, outcome: Result<Outcome, MetadataError>) -> Option<String> {
+    fn failure(
+        &self,
+        blob: &BlobChecks,
+        outcome: Result<Outcome, MetadataError>,
+    ) -> Option<String> {
         match outcome {
             Ok(Outcome::Moved { stored_bytes }) => {
                 self.handle.moved(blob.placed.len, stored_bytes);
                 None
             }
             // The next attempt finds out whether it was deleted or got another placement.
-            Ok(Outcome::Passed) => Some("the blob changed meanwhile".to_owned()),
+            Ok(Outcome::Skipped) => Some("the blob changed meanwhile".to_owned()),
             Ok(Outcome::Blocked(reason)) => Some(reason),
             Ok(Outcome::Unreadable(reason) | Outcome::Refused(reason)) => {
                 let blob = blob.placed.blob;

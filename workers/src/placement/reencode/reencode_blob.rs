@@ -29,7 +29,7 @@ pub(super) enum Outcome {
         stored_bytes: u64,
     },
     /// The blob was deleted, or another worker has moved it.
-    Passed,
+    Skipped,
     /// Drives or memory are lacking. Try again later.
     Blocked(String),
     /// The blob can't be read at its known placement. Look it up again.
@@ -50,14 +50,14 @@ impl Move<'_> {
         let spec = PutSpec::new(placed.blob, placed.len, wanted.clone());
         let drives = match self.blobs.choose(&spec) {
             Ok(drives) => drives,
-            Err(few) => return Ok(Outcome::Blocked(few.to_string())),
+            Err(error) => return Ok(Outcome::Blocked(error.to_string())),
         };
         // A client's write would be accepted with missing fragments, but a move must not make an
         // intact blob worse.
-        let found = drives.iter().flatten().count();
-        if found < drives.len() {
+        let usable = drives.iter().flatten().count();
+        if usable < drives.len() {
             return Ok(Outcome::Blocked(format!(
-                "{} needs {} drives, but only {found} are usable",
+                "{} needs {} drives, but only {usable} are usable",
                 describe(wanted.layout, &wanted.pool),
                 drives.len()
             )));
@@ -108,7 +108,11 @@ impl Rewrite<BlobLocation, Outcome> for Move<'_> {
         drives: &Drives,
     ) -> Result<Receipt, Outcome> {
         let body = self.blobs.get(old.clone(), 0..old.len).map_err(Box::new);
-        let receipt = self.blobs.put_on(spec, drives, body).await.map_err(why)?;
+        let receipt = self
+            .blobs
+            .put_on(spec, drives, body)
+            .await
+            .map_err(outcome_of_error)?;
         self.read_back(&receipt).await.map_err(Outcome::Blocked)?;
         Ok(receipt)
     }
@@ -143,7 +147,7 @@ impl Rewrite<BlobLocation, Outcome> for Move<'_> {
         // If the old generation is still current, a target drive was refused.
         let current = self.metadata.placement(old.blob, old.placement.generation);
         Ok(match current.await? {
-            None => Outcome::Passed,
+            None => Outcome::Skipped,
             Some(_) => Outcome::Blocked(
                 "a target drive was removed or the new fragments were discarded meanwhile"
                     .to_owned(),
@@ -152,7 +156,7 @@ impl Rewrite<BlobLocation, Outcome> for Move<'_> {
     }
 }
 
-fn why(error: PutError<Box<GetError>>) -> Outcome {
+fn outcome_of_error(error: PutError<Box<GetError>>) -> Outcome {
     match error {
         PutError::Body(read) => match *read {
             GetError::Busy(busy) => Outcome::Blocked(busy.to_string()),

@@ -58,16 +58,19 @@ impl Reencoder {
         let page = self.metadata.met_blobs(bucket.id, b"", after, PAGE).await?;
         let policies = Policies::read(&self.metadata).await?;
         let (drives, mut blobs, mut cursor) = (self.blobs.drives(), Vec::new(), None);
-        for met in page {
-            cursor = Some(met.cursor);
+        for visited in page {
+            cursor = Some(visited.cursor);
             let owner = BlobOwner {
-                key: met.key,
-                storage_class: met.storage_class,
+                key: visited.key,
+                storage_class: visited.storage_class,
                 bucket_policy: bucket.policy.clone(),
             };
-            if policies.to_protect(&met.blob, &owner, &drives).is_some() {
+            if policies
+                .scheme_to_protect(&visited.blob, &owner, &drives)
+                .is_some()
+            {
                 blobs.push(WeakBlob {
-                    blob: met.blob.blob,
+                    blob: visited.blob.blob,
                     region: self.region.clone(),
                     owner,
                 });

@@ -44,7 +44,7 @@ impl ReencodeHandle {
         self.change(|status| status.pending_checks = pending);
     }
 
-    pub(super) fn at(&self, progress: Option<&JobProgress>) {
+    pub(super) fn set_progress(&self, progress: Option<&JobProgress>) {
         let remaining_bytes = progress.map_or(0, JobProgress::remaining_bytes);
         self.change(|status| {
             status.is_active = progress.is_some();

@@ -64,81 +64,95 @@ impl Policies {
     }
 
     /// Returns the policy of the storage class, or the bucket's policy if the class has none.
-    fn storing(&self, class: Option<&str>, bucket_policy: &str) -> Option<&Policy> {
+    fn storing_policy(&self, class: Option<&str>, bucket_policy: &str) -> Option<&Policy> {
         let of_class = class.and_then(|class| self.named(&storage_class::policy_name(class)));
         of_class.or_else(|| self.named(bucket_policy))
     }
 
     /// Returns whether the policy of an owner's storage class or bucket includes `region`.
-    pub(crate) fn sends(&self, owner: &BlobOwner, region: &Region) -> bool {
-        let storing = self.storing(owner.storage_class.as_deref(), &owner.bucket_policy);
+    pub(crate) fn replicates_to(&self, owner: &BlobOwner, region: &Region) -> bool {
+        let storing = self.storing_policy(owner.storage_class.as_deref(), &owner.bucket_policy);
         let mut policies = storing.into_iter().chain(self.named(&owner.bucket_policy));
         policies.any(|policy| policy.names(region))
     }
 
     /// Returns the scheme that each known owner requires, or `None` if an owner's policy is
     /// missing.
-    fn wishes(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<OwnerRequirements> {
-        let wish = |owner: &BlobOwner| {
+    fn requirements(
+        &self,
+        region: &Region,
+        len: u64,
+        owners: &BlobOwners,
+    ) -> Option<OwnerRequirements> {
+        let requirement = |owner: &BlobOwner| {
             let class = owner.storage_class.as_deref();
-            let policy = self.storing(class, &owner.bucket_policy)?;
+            let policy = self.storing_policy(class, &owner.bucket_policy)?;
             Some(OwnerRequirement {
                 target: scheme_of(policy, &owner.key, region, len),
                 is_hottest: owners.is_hottest(class),
             })
         };
-        let all: Vec<OwnerRequirement> = owners.known.iter().map(wish).collect::<Option<_>>()?;
+        let all: Vec<OwnerRequirement> = owners
+            .known
+            .iter()
+            .map(requirement)
+            .collect::<Option<_>>()?;
         let parity = all.iter().map(|it| it.target.layout.m()).max().unwrap_or(0);
         Some(OwnerRequirements { all, parity })
     }
 
     /// Returns the scheme for a blob's first copy in a region, or `None` if the owners don't
     /// determine one.
-    pub(crate) fn of_new(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<Scheme> {
-        self.wishes(region, len, owners)?.best()
+    pub(crate) fn scheme_for_new_copy(
+        &self,
+        region: &Region,
+        len: u64,
+        owners: &BlobOwners,
+    ) -> Option<Scheme> {
+        self.requirements(region, len, owners)?.best()
     }
 
     /// Returns the scheme that gives a blob the protection that `owner` needs, without lowering its
     /// parity. Returns `None` if the blob already has that protection.
-    pub(super) fn to_protect(
+    pub(super) fn scheme_to_protect(
         &self,
         blob: &BlobLocation,
         owner: &BlobOwner,
         drives: &[Drive],
     ) -> Option<Scheme> {
-        let policy = self.storing(owner.storage_class.as_deref(), &owner.bucket_policy)?;
-        let now = &blob.placement;
-        let mut needed = scheme_of(policy, &owner.key, &now.region, blob.len);
-        if protects(now, &needed, drives) {
+        let policy = self.storing_policy(owner.storage_class.as_deref(), &owner.bucket_policy)?;
+        let current = &blob.placement;
+        let mut needed = scheme_of(policy, &owner.key, &current.region, blob.len);
+        if protects(current, &needed, drives) {
             return None;
         }
-        if now.layout.m() > needed.layout.m() {
-            (needed.layout, needed.quorum) = (now.layout, None);
+        if current.layout.m() > needed.layout.m() {
+            (needed.layout, needed.quorum) = (current.layout, None);
         }
         Some(needed)
     }
 
     /// Returns the scheme to which a layout check moves a blob, or `None` if no move is needed.
-    pub(super) fn of_owners(
+    pub(super) fn scheme_for_owners(
         &self,
         blob: &BlobLocation,
         owners: &BlobOwners,
         drives: &[Drive],
     ) -> Option<Scheme> {
-        let now = blob.placement.layout;
-        let wishes = self.wishes(&blob.placement.region, blob.len, owners)?;
-        let is_strong_enough = now.m() >= wishes.parity;
-        let wanted: Vec<&Scheme> = wishes.of_hottest().collect();
+        let current = blob.placement.layout;
+        let requirements = self.requirements(&blob.placement.region, blob.len, owners)?;
+        let is_strong_enough = current.m() >= requirements.parity;
+        let wanted: Vec<&Scheme> = requirements.of_hottest().collect();
         let suits_one = wanted.iter().any(|it| is_stored_by(blob, it, drives));
         if is_strong_enough && (wanted.is_empty() || suits_one) {
             return None;
         }
         // An unknown owner may need the blob's current redundancy.
         let may_weaken = !owners.is_truncated && !owners.is_protected;
-        wishes
+        requirements
             .best()
-            .map(|target| wishes.protecting_all(target))
-            .filter(|target| may_weaken || target.layout.m() >= now.m())
+            .map(|target| requirements.protecting_all(target))
+            .filter(|target| may_weaken || target.layout.m() >= current.m())
     }
 }
 
@@ -158,9 +172,9 @@ struct OwnerRequirements {
 impl OwnerRequirements {
     /// Returns those schemes of the hottest owners that have enough redundancy for all owners.
     fn of_hottest(&self) -> impl Iterator<Item = &Scheme> {
-        let hottest = self.all.iter().filter(|wish| wish.is_hottest);
+        let hottest = self.all.iter().filter(|requirement| requirement.is_hottest);
         hottest
-            .map(|wish| &wish.target)
+            .map(|requirement| &requirement.target)
             .filter(|target| target.layout.m() == self.parity)
     }
 
@@ -168,14 +182,17 @@ impl OwnerRequirements {
     /// owner's.
     fn best(&self) -> Option<Scheme> {
         let all = self.all.iter();
-        let strong = all.filter(|wish| wish.target.layout.m() == self.parity);
+        let strong = all.filter(|requirement| requirement.target.layout.m() == self.parity);
         strong
-            .min_by_key(|wish| !wish.is_hottest)
-            .map(|wish| wish.target.clone())
+            .min_by_key(|requirement| !requirement.is_hottest)
+            .map(|requirement| requirement.target.clone())
     }
 
     fn protecting_all(&self, target: Scheme) -> Scheme {
-        let domains = self.all.iter().map(|wish| wish.target.protect);
+        let domains = self
+            .all
+            .iter()
+            .map(|requirement| requirement.target.protect);
         let protect = domains.fold(target.protect, Ord::max);
         Scheme { protect, ..target }
     }
@@ -209,8 +226,8 @@ impl JobTargets {
         };
         let contested: Vec<BlobId> = page
             .iter()
-            .filter(|met| targets.of(met).is_some())
-            .map(|met| met.blob.blob)
+            .filter(|visited| targets.of(visited).is_some())
+            .map(|visited| visited.blob.blob)
             .collect();
         let owners = metadata.blob_owners(&contested).await?;
         targets.owners = contested.into_iter().zip(owners).collect();
@@ -220,34 +237,36 @@ impl JobTargets {
     /// Returns the blob's target scheme. Returns `None` if the blob already has that layout and
     /// class, this job has already moved it, or it suits an owner that is hotter or needs more
     /// redundancy.
-    pub(super) fn of(&self, met: &VisitedBlob) -> Option<Scheme> {
-        let (blob, class) = (&met.blob, met.storage_class.as_deref());
-        let (region, now) = (&blob.placement.region, blob.placement.layout);
-        let policy = self.policies.storing(class, &self.bucket_policy)?;
-        let target = scheme_of(policy, &met.key, region, blob.len);
-        if met.made_by == self.job || is_stored_by(blob, &target, &self.drives) {
+    pub(super) fn of(&self, visited: &VisitedBlob) -> Option<Scheme> {
+        let (blob, class) = (&visited.blob, visited.storage_class.as_deref());
+        let (region, current) = (&blob.placement.region, blob.placement.layout);
+        let policy = self.policies.storing_policy(class, &self.bucket_policy)?;
+        let target = scheme_of(policy, &visited.key, region, blob.len);
+        if visited.made_by == self.job || is_stored_by(blob, &target, &self.drives) {
             return None;
         }
         let Some(owners) = self.owners.get(&blob.blob) else {
             return Some(target);
         };
-        let wishes = self.policies.wishes(region, blob.len, owners)?;
+        let requirements = self.policies.requirements(region, blob.len, owners)?;
         // An unknown owner may need the blob's current redundancy.
         let parity = match owners.is_truncated {
-            true => wishes.parity.max(now.m()),
-            false => wishes.parity,
+            true => requirements.parity.max(current.m()),
+            false => requirements.parity,
         };
         if owners.is_hottest(class) && target.layout.m() >= parity {
-            return Some(wishes.protecting_all(target));
+            return Some(requirements.protecting_all(target));
         }
-        let stronger = wishes.best().filter(|_| now.m() < wishes.parity)?;
-        Some(wishes.protecting_all(stronger))
+        let stronger = requirements
+            .best()
+            .filter(|_| current.m() < requirements.parity)?;
+        Some(requirements.protecting_all(stronger))
     }
 
     /// Describes a blob's move for the job's plan, such as `4+2 on nvme -> 8+3 on hdd`.
-    pub(super) fn change_of(&self, met: &VisitedBlob) -> Option<String> {
-        let (target, now) = (self.of(met)?, &met.blob.placement);
-        let from = describe(now.layout, &Pool::of(now, &self.drives));
+    pub(super) fn change_of(&self, visited: &VisitedBlob) -> Option<String> {
+        let (target, current) = (self.of(visited)?, &visited.blob.placement);
+        let from = describe(current.layout, &Pool::of(current, &self.drives));
         Some(format!(
             "{from} -> {}",
             describe(target.layout, &target.pool)

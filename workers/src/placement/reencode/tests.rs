@@ -324,7 +324,7 @@ async fn a_deleted_object_is_passed_over_and_leaves_nothing() {
         region: &world.region,
         job: 1,
     };
-    assert_eq!(one.run(&met.blob, &target).await.unwrap(), Outcome::Passed);
+    assert_eq!(one.run(&met.blob, &target).await.unwrap(), Outcome::Skipped);
     assert_eq!(world.fragments(blob).await, 0, "nothing was written for it");
 }
 

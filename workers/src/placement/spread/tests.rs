@@ -180,7 +180,7 @@ async fn what_can_not_move_now_is_tried_again() {
         field.world.store.fault(drive.id, MemoryFault::Commit);
     }
     assert_eq!(field.spread().await, 0);
-    assert_eq!(field.spreader.planner.backoff, SETTLE);
+    assert_eq!(field.spreader.planner.backoff, SETTLE_DELAY);
     assert!(!field.spreader.planner.obstacle.is_empty());
     rounds(&mut field.spreader).await;
     assert_eq!(field.handle.status().moved_fragments, 0, "one try a count");

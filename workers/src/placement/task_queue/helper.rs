@@ -31,7 +31,7 @@ const LONGEST_REST: Duration = Duration::from_secs(10);
 pub struct MoveWorker {
     mover: Mover,
     /// The workers of this process, if one of them may hold the lease.
-    beside: Option<WorkerTable>,
+    local_workers: Option<WorkerTable>,
     last_task: Option<Instant>,
     /// The pause that the last task's pace requires.
     rest: Duration,
@@ -44,7 +44,7 @@ impl MoveWorker {
     pub fn new(metadata: Metadata, blobs: Blobs, store: Arc<dyn FragmentStore>) -> Self {
         Self {
             mover: Mover::new(metadata, blobs, store),
-            beside: None,
+            local_workers: None,
             last_task: None,
             rest: Duration::ZERO,
             fragments: 0,
@@ -56,13 +56,13 @@ impl MoveWorker {
     /// runs tasks at the configured pace.
     #[must_use]
     pub fn beside(mut self, workers: &Workers) -> Self {
-        self.beside = Some(workers.table());
+        self.local_workers = Some(workers.table());
         self
     }
 
     fn holds_lease(&self) -> bool {
         let movers = ["repair", "drain", "rebalance", "spread"];
-        self.beside.iter().any(|it| it.holds_lease(&movers))
+        self.local_workers.iter().any(|it| it.holds_lease(&movers))
     }
 
     /// Claims and runs a task; `None` if there is none.

@@ -97,7 +97,7 @@ impl Holders {
     }
 
     /// Whether the next file would stay out of the reserves of full drives.
-    pub(super) fn have_room(&self, drives: &[Drive]) -> bool {
+    pub(super) fn have_free_space(&self, drives: &[Drive]) -> bool {
         let writable = Vec::from_iter(drives.iter().filter(|it| may_hold(it)));
         !self.next(&[], &writable).iter().any(|it| it.is_full())
     }
@@ -117,12 +117,12 @@ impl Holders {
 
     /// Returns the drives to write to in addition to `counted`.
     fn next<'d>(&self, counted: &[&'d Drive], untried: &[&'d Drive]) -> Vec<&'d Drive> {
-        let mut good = untried.to_vec();
-        good.retain(|it| !self.avoided.contains_key(&it.id));
-        let mut chosen = choose(counted.to_vec(), &good, &[], self.copies);
+        let mut preferred = untried.to_vec();
+        preferred.retain(|it| !self.avoided.contains_key(&it.id));
+        let mut chosen = choose(counted.to_vec(), &preferred, &[], self.copies);
         if chosen.len() < self.copies || chosen.iter().all(|it| it.node == chosen[0].node) {
-            let good: Vec<DriveId> = good.iter().map(|it| it.id).collect();
-            chosen = choose(counted.to_vec(), untried, &good, self.copies);
+            let preferred: Vec<DriveId> = preferred.iter().map(|it| it.id).collect();
+            chosen = choose(counted.to_vec(), untried, &preferred, self.copies);
         }
         chosen.split_off(counted.len())
     }
@@ -158,14 +158,14 @@ impl FileSink for Holders {
                 &Vec::from_iter(drives.iter().filter(|it| stored.contains(&it.id))),
                 &drives,
             );
-            let is_over = writes.is_empty() || began.elapsed() > DEADLINE;
-            if is_safe && (is_over || counted.iter().all(|it| stored.contains(&it.id))) {
+            let is_finished = writes.is_empty() || began.elapsed() > DEADLINE;
+            if is_safe && (is_finished || counted.iter().all(|it| stored.contains(&it.id))) {
                 self.unfinished.retain(|_| !is_last);
                 return Ok(());
-            } else if is_over {
+            } else if is_finished {
                 return Err(failure);
             }
-            let given_up: Vec<DriveId> = match timeout(STALL_TIMEOUT, writes.next()).await {
+            let abandoned: Vec<DriveId> = match timeout(STALL_TIMEOUT, writes.next()).await {
                 Ok(Some((drive, Ok(())))) => {
                     stored.push(drive);
                     self.unfinished.push((drive, name.clone()));
@@ -189,9 +189,9 @@ impl FileSink for Holders {
                         .collect()
                 }
             };
-            counted.retain(|it| !given_up.contains(&it.id));
+            counted.retain(|it| !abandoned.contains(&it.id));
             self.avoided
-                .extend(given_up.into_iter().map(|it| (it, Instant::now())));
+                .extend(abandoned.into_iter().map(|it| (it, Instant::now())));
         }
     }
 }

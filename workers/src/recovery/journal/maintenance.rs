@@ -72,11 +72,11 @@ struct Round {
 
 enum Task {
     /// Makes sure that these drives have an intact copy.
-    Keep(FileName, Vec<DriveId>),
+    EnsureCopies(FileName, Vec<DriveId>),
     Delete(FileName),
 }
 
-enum Trouble {
+enum TaskError {
     Unreadable(FileName),
     Refused(DriveId, io::Error),
 }
@@ -138,9 +138,9 @@ impl JournalMaintenance {
         let mut chain = survey.chain(head);
         self.round.survey = survey;
 
-        let reaches = chain.last().map_or(head.stamp + 1, |it| it.segment.stamp);
-        let gap = if (1..reaches).contains(&journal.needed_from()) {
-            reaches
+        let oldest_stamp = chain.last().map_or(head.stamp + 1, |it| it.segment.stamp);
+        let gap = if (1..oldest_stamp).contains(&journal.needed_from()) {
+            oldest_stamp
         } else {
             0
         };
@@ -153,7 +153,7 @@ impl JournalMaintenance {
         // Until a restore is confirmed, the operator may want another state from the same files.
         if is_complete && is_current && self.region.metadata.reconcile_pending().await?.is_none() {
             tasks.extend(
-                self.obsolete(&journal, head, &chain, &retained, copies)
+                self.obsolete_files(&journal, head, &chain, &retained, copies)
                     .into_iter()
                     .map(Task::Delete),
             );
@@ -176,7 +176,7 @@ impl JournalMaintenance {
         }
         chain.sort_unstable();
         chain.dedup();
-        tasks.extend(self.keep(&chain, copies));
+        tasks.extend(self.plan_copies(&chain, copies));
         (self.round.total, self.round.tasks) = (tasks.len(), tasks);
         Ok(())
     }
@@ -189,7 +189,7 @@ impl JournalMaintenance {
             .saturating_sub(MERGE_AGE_MS);
         let deleted = BTreeSet::from_iter(deletions.iter().filter_map(|task| match task {
             Task::Delete(name) => Some(name.segment),
-            Task::Keep(..) => None,
+            Task::EnsureCopies(..) => None,
         }));
         let mut runs = Run::all(&self.round.survey, head, before_ms, pinned);
         runs.retain(|run| run.end().filter(|it| !deleted.contains(it)) > self.merged_up_to);
@@ -210,7 +210,7 @@ impl JournalMaintenance {
 
     /// Returns the files to delete: side branches, and files from before the last two walks unless
     /// they are `retained`. `chain` has the newest first.
-    fn obsolete(
+    fn obsolete_files(
         &self,
         journal: &RegionJournal,
         head: SegmentId,
@@ -237,7 +237,7 @@ impl JournalMaintenance {
     }
 
     /// Tasks for the files that lack a copy, and for the next ones to verify.
-    fn keep(&mut self, chain: &[FileName], copies: usize) -> Vec<Task> {
+    fn plan_copies(&mut self, chain: &[FileName], copies: usize) -> Vec<Task> {
         let Round { drives, survey, .. } = &self.round;
         let mut candidates: Vec<&Drive> = drives.iter().filter(|it| may_hold(it)).collect();
         let mut failing = std::mem::take(&mut self.refusing);
@@ -262,15 +262,15 @@ impl JournalMaintenance {
             if (at + chain.len() - first) % chain.len() < verified
                 || wanted.iter().any(|it| !holders.contains(it))
             {
-                tasks.push(Task::Keep(*name, wanted.clone()));
+                tasks.push(Task::EnsureCopies(*name, wanted.clone()));
             }
         }
         tasks
     }
 
-    async fn run(&self, task: Task) -> Result<(), Trouble> {
+    async fn run(&self, task: Task) -> Result<(), TaskError> {
         match task {
-            Task::Keep(name, wanted) => self.repair(name, &wanted).await,
+            Task::EnsureCopies(name, wanted) => self.repair(name, &wanted).await,
             Task::Delete(name) => {
                 for &drive in &self.round.survey.files[&name] {
                     if let Err(error) = self.region.files.remove(drive, &name.to_string()).await {
@@ -282,7 +282,7 @@ impl JournalMaintenance {
         }
     }
 
-    async fn repair(&self, name: FileName, wanted: &[DriveId]) -> Result<(), Trouble> {
+    async fn repair(&self, name: FileName, wanted: &[DriveId]) -> Result<(), TaskError> {
         let (files, survey, text) = (&*self.region.files, &self.round.survey, name.to_string());
         let (mut lacking, mut intact) = (Vec::new(), None);
         for &drive in wanted {
@@ -296,7 +296,7 @@ impl JournalMaintenance {
             None => survey
                 .read(files, name)
                 .await
-                .ok_or(Trouble::Unreadable(name))?,
+                .ok_or(TaskError::Unreadable(name))?,
         };
         let mut outcome = Ok(());
         for drive in lacking {
@@ -309,7 +309,7 @@ impl JournalMaintenance {
             outcome = outcome.and(
                 replace
                     .await
-                    .map_err(|error| Trouble::Refused(drive, error)),
+                    .map_err(|error| TaskError::Refused(drive, error)),
             );
         }
         outcome
@@ -364,14 +364,14 @@ impl Worker for JournalMaintenance {
         let outcomes = stream::iter(tasks)
             .map(|task: Task| this.run(task))
             .buffer_unordered(TASKS_AT_ONCE);
-        let outcomes: Vec<Result<(), Trouble>> = outcomes.collect().await;
+        let outcomes: Vec<Result<(), TaskError>> = outcomes.collect().await;
         for trouble in outcomes.into_iter().filter_map(Result::err) {
             self.round.failure = Some(match trouble {
-                Trouble::Unreadable(name) => {
+                TaskError::Unreadable(name) => {
                     self.unreadable.insert(name);
                     format!("no drive has an intact copy of the journal file {name}")
                 }
-                Trouble::Refused(drive, error) => {
+                TaskError::Refused(drive, error) => {
                     self.refusing.insert(drive);
                     format!("can't copy the metadata journal to drive {drive}: {error}")
                 }

@@ -116,7 +116,7 @@ impl JournalWriter {
             return Ok(Progress::Idle);
         }
         // A walk must not use up the reserves of full drives.
-        let has_room = self.holders.have_room(&drives);
+        let has_space = self.holders.have_free_space(&drives);
         let journal = self.region.journal().await?;
         let current = journal.as_ref().filter(|it| it.is_current);
         self.own_stamp
@@ -125,20 +125,24 @@ impl JournalWriter {
         let is_complete = journal
             .as_ref()
             .is_some_and(|it| it.recovery_point().age_ms.is_some());
-        let may_walk = has_room && !(self.is_standby && is_complete);
+        let may_walk = has_space && !(self.is_standby && is_complete);
         if self.is_standby {
             let is_due = may_walk
                 || journal
                     .as_ref()
                     .is_some_and(|it| it.is_current && it.has_changes());
-            if !is_due || !self.steps_in(journal.map_or(0, |it| it.stamp)).await? {
+            if !is_due
+                || !self
+                    .should_take_over(journal.map_or(0, |it| it.stamp))
+                    .await?
+            {
                 return Ok(Progress::Idle);
             }
         } else if let Some(journal) = journal {
-            self.doing = describe(&journal, has_room);
-            let walks = has_room && journal.needs_walk(self.region.metadata.now_ms());
+            self.doing = describe(&journal, has_space);
+            let walks = has_space && journal.needs_walk(self.region.metadata.now_ms());
             let is_due = walks || (journal.is_current && journal.has_changes());
-            if !is_due || !self.has_turn(&journal) {
+            if !is_due || !self.should_write(&journal) {
                 return Ok(Progress::Idle);
             }
         }
@@ -163,7 +167,7 @@ impl JournalWriter {
 
     /// Returns whether this process writes the next segment: it wrote the last one, or the chain
     /// has stalled.
-    fn has_turn(&mut self, journal: &RegionJournal) -> bool {
+    fn should_write(&mut self, journal: &RegionJournal) -> bool {
         // A new process counts the time before its start, or a worker that restarts every few seconds would never write.
         let age = journal.recovery_point().age_ms.map(Duration::from_millis);
         if self.is_new && age.is_some_and(|it| it >= TAKEOVER) {
@@ -175,7 +179,7 @@ impl JournalWriter {
     }
 
     /// Whether a gateway writes the segment after `stamp` now.
-    async fn steps_in(&mut self, stamp: u64) -> Result<bool, JournalError> {
+    async fn should_take_over(&mut self, stamp: u64) -> Result<bool, JournalError> {
         if self.stalled_for(stamp) < STANDBY_TAKEOVER {
             return Ok(false);
         }
@@ -262,9 +266,9 @@ impl JournalWriter {
     }
 }
 
-fn describe(journal: &RegionJournal, has_room: bool) -> String {
+fn describe(journal: &RegionJournal, has_space: bool) -> String {
     match (journal.walk_position(), journal.recovery_point().age_ms) {
-        (Some(_), _) | (_, None) if !has_room => {
+        (Some(_), _) | (_, None) if !has_space => {
             "waiting for space on the drives to copy all tables".to_owned()
         }
         (Some((table, bytes)), _) => {

@@ -14,7 +14,7 @@ const MAX_BLOBS: usize = 200_000;
 const MAX_AGE_MS: u64 = 24 * 3_600_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Heat {
+pub(super) struct ReadCounts {
     newer: HashMap<BlobId, Reads>,
     older: HashMap<BlobId, Reads>,
     newer_since_ms: u64,
@@ -29,7 +29,7 @@ pub(super) struct Reads {
     last_ms: u64,
 }
 
-impl Heat {
+impl ReadCounts {
     /// Adds reads. A `count` of zero is a read of the region's own copy, which resets the count.
     pub(super) fn record(&mut self, blob: BlobId, count: ReadCount, read_ms: u64) -> &mut Reads {
         let age_ms = read_ms.saturating_sub(self.newer_since_ms);
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn a_scan_fills_no_more_than_two_tables_and_a_hot_blob_outlives_it() {
         let blob = |number: usize| BlobId::from_bytes((number as u128).to_be_bytes());
-        let (mut heat, one) = (Heat::default(), ReadCount::whole(1));
+        let (mut heat, one) = (ReadCounts::default(), ReadCount::whole(1));
         for number in 1..=2 * MAX_BLOBS + 10 {
             heat.record(blob(number), one, 5);
             if number % (MAX_BLOBS / 2) == 1 {

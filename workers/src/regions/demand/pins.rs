@@ -11,8 +11,8 @@ use holdfast_metadata::regions::pins::{PinJob, PinState, PinWindow};
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::time::Instant;
 
-use super::plan::Wanted;
-use super::{Demand, MAX_PENDING, own_budgets, place};
+use super::plan::WantedBlob;
+use super::{Demand, MAX_PENDING, evict_and_queue, own_budgets};
 
 /// Time that one step spends listing or releasing, for all pins together. Each pin gets at least
 /// one page.
@@ -35,7 +35,7 @@ impl Demand {
                 has_more = true;
                 continue;
             }
-            let Some(job) = listed(metadata, job, deadline).await? else {
+            let Some(job) = finish_listing(metadata, job, deadline).await? else {
                 has_more = true;
                 continue;
             };
@@ -71,15 +71,22 @@ impl Demand {
         if usage.pending >= MAX_PENDING {
             return Ok(Fit::Fits);
         }
-        let wanted = window.absent.iter().map(|&(blob, len)| Wanted {
+        let wanted = window.absent.iter().map(|&(blob, len)| WantedBlob {
             blob,
             len,
             first_ms: u64::MAX,
         });
-        let placed = place(metadata, blobs, &self.heat, usage, &Vec::from_iter(wanted)).await?;
-        Ok(if placed.has_dropped {
+        let admission = evict_and_queue(
+            metadata,
+            blobs,
+            &self.read_counts,
+            usage,
+            &Vec::from_iter(wanted),
+        )
+        .await?;
+        Ok(if admission.has_dropped {
             Fit::Freeing
-        } else if placed.queued > 0 || usage.awaits_backfill || usage.has_released {
+        } else if admission.queued > 0 || usage.awaits_backfill || usage.has_released {
             Fit::Fits
         } else {
             Fit::NotNow
@@ -101,7 +108,7 @@ enum Fit {
 }
 
 /// Continues the pin's listing until `deadline`. Returns the job if the listing has finished.
-async fn listed(
+async fn finish_listing(
     metadata: &Metadata,
     mut job: PinJob,
     deadline: Instant,

@@ -23,7 +23,7 @@ pub(super) struct Space {
 impl Space {
     /// Returns whether all blobs fit without eviction. Blobs larger than the entire budget are
     /// never copied.
-    pub(super) fn holds_all(self, wanted: &[Wanted]) -> bool {
+    pub(super) fn holds_all(self, wanted: &[WantedBlob]) -> bool {
         let lens = wanted.iter().map(|it| it.len);
         self.holds(lens.filter(|len| *len <= self.budget_bytes).sum())
     }
@@ -49,7 +49,7 @@ impl Space {
 
 /// A blob that was read often enough.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct WantedBlob {
     pub(super) blob: BlobId,
     pub(super) len: u64,
     /// Time of the first counted read.
@@ -78,11 +78,11 @@ pub(super) struct Plan {
     pub(super) drop: Vec<Victim>,
     pub(super) queue: BTreeSet<BlobId>,
     /// Blobs that need more space than this page of victims frees.
-    pub(super) retry: Vec<Wanted>,
+    pub(super) retry: Vec<WantedBlob>,
 }
 
 impl Plan {
-    pub(super) fn new(mut space: Space, wanted: &[Wanted], evictable: Evictable) -> Self {
+    pub(super) fn new(mut space: Space, wanted: &[WantedBlob], evictable: Evictable) -> Self {
         let (mut plan, mut victims) = (Self::default(), evictable.victims);
         let mut dropped = victims.partition_point(|it| it.read_ms == RELEASED_MS);
         let released_bytes = victims[..dropped].iter().map(|it| it.len).sum();
@@ -140,7 +140,7 @@ mod tests {
             victims: (1..=known).map(victim).collect(),
             is_partial: known < 4,
         };
-        let wanted = Wanted {
+        let wanted = WantedBlob {
             blob: BlobId::generate(),
             len,
             first_ms: 25_000,

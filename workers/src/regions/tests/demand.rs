@@ -21,7 +21,7 @@ async fn set_budget(world: &World, budget_bytes: u64) {
 async fn work(copier: &mut Copier) {
     copier.demand.run_now();
     rounds(copier).await;
-    assert_eq!(copier.done.last_failure, None);
+    assert_eq!(copier.stats.last_failure, None);
 }
 
 /// Advances the clock by a minute and reports these reads from other regions. A count of 0 is a
@@ -174,7 +174,7 @@ async fn a_policy_that_names_the_region_instead_promotes_the_copies() {
     copier.demand.run_now();
     let demand = copier.demand.step(&world.metadata, &world.blobs);
     demand.await.unwrap();
-    (copier.search, copier.transfers) = Default::default();
+    (copier.backfill, copier.transfers) = Default::default();
     work(copier).await;
     work(copier).await;
     assert_eq!((before.len(), places(&world, blob).await), (2, before));

@@ -266,7 +266,7 @@ async fn a_started_copy_reads_nothing_while_its_worker_is_paused() {
     assert_eq!(served(&world, NORTH), 0);
     copier.set_paused(false);
     work_until(&mut copier, async || in_west(&world, blob).await.is_some()).await;
-    assert_eq!(copier.done.failed, 0, "{}", copier.doing());
+    assert_eq!(copier.stats.failed, 0, "{}", copier.doing());
     assert_eq!(assert_copied(&world, blob, &body).await, 1);
 }
 
@@ -310,7 +310,7 @@ async fn a_source_that_hangs_or_is_throttled_delays_no_other() {
         }
         assert_eq!(owed_blobs(&world).await, 18);
         // Reads that hang time out on a slow machine.
-        assert!(hangs || copier.done.failed == 0);
+        assert!(hangs || copier.stats.failed == 0);
     }
 }
 
@@ -490,5 +490,5 @@ async fn a_region_re_encodes_its_own_copies_and_one_without_drives_is_not_waited
         }
         rounds(&mut worker).await;
     }
-    assert_eq!(job().await.state, JobState::Done);
+    assert_eq!(job().await.state, JobState::CopyStats);
 }

@@ -249,9 +249,9 @@ async fn a_restart_over_the_embedded_database_waits_for_nobody() {
     let world = World::new().await;
     let killed = Leases::new(world.metadata.clone(), "killed");
     let lease = killed.of("marker");
-    let standing = killed.settle(&lease).await.unwrap();
-    assert_matches!(standing, Standing::Ours { generation: 1, .. });
+    let standing = killed.acquire(&lease).await.unwrap();
+    assert_matches!(standing, LeaseState::Ours { generation: 1, .. });
     let next = Leases::new(world.metadata.clone(), "next");
-    let standing = next.settle(&next.of("marker")).await.unwrap();
-    assert_matches!(standing, Standing::Ours { generation: 2, .. });
+    let standing = next.acquire(&next.of("marker")).await.unwrap();
+    assert_matches!(standing, LeaseState::Ours { generation: 2, .. });
 }

@@ -32,20 +32,20 @@ fn blob() -> BlobAudit {
     }
 }
 
-fn held() -> Vec<Held> {
+fn held() -> Vec<ObservedFragment> {
     (0..6)
         .zip(drives())
-        .map(|(index, drive)| Held {
+        .map(|(index, drive)| ObservedFragment {
             index: FragmentIndex(index),
             drive,
-            seen: Seen::Good,
+            state: FragmentState::Good,
         })
         .collect()
 }
 
 /// Asserts that there is exactly one finding, and returns it.
-fn only(blob: &BlobAudit, held: &[Held]) -> (Invariant, Severity, String) {
-    let mut found = judge(blob, held);
+fn only(blob: &BlobAudit, held: &[ObservedFragment]) -> (Invariant, Severity, String) {
+    let mut found = find_problems(blob, held);
     assert_eq!(found.len(), 1, "{found:?}");
     let found = found.remove(0);
     (found.invariant, found.severity, found.what)
@@ -53,32 +53,32 @@ fn only(blob: &BlobAudit, held: &[Held]) -> (Invariant, Severity, String) {
 
 #[test]
 fn a_sound_blob_is_not_told_of() {
-    assert_eq!(judge(&blob(), &held()), []);
+    assert_eq!(find_problems(&blob(), &held()), []);
     let mut garbage = blob();
     (garbage.is_referenced, garbage.is_garbage) = (false, true);
-    assert_eq!(judge(&garbage, &held()), []);
+    assert_eq!(find_problems(&garbage, &held()), []);
     let mut dead = garbage;
     dead.state = Some("dead".to_owned());
-    assert_eq!(judge(&dead, &[]), [], "its sweep is under way");
+    assert_eq!(find_problems(&dead, &[]), [], "its sweep is under way");
     for state in ["aborted", "condemned", "dead"] {
         let mut ended = blob();
         ended.state = Some(state.to_owned());
         ended.is_referenced = false;
         ended.placements.clear();
-        assert_eq!(judge(&ended, &[]), [], "{state}");
+        assert_eq!(find_problems(&ended, &[]), [], "{state}");
     }
 }
 
 #[test]
 fn fewer_than_k_whole_fragments_are_broken_and_fewer_than_n_are_thin() {
     let bad = [
-        Seen::Missing,
-        Seen::Bad("block 3 is corrupt".to_owned()),
-        Seen::Unreadable("the drive is unreachable".to_owned()),
+        FragmentState::Missing,
+        FragmentState::Bad("block 3 is corrupt".to_owned()),
+        FragmentState::Unreadable("the drive is unreachable".to_owned()),
     ];
     let mut held = held();
     for (at, seen) in bad.into_iter().enumerate() {
-        held[at].seen = seen;
+        held[at].state = seen;
         let (invariant, severity, what) = only(&blob(), &held);
         assert_eq!(invariant, Invariant::I1);
         let expected = if at < 2 {
@@ -97,7 +97,7 @@ fn fewer_than_k_whole_fragments_are_broken_and_fewer_than_n_are_thin() {
 fn deleted_data_that_was_swept_after_a_backup_is_not_broken() {
     let (mut blob, mut held) = (blob(), held());
     for fragment in &mut held {
-        fragment.seen = Seen::Missing;
+        fragment.state = FragmentState::Missing;
     }
     blob.is_garbage = true;
     assert_eq!(
@@ -106,7 +106,7 @@ fn deleted_data_that_was_swept_after_a_backup_is_not_broken() {
         "a copy refers to it"
     );
     blob.is_referenced = false;
-    assert_eq!(judge(&blob, &held), []);
+    assert_eq!(find_problems(&blob, &held), []);
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_debt_is_mentioned_and_an_unwritten_fragment_counts_as_missing() {
     });
     let mut held = held();
     held.pop();
-    held[1].seen = Seen::Missing;
+    held[1].state = FragmentState::Missing;
     let (_, severity, what) = only(&owed, &held);
     assert_eq!(severity, Severity::Degraded);
     assert!(what.contains("1 were not written"), "{what}");
@@ -137,8 +137,8 @@ fn another_fragment_in_the_place_of_one_breaks_two_invariants() {
         generation: Generation(0),
         index: FragmentIndex(3),
     };
-    held[2].seen = Seen::Another(other.clone());
-    let found = judge(&blob(), &held);
+    held[2].state = FragmentState::Another(other.clone());
+    let found = find_problems(&blob(), &held);
     assert_eq!(found.len(), 2);
     assert_eq!(found[0].invariant, Invariant::I8);
     assert_eq!(found[0].drive, Some(drives()[2]));
@@ -261,14 +261,14 @@ fn each_wrong_row_is_told_as_what_it_is() {
             Some(_) => held(),
             None => Vec::new(),
         };
-        let held: Vec<Held> = held
+        let held: Vec<ObservedFragment> = held
             .into_iter()
             .filter(|held| {
                 let named = damaged.placements[0].drives[usize::from(held.index.0)];
                 named.drive() == Some(held.drive) || invariant == Invariant::I7
             })
             .collect();
-        let found = judge(&damaged, &held);
+        let found = find_problems(&damaged, &held);
         let told = found
             .iter()
             .find(|judgement| judgement.what.contains(words))

@@ -106,8 +106,8 @@ async fn the_point_comes_first_and_is_offered_last() {
     assert!(!point.contains(&offered.1.blob));
     backlog.put_back(Turn::Written, awaited[0].clone());
     backlog.put_back(offered.0, offered.1);
-    let mut take_all = |has_spare_room| {
-        let taken = std::iter::from_fn(|| backlog.take(|_| true, |_| has_spare_room));
+    let mut take_all = |has_spare_capacity| {
+        let taken = std::iter::from_fn(|| backlog.take(|_| true, |_| has_spare_capacity));
         Vec::from_iter(taken.map(|it| it.1.blob))
     };
     assert_eq!(take_all(false), point);

@@ -38,7 +38,7 @@ async fn finish(world: &World, mut holder: Copier, blobs: &[BlobId]) -> Vec<u32>
     })
     .await;
     rounds(&mut holder).await;
-    assert_eq!(holder.done.blobs, blobs.len() as u64);
+    assert_eq!(holder.stats.blobs, blobs.len() as u64);
     let (body, mut attempts) = (random(LEN), Vec::new());
     for blob in blobs {
         attempts.push(assert_copied(world, *blob, &body).await);
@@ -115,14 +115,14 @@ async fn nothing_is_offered_under_a_bandwidth_limit() {
     let batches = holder.transfers.batches();
     work_until(&mut holder, async || batches.begins.is_waited_for()).await;
     assert_eq!(
-        (holder.transfers.under_way(), has_tasks(&world).await),
+        (holder.transfers.in_progress(), has_tasks(&world).await),
         (2, false)
     );
 }
 
 #[tokio::test]
 async fn the_only_worker_of_a_region_offers_nothing() {
-    for (other_region, under_way) in [(EAST, 2), (WEST, 3)] {
+    for (other_region, in_progress) in [(EAST, 2), (WEST, 3)] {
         let (world, _, mut holder, _) = backlog(3).await;
         for region in [WEST, other_region] {
             let worker = serde_json::json!({
@@ -134,7 +134,7 @@ async fn the_only_worker_of_a_region_offers_nothing() {
         }
         let batches = holder.transfers.batches();
         work_until(&mut holder, async || batches.begins.is_waited_for()).await;
-        assert_eq!(holder.transfers.under_way(), under_way);
+        assert_eq!(holder.transfers.in_progress(), in_progress);
     }
 }
 
