@@ -5,6 +5,10 @@
 //! becomes unreadable, the core is *retired*: its files are closed, and remaining references to it
 //! can no longer write or acknowledge. When a drive with the right identity appears again, it is
 //! scanned and a new core is built.
+//!
+//! A large fragment is a file of its own (`large`). Small ones are *packed* into shared *segment*
+//! files by the log thread (`log`). A *slot* is the index's entry for a fragment. The *reserve* is
+//! free space that fragments may not use.
 
 pub(crate) mod blocks;
 mod compact;
@@ -721,9 +725,9 @@ impl LocalDrive {
             Some(Slot::Packed(_)) => small::delete(&core, log, id).await,
             Some(Slot::File) => {
                 let (change, noted) = small::begin_file_change(&core, &log, id).await;
-                // On a full drive, delete even if the note could not be logged, because only a
-                // delete frees space. After a crash the index may then list the file until it is
-                // next read.
+                // On a full drive, delete even if the intent record could not be logged, because
+                // only a delete frees space. After a crash the index may then list the file until
+                // it is next read.
                 if !self.health.is_full() {
                     noted?;
                 }

@@ -5,6 +5,9 @@
 //! state is only a hint for ordering and timeouts. A node that does not respond to this process may
 //! respond to others, and is polled once more before a request fails for lack of its drives
 //! ([`FragmentStore::look_again`]).
+//!
+//! A *link* is the connection to one node, and a *view* is the status that a node reports. The
+//! *spool* is a region's cache of blocks that were read from other regions.
 
 mod batch;
 mod checks;

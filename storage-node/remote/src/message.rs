@@ -1,4 +1,8 @@
 //! The contents of requests and responses: paths, headers, and JSON messages and errors.
+//!
+//! A *lease generation* numbers the successive holders of the right to move fragments. A node's
+//! *session* is a random id of its current start, and the *spool* is its cache of other regions'
+//! blocks.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,9 @@
 //! The HTTP API through which a storage node serves its drives to its cluster's gateways and
 //! workers.
+//!
+//! This file routes the requests, which `docs/internals/protocol.md` specifies. Two checks keep out
+//! outdated processes: the *epoch* identifies the database that owns the drives (`marks`), and the
+//! *fence* refuses deletes from a former lease holder (`fences`).
 
 mod answer;
 mod fences;

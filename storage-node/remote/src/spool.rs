@@ -1,5 +1,8 @@
-//! The messages of the [spool](holdfast_types::spool). `docs/internals/protocol.md` specifies the
-//! requests.
+//! The messages of the [spool](holdfast_types::spool), a region's cache of blocks that were read
+//! from other regions. `docs/internals/protocol.md` specifies the requests.
+//!
+//! A *claim* is one reader's right to fetch and upload a missing block. The block is *pending* for
+//! other readers until then.
 
 use std::time::Duration;
 

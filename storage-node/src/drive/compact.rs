@@ -1,11 +1,12 @@
-//! Compaction: copies the live records of a mostly dead segment (the victim) to the active segment,
-//! then removes the victim.
+//! Compaction of *segments*, the log files into which small fragments are packed. It copies the
+//! live records of a mostly dead segment (the *victim*) to the active segment, then removes the
+//! victim.
 //!
 //! Each step is crash-safe. The copies are durable before the index points to them, and the victim
 //! is removed only when no index entry points into it. After a crash in between, both copies are
 //! found and the newer one wins. Checksums are copied and never recomputed, so a corrupt block
-//! stays detectable. A tombstone is copied as long as any segment may still hold the deleted
-//! record.
+//! stays detectable. A *tombstone* (the record of a delete) is copied as long as any segment may
+//! still hold the deleted record.
 
 use std::sync::Arc;
 
@@ -26,8 +27,8 @@ const STEP_BYTES: usize = 1 << 20;
 const UNDERSIZED: u64 = 8;
 /// Number of undersized segments that are tolerated without merging.
 const UNDERSIZED_LEFT: usize = 8;
-/// A checkpoint lists every segment, so compaction triggers one only if that frees this many bytes
-/// per segment.
+/// A checkpoint of the index lists every segment, so compaction triggers one only if that frees
+/// this many bytes per segment.
 const FREED_BYTES_PER_SEGMENT: u64 = 1 << 10;
 
 /// The state of a running compaction.
@@ -216,7 +217,8 @@ impl Appender {
                     graves.push(self.add_tombstone(place, tombstone));
                 }
             }
-            // Notes are not copied, because a checkpoint already includes their effect.
+            // Notes (records of changes to fragment files) are not copied, because a checkpoint
+            // already includes their effect.
             Body::Note(_) => {}
         }
         Ok(())

@@ -2,8 +2,9 @@
 //!
 //! Recent changes are in an in-memory map. When the map is full, the log thread flushes it to a
 //! sorted file, a *run*. Only a run's filter and the first key of each page stay in memory. A drive
-//! with few fragments has no runs. The segments and `fragments/` are authoritative, and the index
-//! can always be rebuilt from them.
+//! with few fragments has no runs. A *checkpoint* records how much of the drive's log the runs
+//! cover. The *segments* (log files of small fragments) and `fragments/` are authoritative, and the
+//! index can always be rebuilt from them.
 
 mod files;
 pub(crate) mod load;
@@ -54,7 +55,7 @@ struct Inner {
     is_logging: bool,
     /// Number of operations that are creating or removing each file.
     changing: HashMap<FragmentId, u32>,
-    /// File notes waiting for the log's next batch.
+    /// Records of created and removed fragment files, waiting for the log's next batch.
     notes: Vec<FileNote>,
 }
 

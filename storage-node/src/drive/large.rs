@@ -1,4 +1,7 @@
 //! Large fragments, each stored in its own file.
+//!
+//! The file has a header page, a table of block checksums, and the blocks. This module reads and
+//! deletes such files, and `writer` creates them.
 
 mod batch;
 mod writer;

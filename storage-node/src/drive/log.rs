@@ -5,6 +5,10 @@
 //! only after the sync. Its last page is padded, so that a page with synced records is never
 //! rewritten. Only this thread changes segments, so puts, tombstones and compaction have a total
 //! order.
+//!
+//! A *segment* is one file of the log. Its records are puts, *tombstones* (deletes) and *notes*
+//! (changes of large fragments' files, which the index needs after a crash). A full segment is
+//! *sealed*, and may end with a *summary* of its record headers.
 
 mod batch;
 mod checkpoints;

@@ -2,8 +2,8 @@
 //!
 //! A hung disk returns no error. With a stopped FUSE process, a frozen file system, or a lost
 //! server or controller, calls simply never return. Every call is therefore registered while it
-//! runs. When the oldest call exceeds its timeout, the drive is *silent* (unresponsive), and
-//! operations stop waiting for it until that call returns.
+//! runs. When the oldest call exceeds its timeout, the drive is *unresponsive*, and operations stop
+//! waiting for it until that call returns.
 //!
 //! The task that refreshes the drives advances the clock with [`Outstanding::pass`]. A pause of the
 //! process or machine therefore does not count towards the timeout.

@@ -1,4 +1,8 @@
 //! The link to one node: its address, its connection pools, and its latest status.
+//!
+//! The node is polled every second. Its *view* is the status that it returned, and its *session* is
+//! a random id of its current start. Each request names the *epoch* of this process's database, so
+//! that the node can refuse a database that was replaced.
 
 mod marks;
 mod pools;

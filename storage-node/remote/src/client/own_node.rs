@@ -3,7 +3,8 @@
 //! The node is still polled over the network, which authenticates both sides. Its drives are used
 //! directly only while the last poll of the member's address returned the node's random session id.
 //! A cloned, removed or revoked machine therefore loses access to its own drives, as it does to all
-//! others. Each read and write passes the node's epoch and fence checks.
+//! others. Each read and write still passes the node's checks against outdated databases and former
+//! lease holders.
 
 use std::sync::{Arc, Weak};
 

@@ -1,4 +1,5 @@
-//! The manifests of backups (slips) and the journal's files on the drives of storage nodes.
+//! Reads and writes the small files that storage nodes keep for the recovery of the metadata: the
+//! manifests of backups (`slips` in the protocol's paths), and the files of the journal.
 
 use std::io;
 use std::sync::Arc;

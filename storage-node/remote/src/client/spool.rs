@@ -4,6 +4,10 @@
 //! Rendezvous hashing assigns each chunk to a node, so all processes agree as long as they see the
 //! same nodes. A node that is unresponsive, failing or of an older release is skipped for a while,
 //! and its chunks are read from their source.
+//!
+//! A *chunk* is a fixed-size range of a blob. A reader that finds a block missing gets a *claim* on
+//! it: it reads the block from the source and uploads it, while other readers wait. Claims expire
+//! unless they are renewed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;

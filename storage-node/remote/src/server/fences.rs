@@ -1,4 +1,4 @@
-//! Rejects deletes that arrive too late.
+//! *Fences*: rejects deletes that arrive too late.
 //!
 //! The workers that move fragments share one lease, whose generation rises each time it is acquired
 //! (`workers/src/placement/moves.rs`). A frozen holder could wake up and delete a fragment that its

@@ -1,7 +1,7 @@
 //! The scrubs' findings that no worker has recorded yet.
 //!
-//! A node has no database, so a worker fetches its findings in batches and records them as debts. A
-//! scrub waits for the worker when the batch is full, and also before it saves its position. A
+//! A node has no database, so a worker fetches its findings in batches and queues them for repair.
+//! A scrub waits for the worker when the batch is full, and also before it saves its position. A
 //! finding that is lost in a crash of the node is therefore found again.
 
 use std::collections::BTreeSet;

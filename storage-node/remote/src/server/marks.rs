@@ -1,5 +1,9 @@
 //! Serves the marks of a node's drives, and rejects processes whose database is in an older or
 //! foreign epoch.
+//!
+//! A *mark* is a counter that a drive and the database both record, so that a rollback of either is
+//! detected. Each mark carries an *epoch*, which rises whenever a restored or promoted database
+//! takes over the drives.
 
 use std::sync::Arc;
 

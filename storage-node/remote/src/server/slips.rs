@@ -1,5 +1,6 @@
-//! Small files that a node's drives keep for the recovery of the metadata: the manifests of backups (slips), and the
-//! journal of PostgreSQL. The node does not interpret them.
+//! Small files that a node's drives keep for the recovery of the metadata: the manifests of backups
+//! (`slips` in the protocol's paths), and the journal of PostgreSQL. The node does not interpret
+//! them.
 
 use std::io;
 use std::sync::Arc;

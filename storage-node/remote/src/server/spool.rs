@@ -4,6 +4,9 @@
 //! Each chunk is a sparse file in a drive's `staging/`, which is never synced and is removed when
 //! the drive is next opened. The [`index`] is in memory. The node verifies nothing: it passes the
 //! checksums from the uploading reader to the other readers.
+//!
+//! A *chunk* is a fixed-size range of a blob. The first reader that misses a block gets a *claim*
+//! to fetch and upload it. The block is *pending* for other readers until then.
 
 mod index;
 

@@ -1,9 +1,10 @@
 //! Keeps the index consistent with the fragment files across a crash, without listing their
 //! folders.
 //!
-//! Once a checkpoint exists, an intent record (a *note*) is made durable in the log before a file
-//! is created or removed. A second note with the outcome is written with the log's next batch.
-//! After a crash, only the files without an outcome are looked up.
+//! Once the index has a *checkpoint* (a saved state from which the log is replayed), an intent
+//! record (a *note*) is made durable in the log before a file is created or removed. A second note
+//! with the outcome is written with the log's next batch. After a crash, only the files without an
+//! outcome are looked up.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Loads or discards the index that an earlier process left on the drive.
+//!
+//! The index consists of *runs* (sorted files of entries) and a *checkpoint*, which says how much
+//! of the drive's log they cover.
 
 use std::collections::BTreeMap;
 

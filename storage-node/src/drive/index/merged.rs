@@ -1,4 +1,6 @@
 //! Merges several sorted sources of index entries. For each key, the newest source wins.
+//!
+//! The sources are *runs* (the index's sorted files) and the recent changes in memory.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Reads and writes runs, the sorted files of the index. A lookup reads one page. The filter avoids
-//! that read for 99% of absent keys.
+//! Reads and writes runs, the sorted files of the index. A lookup reads one page. A Bloom filter in
+//! memory avoids that read for 99% of absent keys.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(super) struct Run {
     pub(super) shape: Shape,
     file: Arc<dyn DiskFile>,
     path: String,
-    /// The fences, the filter and the trailer.
+    /// The fences (the first key of each page, and the last key), the Bloom filter and the trailer.
     tail: Vec<u8>,
     /// All pages, if the run is short.
     resident: Option<Vec<u8>>,

@@ -1,6 +1,10 @@
 //! Writes the index to disk: flushes, checkpoints and merges. It is used while a drive is opened,
 //! and afterwards only by the drive's log thread.
 //!
+//! A *flush* writes the recent changes to a new *run* (a sorted file), and a *merge* combines runs.
+//! A *checkpoint* records the *horizon*: the position in the drive's log up to which the runs are
+//! complete.
+//!
 //! A checkpoint is kept in `staging/` on purpose. Older releases empty that folder before they
 //! change a drive, so an existing checkpoint proves that no older release has written since.
 

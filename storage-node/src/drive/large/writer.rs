@@ -1,7 +1,9 @@
-//! Writes a large fragment. While one batch of blocks goes to the disk, the caller collects the next.
+//! Writes a large fragment to a *staged* (temporary) file, which the commit syncs and renames into
+//! place. While one batch of blocks goes to the disk, the caller collects the next.
 //!
-//! Batches bypass the page cache, which saves CPU time. But on a hard disk with several writers, each direct write would
-//! cost a seek. There the page cache collects the batches, and writes several at once.
+//! Batches bypass the page cache, which saves CPU time. But on a hard disk with several writers,
+//! each direct write would cost a seek. There the page cache collects the batches, and writes
+//! several at once.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

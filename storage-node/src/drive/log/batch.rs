@@ -1,4 +1,4 @@
-//! The records that are appended to a segment in one write.
+//! The records that are appended to a *segment* (a log file of small fragments) in one write.
 //!
 //! Short payloads are copied after their record headers and go through the page cache. The whole
 //! pages of long payloads are written with direct I/O from the caller's blocks.

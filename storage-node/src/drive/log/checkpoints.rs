@@ -1,5 +1,8 @@
 //! Decides when the log thread checkpoints the index, to bound the index's memory and the replay at
 //! the next opening.
+//!
+//! A *checkpoint* saves the index together with its *horizon*, the position in the log up to which
+//! it is complete. The log's files are called *segments*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! The marks on the drives of storage nodes.
+//! Reads and writes the marks on the drives of storage nodes. A *mark* is a counter that a drive
+//! and the database both record, so that a rollback of either is detected.
 //!
 //! A node gets one request for all its drives.
 

@@ -1,5 +1,9 @@
 //! The index of a node's spool: the stored blocks, the claims on missing blocks, and eviction. Does
 //! no I/O.
+//!
+//! The *spool* caches blocks that were read from other regions, in one file for each *chunk* (a
+//! fixed-size range of a blob). A *claim* is one reader's promise to fetch and upload a missing
+//! block, for which the other readers wait.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
